@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final
 
 from gary.compose import keys, values
 from gary.compose.errors import Problems, Wrong
 from gary.compose.mounts import table_of
-from gary.compose.readers import one_of, pairs, parsed, table, text, texts
-from gary.compose.tree import Entry, Node, Table
-from gary.spec.limits import BYTES_MAX
-from gary.spec.model import Device, Ulimit
+from gary.compose.readers import items, one_of, pairs, parsed, table, text, texts
+from gary.compose.tree import Entry, Node, Table, Text
+from gary.spec.limits import BYTES_MAX, COUNT_MAX
+from gary.spec.model import Device, DeviceRequest, Ulimit
+from gary.spec.platforms import platform
 
 Entries = Mapping[str, Entry]
 
@@ -136,6 +138,40 @@ def _device(node: Node) -> Device:
     return device
 
 
+def device_requests(entries: Entries, reservations: Entries, problems: Problems) -> tuple[DeviceRequest, ...]:
+    """What ``gpus`` and ``deploy.resources.reservations.devices`` ask for."""
+    found: list[DeviceRequest] = []
+    for entry, implied in ((reservations.get("devices"), ()), (entries.get("gpus"), ("gpu",))):
+        if entry is None:
+            continue
+        if implied and isinstance(entry.value, Text):
+            problems.read(one_of("all"), entry.value, "")
+            found.append(DeviceRequest(count=-1, capabilities=implied))
+        else:
+            read = partial(_device_request, implied=implied, problems=problems)
+            found += [problems.read(read, item, DeviceRequest()) for item in problems.read(items, entry.value, ())]
+    return tuple(found)
+
+
+def _device_request(node: Node, implied: tuple[str, ...], problems: Problems) -> DeviceRequest:
+    own = {key: entry.value for key, entry in keys.honoured(table(node), keys.DEVICE_REQUEST, problems).items()}
+    ids, capabilities = (_words(own[key], problems) if key in own else () for key in ("device_ids", "capabilities"))
+    if ids and "count" in own:
+        raise Wrong(node.place, "has both count and device_ids", "Remove one of the two")
+    if not capabilities and not implied:
+        raise Wrong(node.place, "has no capabilities", "Add capabilities: [gpu]")
+    count = 0 if ids else -1
+    if "count" in own and text(own["count"]) != "all":
+        count = parsed(lambda written: values.integer(written, -1, COUNT_MAX))(own["count"])
+    return DeviceRequest(
+        driver=text(own["driver"]) if "driver" in own else "",
+        count=count,
+        ids=ids,
+        capabilities=tuple(sorted({*capabilities, *implied})),
+        options=_settings(own["options"], problems) if "options" in own else (),
+    )
+
+
 def _namespace(*words: str) -> Callable[[Node, Problems], str]:
     return lambda node, problems: one_of(*words)(node)
 
@@ -152,5 +188,10 @@ _READERS: Final[Mapping[str, tuple[str, Callable[[Node, Problems], Any]]]] = {
     "runtime": ("engine_runtime", _word),
     "pid": ("pid_mode", _namespace("host")),
     "ipc": ("ipc_mode", _namespace("host", "private", "shareable", "none")),
+    "uts": ("uts_mode", _namespace("host")),
+    "userns_mode": ("userns_mode", _word),
+    "cgroup": ("cgroup_mode", _namespace("host", "private")),
+    "device_cgroup_rules": ("device_cgroup_rules", _words),
+    "platform": ("platform", lambda node, problems: parsed(platform)(node)),
 }
 """Keys that stand for one field: the field and its reader."""

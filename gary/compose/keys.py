@@ -39,13 +39,6 @@ _LATER_SECRETS = Refused(
 _LATER_BUILD = Refused(
     "is not supported yet: Gary runs images and does not build them", "Build and push, and name it in image"
 )
-_LATER_ROLLBACK = Refused(
-    "is not supported yet: a failed update is not taken back by itself", "Deploy the former file again"
-)
-_LATER_UPDATE = Refused(
-    "is not supported yet: of an update only its parallelism can be set",
-    "A slot moves once those before it were healthy",
-)
 _ADDRESS = Refused(
     "is not supported: Gary chooses the addresses of containers", "Use the service's name, or a name under aliases"
 )
@@ -79,6 +72,9 @@ RESERVATIONS: Final = "services.*.deploy.resources.reservations"
 RESTART_POLICY: Final = "services.*.deploy.restart_policy"
 PLACEMENT: Final = "services.*.deploy.placement"
 UPDATE_CONFIG: Final = "services.*.deploy.update_config"
+ROLLBACK_CONFIG: Final = "services.*.deploy.rollback_config"
+PREFERENCE: Final = "services.*.deploy.placement.preferences[]"
+DEVICE_REQUEST: Final = "services.*.deploy.resources.reservations.devices[]"
 HEALTHCHECK: Final = "services.*.healthcheck"
 DEPENDENCY: Final = "services.*.depends_on.*"
 LOGGING: Final = "services.*.logging"
@@ -108,7 +104,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "secrets": _LATER_SECRETS,
         "configs": _LATER_SECRETS,
-        "include": Refused("is not supported: one file is one application", "Put all services into this file"),
+        "include": Honoured(
+            "Other Compose files, whose services, volumes and networks become part of this application."
+        ),
         "models": Refused("is not supported: Gary runs containers only", "Run the model as a service"),
     },
     X_GARY: {
@@ -243,7 +241,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "attach": _TERMINAL,
         "blkio_config": Refused("is not supported: disk bandwidth is not limited"),
         "build": _LATER_BUILD,
-        "cgroup": _NAMESPACE,
+        "cgroup": Honoured("`host` or `private`."),
         "cgroup_parent": _NAMESPACE,
         "configs": _LATER_SECRETS,
         "cpu_count": _TUNING,
@@ -262,13 +260,13 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "update. One that replaces a dead host's does not wait."
         ),
         "develop": Refused("is for work on one machine, which Gary is not made for", "Use docker compose for it"),
-        "device_cgroup_rules": _DEVICE,
-        "extends": Refused("is not supported: a service stands in one place", "Use a YAML anchor and <<"),
+        "device_cgroup_rules": Honoured(""),
+        "extends": Honoured("The service begins as a copy of another one, of this file or of another."),
         "external_links": Refused(
             "names containers of other applications, which may run anywhere",
             "Put both services into a network with the same name, and use the service's name",
         ),
-        "gpus": _DEVICE,
+        "gpus": Honoured("`all`, or a list as under `deploy.resources.reservations.devices`."),
         "isolation": _NAMESPACE,
         "label_file": Refused("is not supported: labels stand in the file", "Use labels"),
         "mac_address": _ADDRESS,
@@ -277,7 +275,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "models": Refused("is not supported: Gary runs containers only", "Run the model as a service"),
         "oom_kill_disable": _MEMORY,
         "oom_score_adj": _MEMORY,
-        "platform": Refused("is not supported: the engine takes the image for its own architecture", "Use constraints"),
+        "platform": Honoured("The image for this platform is used, on nodes of this platform."),
         "post_start": _HOOK,
         "pre_stop": _HOOK,
         "provider": Refused("is not supported: Gary runs containers only"),
@@ -285,8 +283,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "secrets": _LATER_SECRETS,
         "storage_opt": Refused("is not supported: disk space is not limited"),
         "use_api_socket": _SECURITY,
-        "userns_mode": _NAMESPACE,
-        "uts": _NAMESPACE,
+        "userns_mode": Honoured(""),
+        "uts": Honoured("`host`."),
         "volumes_from": _ONE_HOST,
     },
     LOGGING: {
@@ -379,7 +377,10 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "disable": Honoured("As `test: [NONE]`."),
     },
     DEPLOY: {
-        "mode": Honoured("`replicated` (default), or `global`: one on every node that satisfies the constraints."),
+        "mode": Honoured(
+            "`replicated` (default), or `global`: one on every node that satisfies the constraints. With "
+            "`replicated-job` and `global-job` a container that has ended well is not started again."
+        ),
         "replicas": Honoured("0 to 10000, default 1."),
         "resources": Honoured(""),
         "restart_policy": Honoured("As `restart`, in detail; both must agree."),
@@ -390,7 +391,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "What the service's name stands for in private networks: `vip` (default), an address that never changes, "
             "or `dnsrr`, the addresses of its healthy replicas."
         ),
-        "rollback_config": _LATER_ROLLBACK,
+        "rollback_config": Honoured("How a failed update is taken back."),
     },
     RESOURCES: {
         "limits": Honoured("What the container may use."),
@@ -400,7 +401,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     RESERVATIONS: {
         "cpus": Honoured(""),
         "memory": Honoured(""),
-        "devices": _DEVICE,
+        "devices": Honoured("Devices that the node's engine picks, such as GPUs. Gary does not count them."),
         "generic_resources": _DEVICE,
     },
     RESTART_POLICY: {
@@ -415,21 +416,38 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     },
     PLACEMENT: {
         "constraints": Honoured(
-            "`node.labels.NAME`, `node.id`, `node.hostname` (the node's name) with `==` or `!=`. "
-            "Every node meets any constraint on `node.role`."
+            "`node.labels.NAME`, `node.id`, `node.hostname` (the node's name), `node.platform.os`, "
+            "`node.platform.arch`, `engine.labels.NAME` with `==` or `!=`. Every node meets any constraint on "
+            "`node.role`."
         ),
         "max_replicas_per_node": Honoured("Default 0: no limit."),
-        "preferences": Refused(
-            "is not supported: replicas are spread over nodes, and over zones by the label zone", "Use constraints"
-        ),
+        "preferences": Honoured(""),
     },
     UPDATE_CONFIG: {
         "parallelism": Honoured("How many replicas an update may take down at a time; default 1, 0 is all at once."),
-        "delay": _LATER_UPDATE,
-        "failure_action": _LATER_UPDATE,
-        "max_failure_ratio": _LATER_UPDATE,
-        "monitor": _LATER_UPDATE,
-        "order": _LATER_UPDATE,
+        "delay": Honoured("The time between one group of replicas and the next; default 0s."),
+        "failure_action": Honoured("`pause` (default), `continue` or `rollback`."),
+        "max_failure_ratio": Honoured("The share of replicas that may fail; default 0."),
+        "monitor": Honoured("For how long a new container is watched for failure; default 0s."),
+        "order": Honoured("`stop-first` (default) or `start-first`."),
+    },
+    ROLLBACK_CONFIG: {
+        "parallelism": Honoured("As under `update_config`."),
+        "delay": Honoured("As under `update_config`."),
+        "max_failure_ratio": Honoured("As under `update_config`."),
+        "monitor": Honoured("As under `update_config`."),
+        "order": Honoured("As under `update_config`."),
+        "failure_action": Honoured("`pause` (default) or `continue`."),
+    },
+    PREFERENCE: {
+        "spread": Honoured("A label, such as `node.labels.rack`: replicas are spread over its values."),
+    },
+    DEVICE_REQUEST: {
+        "driver": Honoured(""),
+        "count": Honoured("A number, or `all` (default)."),
+        "device_ids": Honoured("Instead of `count`."),
+        "capabilities": Honoured("Such as `[gpu]`."),
+        "options": Honoured(""),
     },
 }
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path, PurePath
 from typing import Any, Final
 
 from gary.compose import keys, values
 from gary.compose.dotenv import read_dotenv
-from gary.compose.engine import engine_fields
+from gary.compose.engine import device_requests, engine_fields
 from gary.compose.errors import Place, Problems, Wrong
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_mount, read_tmpfs, table_of
@@ -22,9 +22,11 @@ from gary.spec.limits import COUNT_MAX, REPLICAS_MAX
 from gary.spec.model import (
     Constraint,
     EndpointMode,
+    FailureAction,
     Healthcheck,
     Mode,
     Mount,
+    Order,
     Partition,
     Port,
     Resources,
@@ -32,6 +34,7 @@ from gary.spec.model import (
     RestartPolicy,
     RuntimeName,
     Service,
+    Update,
 )
 
 Entries = Mapping[str, Entry]
@@ -62,6 +65,8 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
     entries = keys.honoured(entry.value, keys.SERVICE, problems)
     deploy = _section(entries, "deploy", keys.DEPLOY, problems)
     gary = _section(entries, "x-gary", keys.SERVICE_X_GARY, problems)
+    resources = _section(deploy, "resources", keys.RESOURCES, problems)
+    reservations = _section(resources, "reservations", keys.RESERVATIONS, problems)
     mounts = _mounts(entries, around)
     service = Service(
         name=name,
@@ -79,11 +84,14 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
         cap_drop=_list(entries, "cap_drop", parsed(values.capability), problems),
         healthcheck=_healthcheck(entries, problems),
         restart=_restart(entries, deploy, problems),
-        resources=_resources(entries, deploy, problems),
+        resources=_resources(entries, resources, reservations, problems),
+        device_requests=device_requests(entries, reservations, problems),
         **_placement(entries, deploy, around),
         same_everywhere=tuple(sorted({source_of(mount) for mount in mounts if _is_everywhere(mount, around)})),
     )
     service = replace(_on_network(service, entries, problems), partition=_partition(gary, service, problems))
+    if service.is_job and service.restart.condition is RestartCondition.ANY:  # as in Swarm
+        service = replace(service, restart=replace(service.restart, condition=RestartCondition.ON_FAILURE))
     check_network(service, entries, deploy, problems)
     check_runtime(service, entry.place, entries, problems)
     return service
@@ -367,10 +375,8 @@ def _restart_word(written: str) -> RestartPolicy:
     return RestartPolicy(_RESTART[word], attempts_max=values.integer(count, 0, COUNT_MAX) if colon else 0)
 
 
-def _resources(entries: Entries, deploy: Entries, problems: Problems) -> Resources:
-    own = _section(deploy, "resources", keys.RESOURCES, problems)
+def _resources(entries: Entries, own: Entries, reservations: Entries, problems: Problems) -> Resources:
     limits = _section(own, "limits", keys.LIMITS, problems)
-    reservations = _section(own, "reservations", keys.RESERVATIONS, problems)
     cpus, memory, pids = parsed(values.cpus), parsed(values.size_bytes), parsed(_pids)
     limit = {"cpus": ("limit_cpus", cpus), "memory": ("limit_memory_bytes", memory), "pids": ("limit_pids", pids)}
     reserve = {"cpus": ("reserve_cpus", cpus), "memory": ("reserve_memory_bytes", memory)}
@@ -415,13 +421,15 @@ def _constraints(placement: Entries, around: Surroundings) -> tuple[Constraint, 
 def _placement(entries: Entries, deploy: Entries, around: Surroundings) -> dict[str, Any]:
     problems = around.problems
     own = _section(deploy, "placement", keys.PLACEMENT, problems)
-    update = _section(deploy, "update_config", keys.UPDATE_CONFIG, problems)
     count = _integer(0, REPLICAS_MAX)
     found = {
-        **_simple(deploy, {"mode": ("mode", _mode), "replicas": ("replicas", count)}, problems),
+        **_mode(deploy, problems),
+        **_simple(deploy, {"replicas": ("replicas", count)}, problems),
         **_simple(deploy, {"endpoint_mode": ("endpoint_mode", _endpoint_mode)}, problems),
         **_simple(own, {"max_replicas_per_node": ("replicas_per_node_max", count)}, problems),
-        **_simple(update, {"parallelism": ("update_parallelism", count)}, problems),
+        **_update(deploy, "update", keys.UPDATE_CONFIG, FailureAction, problems),
+        **_update(deploy, "rollback", keys.ROLLBACK_CONFIG, ("pause", "continue"), problems),
+        "spread": _list(own, "preferences", lambda node: _spread(node, problems), problems),
         "constraints": _constraints(own, around),
     }
     scale = _simple(entries, {"scale": ("replicas", count)}, problems)
@@ -438,9 +446,29 @@ def _endpoint_mode(node: Node) -> EndpointMode:
     return EndpointMode(one_of(*EndpointMode)(node))
 
 
-def _mode(node: Node) -> Mode:
-    written = text(node)
-    if written in ("replicated-job", "global-job"):
-        hint = "Use restart: on-failure for a program that ends"
-        raise Wrong(node.place, f"is {written}; jobs are not supported yet", hint)
-    return Mode(one_of(*Mode)(node))
+def _mode(deploy: Entries, problems: Problems) -> dict[str, Any]:
+    if "mode" not in deploy:
+        return {}
+    written = problems.read(one_of(*Mode, "replicated-job", "global-job"), deploy["mode"].value, "replicated")
+    return {"mode": Mode(written.removesuffix("-job")), "is_job": written.endswith("-job")}
+
+
+def _spread(node: Node, problems: Problems) -> str:
+    entries = keys.honoured(table(node), keys.PREFERENCE, problems)
+    if "spread" not in entries:
+        raise Wrong(node.place, "has no spread", "Write it as spread: node.labels.zone")
+    return parsed(values.attribute)(entries["spread"].value)
+
+
+def _update(deploy: Entries, field: str, scope: str, actions: Iterable[str], problems: Problems) -> dict[str, Any]:
+    """``field``: ``update`` or ``rollback``. ``actions``: what may follow if it fails."""
+    own = _section(deploy, f"{field}_config", scope, problems)
+    readers: dict[str, tuple[str, Reader]] = {
+        "order": ("order", lambda node: Order(one_of(*Order)(node))),
+        "delay": ("delay_s", parsed(values.duration_s)),
+        "monitor": ("monitor_s", parsed(values.duration_s)),
+        "failure_action": ("failure_action", lambda node: FailureAction(one_of(*actions)(node))),
+        "max_failure_ratio": ("failure_ratio_max", parsed(values.ratio)),
+    }
+    found = _simple(own, {"parallelism": (f"{field}_parallelism", _integer(0, REPLICAS_MAX))}, problems)
+    return {**found, field: Update(**_simple(own, readers, problems))} if own else {}

@@ -12,7 +12,16 @@ import signal as signals
 from decimal import Decimal
 from typing import Final
 
-from gary.spec.limits import BYTES_MAX, CAPABILITY, CONSTRAINT_ATTRIBUTE, CPUS_MAX, ITEMS_MAX, PROTOCOLS, SECONDS_MAX
+from gary.spec.limits import (
+    BYTES_MAX,
+    CAPABILITY,
+    CONSTRAINT_ATTRIBUTE,
+    CONSTRAINT_ATTRIBUTE_RULE,
+    CPUS_MAX,
+    ITEMS_MAX,
+    PROTOCOLS,
+    SECONDS_MAX,
+)
 from gary.spec.model import Constraint, Port
 
 _TRUE: Final = frozenset({"true", "yes", "y", "on"})
@@ -147,11 +156,21 @@ def constraint(text: str) -> Constraint:
     match = _CONSTRAINT.fullmatch(text)
     if match is None or not match[3]:
         raise ValueError(f"is {_shown(text)}; it must be ATTRIBUTE == VALUE or ATTRIBUTE != VALUE")
-    if not CONSTRAINT_ATTRIBUTE.fullmatch(match[1]):
-        raise ValueError(
-            f"asks for {match[1][:64]}; nodes can be chosen by node.labels.NAME, node.id and node.hostname"
-        )
-    return Constraint(match[1], match[2] == "==", match[3])
+    return Constraint(attribute(match[1]), match[2] == "==", match[3])
+
+
+def attribute(text: str) -> str:
+    """Something by which nodes can be told apart."""
+    if not CONSTRAINT_ATTRIBUTE.fullmatch(text):
+        raise ValueError(f"asks for {text[:64]}; nodes can be chosen by {CONSTRAINT_ATTRIBUTE_RULE}")
+    return text
+
+
+def ratio(text: str) -> float:
+    """A share, from 0 to 1."""
+    if not re.fullmatch(r"0|0?\.[0-9]+|1(?:\.0*)?", text):
+        raise ValueError(f"is {_shown(text)}; it must be a number from 0 to 1, such as 0.2")
+    return float(text)
 
 
 def ports(text: str) -> tuple[Port, ...]:

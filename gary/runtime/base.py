@@ -185,12 +185,19 @@ def unread_reason(service: Service) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Capacity:
-    """What the host can give: ``cpus`` (logical), ``memory_bytes``, ``architecture`` (``x86_64``, ``aarch64``)."""
+    """What the host can give: ``cpus`` (logical), ``memory_bytes``, ``architecture`` (``x86_64``, ``aarch64``).
+
+    What its engine says of itself: ``os`` (``linux``), ``labels``, and ``runtimes`` (such as ``runc``), both sorted.
+    Empty: it is not known.
+    """
 
     cpus: float
     memory_bytes: int
     architecture: str
     ports_in_use: frozenset[int] = field(default_factory=frozenset)
+    os: str = ""
+    labels: tuple[tuple[str, str], ...] = ()
+    runtimes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

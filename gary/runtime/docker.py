@@ -130,6 +130,9 @@ class DockerRuntime:
                     memory_bytes=int(info["MemTotal"]),
                     architecture=str(info["Architecture"]),
                     ports_in_use=local.union(port for port in published if port),
+                    os=str(info.get("OSType") or ""),
+                    labels=tuple(sorted(str(label).partition("=")[::2] for label in info.get("Labels") or ())),
+                    runtimes=tuple(sorted(info.get("Runtimes") or ())),
                 )
         except DockerError as error:
             raise EngineUnavailable(self.name, error.message) from error

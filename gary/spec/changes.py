@@ -152,8 +152,20 @@ _TITLES: Final[Mapping[str, str]] = {
     "depends_on": "depends on",
     "replaced_with": "what it depends on",
     "ipc_mode": "IPC namespace",
+    "update": "way of updating",
+    "rollback": "way of rolling back",
+    "rollback_parallelism": "rollback parallelism",
+    "is_job": "job",
+    "spread": "spread over",
+    "device_requests": "requested devices",
+    "device_cgroup_rules": "rules for devices",
+    "uts_mode": "UTS namespace",
+    "userns_mode": "user namespace",
+    "cgroup_mode": "cgroup namespace",
 }
-_UNQUOTED: Final = frozenset({"command", "entrypoint", "healthcheck", "replaced_with", "restart"})
+_UNQUOTED: Final = frozenset(
+    {"command", "entrypoint", "healthcheck", "replaced_with", "restart", "update", "rollback", "device_requests"}
+)
 """Too long for a line, or (arguments) where people put secrets: told as changed, not how."""
 
 

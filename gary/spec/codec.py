@@ -27,12 +27,15 @@ from gary.spec.model import (
     Constraint,
     Dependency,
     Device,
+    DeviceRequest,
     EndpointMode,
+    FailureAction,
     Healthcheck,
     Mode,
     Mount,
     MountType,
     Network,
+    Order,
     Partition,
     Port,
     Resources,
@@ -44,8 +47,10 @@ from gary.spec.model import (
     SpecError,
     Ulimit,
     Unread,
+    Update,
 )
 from gary.spec.networks import network_faults, parse_subnet
+from gary.spec.platforms import platform
 from gary.spec.readers import (
     Read,
     Record,
@@ -70,6 +75,7 @@ NOT_IN_CONTAINER: Final = frozenset(
         *("mode", "replicas", "constraints", "replicas_per_node_max", "update_parallelism", "partition", "restart"),
         *("share_data", "same_everywhere", "aliases", "links", "endpoint_mode", "ingress"),
         *("entries", "addresses", "service_labels", "depends_on"),
+        *("update", "rollback", "rollback_parallelism", "is_job", "spread"),
     }
 )
 """Fields of a service that a container does not depend on: they say where, how many, and what Gary does about it."""
@@ -197,9 +203,6 @@ def _spec_out(spec: Spec) -> dict[str, Any]:
 
 def _service_out(service: Service) -> dict[str, Any]:
     plain = _without_defaults(service, Service(name=service.name), {"unread"})
-    for key in ("environment", "labels", "links", "addresses", "log_options", "service_labels", "sysctls"):
-        if key in plain:
-            plain[key] = dict(getattr(service, key))
     for key in ("ports", "expose", "constraints", "aliases", "ingress", "entries", "ulimits", "devices", "depends_on"):
         if key in plain:
             plain[key] = sorted(plain[key], key=lambda item: json.dumps(item, sort_keys=True))
@@ -209,6 +212,10 @@ def _service_out(service: Service) -> dict[str, Any]:
     return plain
 
 
+_MAPS: Final = frozenset(
+    {"environment", "labels", "links", "addresses", "log_options", "service_labels", "sysctls", "options"}
+)
+"""Fields that hold pairs of name and value."""
 _REQUIRED: Final[Mapping[type, frozenset[str]]] = {
     Port: frozenset({"container"}),
     Mount: frozenset({"type", "target"}),
@@ -231,6 +238,8 @@ _PROTOTYPES: Final[Mapping[type, Any]] = {
     Healthcheck: Healthcheck(),
     RestartPolicy: RestartPolicy(),
     Resources: Resources(),
+    Update: Update(),
+    DeviceRequest: DeviceRequest(),
 }
 
 
@@ -240,7 +249,7 @@ def _without_defaults(value: Any, prototype: Any, skip: set[str]) -> dict[str, A
     for field in fields(value):
         own = getattr(value, field.name)
         if field.name not in skip and (field.name in required or own != getattr(prototype, field.name)):
-            plain[field.name] = _value_out(own)
+            plain[field.name] = dict(own) if field.name in _MAPS else _value_out(own)
     return plain
 
 
@@ -263,6 +272,7 @@ _PORT_NUMBER = integer(1, 65_535)
 _NAME = matching(limits.NAME, limits.NAME_RULE)
 _CAPABILITY = matching(limits.CAPABILITY, "the name of a capability, such as NET_ADMIN")
 _HOST_NAME = matching(limits.HOST_NAME, limits.HOST_NAME_RULE)
+_ATTRIBUTE = matching(limits.CONSTRAINT_ATTRIBUTE, limits.CONSTRAINT_ATTRIBUTE_RULE)
 _VARIABLE = matching(limits.VARIABLE, "a name without '='")
 
 
@@ -326,7 +336,7 @@ _CONSTRAINT = instance_of(
     Constraint,
     Record(
         {
-            "attribute": matching(limits.CONSTRAINT_ATTRIBUTE, "node.id, node.hostname or node.labels.NAME"),
+            "attribute": _ATTRIBUTE,
             "equal": flag,
             "value": _WORD,
         },
@@ -366,6 +376,30 @@ _RESOURCES = instance_of(
             "limit_pids": integer(0, limits.COUNT_MAX),
             "reserve_cpus": number(limits.CPUS_MAX),
             "reserve_memory_bytes": _BYTES,
+        }
+    ),
+)
+_UPDATE = instance_of(
+    Update,
+    Record(
+        {
+            "order": one_of(Order),
+            "delay_s": _SECONDS,
+            "monitor_s": _SECONDS,
+            "failure_action": one_of(FailureAction),
+            "failure_ratio_max": number(1),
+        }
+    ),
+)
+_DEVICE_REQUEST = instance_of(
+    DeviceRequest,
+    Record(
+        {
+            "driver": _WORD,
+            "count": integer(-1, limits.COUNT_MAX),
+            "ids": list_of(_WORD),
+            "capabilities": list_of(_WORD),
+            "options": pairs(_FILLED, _WORD),
         }
     ),
 )
@@ -431,6 +465,17 @@ _SERVICE = Record(
         "ipc_mode": _WORD,
         "depends_on": set_of(_DEPENDENCY),
         "replaced_with": list_of(_WORD),
+        "update": _UPDATE,
+        "rollback": _UPDATE,
+        "rollback_parallelism": integer(0, limits.REPLICAS_MAX),
+        "is_job": flag,
+        "platform": _parsed(platform),
+        "spread": list_of(_ATTRIBUTE),
+        "device_requests": list_of(_DEVICE_REQUEST),
+        "device_cgroup_rules": list_of(_WORD),
+        "uts_mode": _WORD,
+        "userns_mode": _WORD,
+        "cgroup_mode": _WORD,
     }
 )
 

@@ -43,9 +43,21 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "depends_on": (2, "depends_on"),
     "replaced_with": (2, "depends_on.*.restart"),
     "ipc_mode": (2, "ipc"),
+    "update": (2, "deploy.update_config"),
+    "rollback": (2, "deploy.rollback_config"),
+    "rollback_parallelism": (2, "deploy.rollback_config.parallelism"),
+    "is_job": (2, "deploy.mode"),
+    "platform": (2, "platform"),
+    "spread": (2, "deploy.placement.preferences"),
+    "device_requests": (2, "gpus"),
+    "device_cgroup_rules": (2, "device_cgroup_rules"),
+    "uts_mode": (2, "uts"),
+    "userns_mode": (2, "userns_mode"),
+    "cgroup_mode": (2, "cgroup"),
 }
 """The format since which a service has a field, and the field's name in Compose files; all others are of the first."""
 _NETWORKS_SINCE: Final = 2
+_ENGINE_ATTRIBUTES_SINCE: Final = 2
 _UNREAD_IS_KEPT_SINCE: Final = 2
 """From this format on readers keep what they cannot read. Of which format it is only a later Gary can say."""
 
@@ -66,6 +78,8 @@ def _later(spec: Spec) -> Iterator[tuple[int, str]]:
         for field, (since, key) in _SINCE.items():
             if getattr(service, field) != getattr(plain, field):
                 yield since, join(path, key)
+        if any(one.attribute.startswith(("node.platform.", "engine.")) for one in service.constraints):
+            yield _ENGINE_ATTRIBUTES_SINCE, join(path, "deploy.placement.constraints")
         yield from ((_UNREAD_IS_KEPT_SINCE, join(path, key)) for key, _ in service.unread)
     if spec.networks:
         yield _NETWORKS_SINCE, "networks"

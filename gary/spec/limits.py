@@ -41,4 +41,9 @@ PROTOCOLS: Final = ("tcp", "udp", "sctp")
 NETWORK_MODES: Final = ("bridge", "host", "none")
 CAPABILITY: Final = re.compile(r"[A-Z0-9_]{1,64}")
 VARIABLE: Final = re.compile(r"[^=\x00]{1,4096}")
-CONSTRAINT_ATTRIBUTE: Final = re.compile(r"node\.(?:id|hostname|labels\.[A-Za-z0-9._/-]{1,255})")
+CONSTRAINT_ATTRIBUTE: Final = re.compile(
+    r"node\.(?:id|hostname|platform\.(?:os|arch))|(?:node|engine)\.labels\.[A-Za-z0-9._/-]{1,255}"
+)
+CONSTRAINT_ATTRIBUTE_RULE: Final = (
+    "node.labels.NAME, node.id, node.hostname, node.platform.os, node.platform.arch or engine.labels.NAME"
+)

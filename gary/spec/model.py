@@ -128,6 +128,45 @@ class Device:
     permissions: str = "rwm"
 
 
+@dataclass(frozen=True, slots=True)
+class DeviceRequest:
+    """Devices that the engine picks, such as GPUs: those with ``ids``, or else ``count`` of them; -1: all."""
+
+    driver: str = ""
+    count: int = 0
+    ids: tuple[str, ...] = ()
+    capabilities: tuple[str, ...] = ()
+    options: tuple[tuple[str, str], ...] = ()
+
+
+class Order(StrEnum):
+    """Whether an update stops the old container before it starts the new one."""
+
+    STOP_FIRST = "stop-first"
+    START_FIRST = "start-first"
+
+
+class FailureAction(StrEnum):
+    """What becomes of an update that has failed."""
+
+    PAUSE = "pause"
+    CONTINUE = "continue"
+    ROLLBACK = "rollback"
+
+
+@dataclass(frozen=True, slots=True)
+class Update:
+    """How containers are replaced. ``delay_s``: between one group and the next. ``monitor_s``: for how long a new one
+    is watched. ``failure_ratio_max``: the share of them that may fail before the update has failed.
+    """
+
+    order: Order = Order.STOP_FIRST
+    delay_s: float = 0.0
+    monitor_s: float = 0.0
+    failure_action: FailureAction = FailureAction.PAUSE
+    failure_ratio_max: float = 0.0
+
+
 class RestartCondition(StrEnum):
     """After which ends a container is started again."""
 
@@ -162,7 +201,7 @@ class Resources:
 
 @dataclass(frozen=True, slots=True)
 class Constraint:
-    """``attribute``: ``node.id``, ``node.hostname`` or ``node.labels.NAME``; ``equal`` False means ``!=``."""
+    """``attribute``: one of ``limits.CONSTRAINT_ATTRIBUTE``; ``equal`` False means ``!=``."""
 
     attribute: str
     equal: bool
@@ -204,6 +243,8 @@ class Service:
     ``service_labels``: of the service; its containers do not have them.
     ``shm_size_bytes``: of ``/dev/shm``; 0: the engine's default. ``share_data``: all replicas use the same volumes, and
     so run on one node. ``same_everywhere``: the sources of mounts that every node has alike, such as network storage.
+    ``rollback``: how an update is taken back; None: not said. ``is_job``: its containers run to their end.
+    ``platform``: as ``linux/arm64``. ``spread``: attributes of nodes over whose values its replicas are spread.
     """
 
     name: str
@@ -267,6 +308,17 @@ class Service:
     ipc_mode: str = ""
     depends_on: tuple[Dependency, ...] = ()
     replaced_with: tuple[str, ...] = ()
+    update: Update = Update()
+    rollback: Update | None = None
+    rollback_parallelism: int = 1
+    is_job: bool = False
+    platform: str = ""
+    spread: tuple[str, ...] = ()
+    device_requests: tuple[DeviceRequest, ...] = ()
+    device_cgroup_rules: tuple[str, ...] = ()
+    uts_mode: str = ""
+    userns_mode: str = ""
+    cgroup_mode: str = ""
     unread: Unread = ()
 
     @property
