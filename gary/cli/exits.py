@@ -53,6 +53,15 @@ class NotWhole(GaryError):
     """A deployment did not become whole; the sentence says what is missing."""
 
 
+class JobFailed(NotWhole):
+    """The job on ``slot`` has ended with ``exit_code``, and so does the command."""
+
+    def __init__(self, message: str, slot: str, exit_code: int) -> None:
+        super().__init__(message)
+        self.slot = slot
+        self.exit_code = exit_code
+
+
 class BadInput(GaryError):
     """A file or an argument is wrong. ``problems``: one line for each mistake in it."""
 
@@ -107,6 +116,9 @@ def _told(error: GaryError) -> tuple[int, CommandError]:
         case ConfigError():
             message = "the agent was not started: its configuration is wrong"
             return BAD_INPUT, CommandError(ErrorCode.BAD_REQUEST, message, "gary agent --help")
+        case JobFailed():
+            job = {"slot": error.slot, "exit_code": error.exit_code}
+            return error.exit_code, CommandError(ErrorCode.TIMEOUT, str(error), details=job)
         case NotWhole():
             return FAILED, CommandError(ErrorCode.TIMEOUT, str(error))
     return FAILED, CommandError(ErrorCode.UNAVAILABLE, str(error))

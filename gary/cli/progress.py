@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from gary.cli import render
 from gary.cli.client import Answer, Client, brief_status
-from gary.cli.exits import PASSING_ERRORS, AgentUnreachable, NotWhole
+from gary.cli.exits import PASSING_ERRORS, AgentUnreachable, JobFailed, NotWhole
 from gary.cli.terminal import is_watched, say, talk_console, wrapped
 from gary.errors import CommandError, ErrorCode, GaryError
 
@@ -28,7 +28,7 @@ AGENT_AWAY_S = 5.0
 """An agent that was restarted answers by then."""
 
 _TROUBLES = frozenset({"failing", "unkept", "held"})
-_SETTLED_STATES = _TROUBLES | {"healthy", "withdrawn"}
+_SETTLED_STATES = _TROUBLES | {"healthy", "completed", "withdrawn"}
 _WAITING = re.compile(r"it waits for \S+/")
 
 
@@ -37,6 +37,7 @@ class Progress(StrEnum):
     WHOLE = "whole"
     STUCK = "stuck"
     LATE = "late"
+    JOB_FAILED = "job failed"
     REPLACED = "replaced"
 
 
@@ -59,6 +60,8 @@ class Watch:
             return Progress.WHOLE
         if status is not None and not self.is_awaited(status) and self._is_later(status.get("generation")):
             return Progress.REPLACED
+        if status is not None and self.is_awaited(status) and _jobs(status, "failed"):
+            return Progress.JOB_FAILED
         picture = None if status is None else _picture(status)
         if picture != self._picture or (status is not None and not _is_settled(status)):
             self._picture, self.unchanged_since = picture, now
@@ -76,6 +79,10 @@ class Watch:
         return isinstance(generation, int) and isinstance(self._generation, int) and generation > self._generation
 
 
+def _jobs(status: Answer, progress: str) -> list[Answer]:
+    return [slot for slot in status.get("slots", ()) if slot.get("job") == progress]
+
+
 def _picture(status: Answer) -> object:
     keys = ("slot", "state", "node", "current", "reason")
     return [tuple(slot.get(key) for key in keys) for slot in status.get("slots", ())]
@@ -84,7 +91,7 @@ def _picture(status: Answer) -> object:
 def _is_settled(status: Answer) -> bool:
     """Whether nothing is under way: every slot stays as it is unless something from outside changes."""
     slots = status.get("slots", ())
-    states = [slot.get("state") for slot in slots if not _WAITING.search(str(slot.get("reason")))]
+    states = [slot.get("job") or slot.get("state") for slot in slots if not _WAITING.search(str(slot.get("reason")))]
     # Who waits for another slot is under way for as long as nothing is wrong with the others: a job may take long.
     return _SETTLED_STATES.issuperset(states) and (len(states) == len(slots) or not _TROUBLES.isdisjoint(states))
 
@@ -104,7 +111,7 @@ class ProgressLines:
 
     def update(self, status: Answer) -> None:
         for slot in status.get("slots", ()):
-            now = (slot.get("state"), slot.get("node_name"), slot.get("current"), slot.get("reason"))
+            now = (slot.get("job") or slot.get("state"), slot.get("node_name"), slot.get("current"), slot.get("reason"))
             if self._shown.get(slot.get("slot")) != now:
                 self._shown[slot.get("slot")] = now
                 reason = str(slot.get("reason") or "")
@@ -177,7 +184,14 @@ def wait_until_whole(
         raise _why_unknown(app, answer, unchanged_s)
     if not watch.is_awaited(answer):
         raise NotWhole(_what_runs_instead(app, generation, answer, progress))
-    raise NotWhole(_what_is_missing(app, answer, progress, clock() - started, way_back))
+    raise _not_whole(answer, _what_is_missing(app, answer, progress, clock() - started, way_back))
+
+
+def _not_whole(status: Answer, message: str) -> NotWhole:
+    for job in (*_jobs(status, "failed"), *_jobs(status, "failing")):
+        if job.get("exit_code") in range(1, 256):
+            return JobFailed(message, str(job.get("slot")), int(job["exit_code"]))
+    return NotWhole(message)
 
 
 def _ask(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
@@ -212,6 +226,8 @@ def _what_runs_instead(app: str, generation: object, status: Answer, progress: P
 def _what_is_missing(app: str, status: Answer, progress: Progress, waited_s: float, way_back: str) -> str:
     is_stuck = progress is Progress.STUCK
     why = f"nothing has changed for {SETTLE_S:.0f} s" if is_stuck else f"the time limit of {waited_s:.0f} s is over"
+    if progress is Progress.JOB_FAILED:
+        why = f"the job {_jobs(status, 'failed')[0].get('slot')} has failed"
     told = [f"  {line}" for line in render.missing(status)]
     told += ["What runs:", *(f"  {line}" for line in render.running(status)), *render.network_warnings(status)]
     lines = [f"{app} is not whole: {why}.", *map(wrapped, told)]

@@ -11,6 +11,7 @@ from gary.core.commands import forecast, networks, views
 from gary.core.commands.checks import check_not_expelled
 from gary.core.commands.command import Command, Json
 from gary.core.commands.data import notes_on
+from gary.core.commands.followers import with_followers
 from gary.core.commands.lookup import DeploymentLookup
 from gary.core.commands.names import listed
 from gary.core.commands.node import CommandedNode
@@ -110,7 +111,7 @@ class DeploymentCommands:
             hint = f"a job that has finished runs again when it is named: gary restart {state.name}/SERVICE"
             raise CommandError(ErrorCode.CONFLICT, f"nothing of {state.name} runs", hint)
         with _refusing_bad_specs():
-            spec = specs.restarted(state.spec, names, self._node.random_hex(MARK_SIZE_BYTES))
+            spec = specs.restarted(state.spec, with_followers(state.spec, names), self._node.random_hex(MARK_SIZE_BYTES))
             specs.encode(spec)
         self._write(deployment, spec, command)
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from gary import spec as specs
+from gary.core.commands import jobs
 from gary.core.commands.command import Json
 from gary.core.deployments.addresses import Guest
 from gary.core.deployments.assignment import (
@@ -23,6 +24,7 @@ from gary.core.deployments.assignment import (
     resilience,
     wanted_slots,
 )
+from gary.core.deployments.assignment import keeping as keeping_of
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.homes import home_of
 from gary.core.deployments.networks import is_internal
@@ -158,15 +160,21 @@ def _known(said: Any, kind: Any) -> Any:
 
 
 def is_whole(state: State, view: ClusterView) -> bool:
-    """Every wanted slot is kept, healthy and current, nobody keeps too much, and enough members hold the document."""
-    wanted = dict.fromkeys(wanted_slots(state, view))
+    """Every wanted slot is kept, healthy and current, nobody keeps too much, and enough members hold the document.
+
+    Jobs have completed.
+    """
+    wanted, to_complete = dict.fromkeys(wanted_slots(state, view)), jobs.names(state)
     for slot in wanted:
         live = live_promises(state, view, slot)
+        if not live and jobs.needs_no_keeper(state, keeping_of(state, view, slot)):
+            continue
         if (
             len(live) != 1
             or not is_believed_healthy(live[0], view)
             or not state.is_current(live[0])
             or live[0].yielding
+            or (service_of(slot) in to_complete and not jobs.has_completed(state, live[0]))
         ):
             return False
     surplus = any(
@@ -180,6 +188,8 @@ def condition(state: State, view: ClusterView) -> str:
     if is_whole(state, view):
         return "whole"
     for keeping in keepings_at_hand(state, view).values():
+        if jobs.needs_no_keeper(state, keeping):
+            continue
         if keeping.holder is None or keeping.holder.state is PromiseState.FAILING:
             return "degraded"
     return "converging"
@@ -189,7 +199,8 @@ def healthy_slots(state: State, view: ClusterView) -> list[Slot]:
     return [
         slot
         for slot, keeping in keepings_at_hand(state, view).items()
-        if keeping.holder is not None and is_believed_healthy(keeping.holder, view)
+        if (keeping.holder is not None and is_believed_healthy(keeping.holder, view))
+        or jobs.needs_no_keeper(state, keeping)
     ]
 
 
@@ -254,7 +265,14 @@ def status(
     holders = [keeping.holder for keeping in situation.values() if keeping.holder is not None]
     healthy = Counter(service_of(holder.slot) for holder in holders if is_believed_healthy(holder, view))
     updated = Counter(service_of(holder.slot) for holder in holders if state.is_current(holder))
-    slots = [_slot(state, slot, keeping, names, reports) for slot, keeping in situation.items()]
+    done = {slot for slot, keeping in situation.items() if jobs.needs_no_keeper(state, keeping)}
+    healthy.update(map(service_of, done))
+    updated.update(map(service_of, done))
+    to_complete = jobs.names(state)
+    slots = [
+        {**_slot(state, slot, keeping, names, reports), **jobs.progress(state, keeping, to_complete)}
+        for slot, keeping in situation.items()
+    ]
     slots += [
         _surplus(state, promise, names, reports)
         for promise in state.promises
@@ -297,7 +315,7 @@ def status(
             for node in sorted(state.holders, key=lambda node: (names(node), node))
         ],
         "operators": sorted(key.hex() for key in state.operators),
-        "missing": missing(situation, names, reports),
+        "missing": missing({slot: one for slot, one in situation.items() if slot not in done}, names, reports),
         "data": data(state, names, reports),
         "waiting": [
             {"node": node, "node_name": names(node), **said["waiting"]}
@@ -393,7 +411,7 @@ def _slot(state: State, slot: Slot, keeping: Keeping, names: Naming, reports: Ma
         "node": None,
         "node_name": None,
         "generation": None,
-        "current": False,
+        "current": jobs.needs_no_keeper(state, keeping),
         "reason": f"last kept by {', '.join(names(node) for node in keeping.lost)}" if keeping.lost else "",
         "restarts": 0,
         "container": None,

@@ -1,0 +1,56 @@
+"""How far the jobs of a deployment are. Pure.
+
+The promise of a job is healthy while it runs and when it has completed: that is what every version reads.
+"""
+
+from __future__ import annotations
+
+import re
+
+from gary.core.commands.command import Json
+from gary.core.deployments.assignment import Keeping
+from gary.core.deployments.reconciler import COMPLETED, ENDED
+from gary.core.deployments.state import Promise, PromiseState, State
+from gary.identity import service_of
+from gary.spec import Condition
+
+_EXIT_CODE = re.compile(rf"{ENDED} with code (\d{{1,3}})\b")
+
+
+def names(state: State) -> set[str]:
+    """The services that are meant to end. A restart policy does not tell: many servers have ``on-failure``."""
+    services = state.services.values()
+    awaited = {
+        one.service for service in services for one in service.depends_on if one.condition is Condition.COMPLETED
+    }
+    return awaited | {service.name for service in services if service.is_job}
+
+
+def has_completed(state: State, promise: Promise) -> bool:
+    """Whether the promised container has ended well, and for good."""
+    ending = state.ending(promise)
+    return promise.reason == COMPLETED if ending is None else not ending.reason
+
+
+def needs_no_keeper(state: State, keeping: Keeping) -> bool:
+    """Whether nobody keeps the slot, and nothing is missing: it has completed, and no data are away with its host."""
+    ending = state.last_endings.get(keeping.slot)
+    if ending is None or keeping.holder is not None or keeping.held or state.has_data(keeping.slot):
+        return False
+    return state.has_completed(keeping.slot, ending.node)
+
+
+def progress(state: State, keeping: Keeping, jobs: set[str]) -> Json:
+    """``job`` and ``exit_code`` of a slot in a status, where they apply. ``jobs``: see ``names``."""
+    promise = keeping.holder
+    if needs_no_keeper(state, keeping) or (promise is not None and has_completed(state, promise)):
+        return {"job": COMPLETED, "exit_code": 0}
+    if promise is None or service_of(promise.slot) not in jobs:
+        return {}
+    if promise.state is PromiseState.HEALTHY:
+        return {"job": "running"}
+    # What has failed at an earlier generation is about to be tried again.
+    if promise.state is not PromiseState.FAILING or promise.generation != state.effective:
+        return {}
+    code = _EXIT_CODE.match(promise.reason)
+    return {"job": "failed" if state.ending(promise) else "failing", "exit_code": int(code[1]) if code else None}
