@@ -1,6 +1,6 @@
 """The tour of ``docs/tour.md``, walked for real: ``python -m tests.docs_tour`` writes its transcript anew.
 
-The README shows some scenes of it.
+The README shows some scenes of it. Its second part, ``tests.docs_orders``, needs root and real engines.
 
 Agents on loopback ports stand for hosts; each is a process of its own, with the ``process`` runtime. Commands are those
 of the command line, given to each agent's own socket. In the transcript the loopback addresses are replaced by
@@ -31,6 +31,8 @@ from gary.cli.client import UnixConnection
 from gary.cli.demo.cluster import DemoAgent, DemoCluster, free_ports
 from gary.cli.demo.engines import ProcessEngine
 from gary.cli.key_file import VARIABLE
+from tests import docs_orders
+from tests.engines.engines import missing_for_engines
 
 REPOSITORY = Path(__file__).parents[1]
 README = REPOSITORY / "README.md"
@@ -304,6 +306,8 @@ def _fenced(scenes: Iterable[str]) -> str:
 
 
 def main() -> None:
+    if missing := missing_for_engines():
+        raise TourFailed(missing)
     with tour(at_terminal, 8080) as walked:
         scenes = list(walked.play())
     failed = [scene.text for scene in scenes if scene.exit_code]
@@ -311,6 +315,7 @@ def main() -> None:
         raise TourFailed("\n".join(failed))
     page = with_block(PAGE.read_text(encoding="utf-8"), TRANSCRIPT, _fenced(scene.text for scene in scenes))
     page = with_block(page, FILE, f"```yaml\n{SAMPLE.read_text(encoding='utf-8')}```\n")
+    page = with_block(page, "orders", _fenced(docs_orders.scenes()))
     PAGE.write_text(page, encoding="utf-8")
     README.write_text(with_block(README.read_text(encoding="utf-8"), TRANSCRIPT, glimpse(page)), encoding="utf-8")
 

@@ -27,6 +27,7 @@ from urllib.parse import quote, urlencode
 from tests.engines.namespaces import Machine, Process, Switch, workspace
 
 IMAGE = "busybox:gary"
+POSTGRES_UID = 101
 START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 20.0
 NEEDED_PROGRAMS = ("dockerd", "containerd", "iptables", "ip", "busybox", "nsenter", "unshare")
@@ -289,7 +290,8 @@ def image_archive(*installed: str) -> bytes:
             link.type, link.linkname, link.mode = tarfile.SYMTYPE, "busybox", 0o777
             archive.addfile(link)
         users = b"root:x:0:0:root:/:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/sh\n"
-        groups = b"root:x:0:\nnobody:x:65534:\n"
+        users += f"postgres:x:{POSTGRES_UID}:65534:postgres:/:/bin/sh\n".encode()
+        groups = b"root:x:0:\nnobody:x:65534:\nnogroup:x:65534:\n"
         for name, lines in (("passwd", users), ("group", groups)):
             entry = tarfile.TarInfo(f"etc/{name}")
             entry.size, entry.mode = len(lines), 0o644

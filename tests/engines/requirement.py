@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import platform
 import shutil
+import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -28,6 +29,14 @@ def require_programs(*names: str) -> None:
     """Likewise where servers are missing that the tests' containers run; each has a Debian package of its name."""
     missing = [name for name in names if shutil.which(name) is None]
     _require(f"not installed: {', '.join(missing)}" if missing else "")
+
+
+def require_packages(*names: str) -> None:
+    """Likewise where packages of Debian are missing."""
+    _require("" if shutil.which("dpkg-query") else "this is no Debian")
+    asked = subprocess.run(["dpkg-query", "--status", *names], capture_output=True, text=True, check=False)
+    are_there = asked.stdout.count(" ok installed\n") == len(names)
+    _require("" if are_there else f"not all of these are installed: {' '.join(names)}")
 
 
 def require_compilers() -> None:

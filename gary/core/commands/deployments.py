@@ -111,7 +111,9 @@ class DeploymentCommands:
             hint = f"a job that has finished runs again when it is named: gary restart {state.name}/SERVICE"
             raise CommandError(ErrorCode.CONFLICT, f"nothing of {state.name} runs", hint)
         with _refusing_bad_specs():
-            spec = specs.restarted(state.spec, with_followers(state.spec, names), self._node.random_hex(MARK_SIZE_BYTES))
+            spec = specs.restarted(
+                state.spec, with_followers(state.spec, names), self._node.random_hex(MARK_SIZE_BYTES)
+            )
             specs.encode(spec)
         self._write(deployment, spec, command)
 

@@ -1,0 +1,44 @@
+"""Takes orders into PostgreSQL and counts visits in Redis. Run as a program, it makes its table."""
+
+from contextlib import closing
+
+import psycopg2
+import redis
+
+TIMEOUT_S = 2
+
+
+def query(statement, *values):
+    with closing(psycopg2.connect(connect_timeout=TIMEOUT_S)) as database, database, database.cursor() as cursor:
+        cursor.execute(statement, values)
+        return [row[0] for row in cursor] if cursor.description else []
+
+
+def answer(method, path):
+    match method, path.strip("/").split("/"):
+        case "GET", ["health"]:
+            return "200 OK", "well"
+        case "GET", ["visits"]:
+            return "200 OK", f"visit {redis.Redis('cache', socket_timeout=TIMEOUT_S).incr('visits')}"
+        case "GET", ["orders"]:
+            return "200 OK", " ".join(query("select item from orders order by id"))
+        case "PUT", ["orders", item]:
+            query("insert into orders (item) values (%s) on conflict do nothing", item)
+            return "200 OK", f"ordered {item}"
+    return "404 Not Found", "there is no such page"
+
+
+def application(request, respond):
+    try:
+        status, text = answer(request["REQUEST_METHOD"], request["PATH_INFO"])
+    except psycopg2.OperationalError:
+        status, text = "503 Service Unavailable", "the database is away"
+    except redis.RedisError:
+        status, text = "503 Service Unavailable", "the cache is away"
+    respond(status, [("Content-Type", "text/plain")])
+    return [f"{text}\n".encode()]
+
+
+if __name__ == "__main__":
+    query("create table if not exists orders (id serial primary key, item text unique)")
+    query("create table if not exists migrations (at timestamptz); insert into migrations values (now())")

@@ -1,0 +1,39 @@
+"""The second part of the tour: ``docs/orders`` on three hosts with real engines, of which the database's dies."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from tests.engines.hosts import cluster
+from tests.engines.orders import COMPOSE_FILE, Orders
+
+
+def scenes() -> Iterator[str]:
+    with cluster(3) as hosts:
+        orders = Orders(hosts)
+        yield _gary(orders, "deploy", str(COMPOSE_FILE))
+        yield _curl(orders, "PUT", "/orders/tea", "ordered")
+        home = orders.host_of("db/1")
+        home.power_off()
+        orders.settle(held="db/1")
+        yield f"# {home}, which has the database, loses its power"
+        yield _gary(orders, "status", "orders")
+        yield _curl(orders, "GET", "/visits", "visit")
+        yield _curl(orders, "GET", "/orders", "the database is away")
+        orders.bring_back(home)
+        yield f"# {home} is back"
+        yield _curl(orders, "GET", "/orders", "tea")
+
+
+def _gary(orders: Orders, *words: str) -> str:
+    host = orders.live[0]
+    done = host.agent.run(*words)
+    assert done.exit_code == 0, done.talk
+    text = f"{host}$ gary {' '.join(words)}\n{done.talk}{done.output}".replace(f"{COMPOSE_FILE.parent}/", "")
+    return re.sub(r" +$", "", text, flags=re.MULTILINE).rstrip()
+
+
+def _curl(orders: Orders, method: str, path: str, beginning: str) -> str:
+    option = "" if method == "GET" else f"-X {method} "
+    return f"{orders.live[0]}$ curl {option}{orders.url(path)}\n{orders.answer(method, path, beginning)}"

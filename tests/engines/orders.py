@@ -1,0 +1,107 @@
+"""The application of ``docs/orders`` on three hosts, with an image made of the Debian packages that are installed."""
+
+from __future__ import annotations
+
+import io
+import re
+import tarfile
+from pathlib import Path
+from typing import Any
+
+from tests.engines.engines import POSTGRES_UID, image_archive
+from tests.engines.hosts import Cluster, Host, in_parallel
+from tests.engines.namespaces import address, run
+from tests.engines.requirement import postgresql, require_packages
+
+DIRECTORY = Path(__file__).parents[2] / "docs" / "orders"
+COMPOSE_FILE = DIRECTORY / "compose.yaml"
+IMAGE = "orders:1"
+PORT = 8080
+PATIENCE_S = 120.0
+SERVERS = ("app/1", "app/2", "cache/1", "db/1", "web/1")
+
+_PYTHON = Path("/usr/bin/python3")
+_MODULES = "gunicorn psycopg2 redis async_timeout deprecated wrapt packaging pkg_resources"
+
+
+def archive() -> bytes:
+    """The image's root file system."""
+    require_packages("nginx", "gunicorn", "python3-psycopg2", "python3-redis", "redis-server", "curl")
+    programs = ("nginx", "redis-server", "redis-cli", "/usr/bin/gunicorn", *postgresql(), *_python())
+    buffer = io.BytesIO(image_archive(*programs))
+    with tarfile.open(fileobj=buffer, mode="a") as image:
+        for name in ("run", "srv", "var/lib/nginx", "var/log/nginx", "var/lib/postgresql"):
+            entry = tarfile.TarInfo(name)
+            entry.type, entry.mode, entry.uid = tarfile.DIRTYPE, 0o755, POSTGRES_UID if "postgresql" in name else 0
+            image.addfile(entry)
+        program, entry = (DIRECTORY / "orders.py").read_bytes(), tarfile.TarInfo("srv/orders.py")
+        entry.size = len(program)
+        image.addfile(entry, io.BytesIO(program))
+    return buffer.getvalue()
+
+
+def _python() -> list[str]:
+    """The paths of Debian's Python, of the application's modules, and of the libraries that these load."""
+    standard = Path("/usr/lib") / _PYTHON.resolve().name
+    paths = [path for path in standard.iterdir() if not path.name.startswith(("config-", "test", "sitecustomize"))]
+    paths += [path for name in _MODULES.split() for path in Path("/usr/lib/python3/dist-packages").glob(f"{name}*")]
+    loaded = run(["ldd", *(str(extension) for path in paths for extension in path.glob("*.so"))])
+    return [str(_PYTHON), *map(str, paths), *set(re.findall(r"=> (/\S+)", loaded))]
+
+
+class Orders:
+    """Three hosts with agents and the image. Nothing is deployed yet."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        image = archive()
+        in_parallel(lambda host: host.engine.import_image(image, IMAGE), cluster.hosts[:3])
+        self._cluster = cluster
+        self.hosts = cluster.start_agents(3)
+
+    @property
+    def live(self) -> list[Host]:
+        return [host for host in self.hosts if host.is_on]
+
+    def slots(self) -> dict[str, Any]:
+        return {slot["slot"]: slot for slot in self.live[0].agent.ask("/v1/deployments/orders")["slots"]}
+
+    def host_of(self, slot: str) -> Host:
+        name = self.slots()[slot]["node_name"]
+        return next(host for host in self.hosts if host.name == name)
+
+    def url(self, path: str) -> str:
+        return f"{address(self.live[-1].number)}:{PORT}{path}"
+
+    def answer(self, method: str, path: str, beginning: str) -> str:
+        """Ask one host from another until the answer has this ``beginning``."""
+
+        def ask() -> str:
+            line = f"curl --silent --noproxy '*' --max-time 3 -X {method} {self.url(path)} || true"
+            said = self.live[0].machine.run(["sh", "-c", line]).strip()
+            return said if said.startswith(beginning) else ""
+
+        return self._cluster.eventually(ask, PATIENCE_S, f"{method} {path} answers {beginning!r}")
+
+    def settle(self, *, held: str = "") -> None:
+        """Wait until live hosts keep every slot well, but for the one that is ``held``, and run nothing else."""
+        names = {host.name for host in self.live}
+
+        def is_settled() -> bool:
+            slots = self.slots()
+            if held and slots.pop(held)["state"] != "held":
+                return False
+            are_kept = all(slot["state"] == "healthy" and slot["node_name"] in names for slot in slots.values())
+            return are_kept and self._cluster.each_once(set(SERVERS) - {held}, self.live)
+
+        self._cluster.eventually(is_settled, PATIENCE_S, f"all runs on {sorted(names)}; held: {held or 'nothing'}")
+
+    def bring_back(self, host: Host) -> None:
+        host.power_on()
+        host.agent.start()
+
+        def is_whole() -> bool:
+            said = [one.agent.ask("/v1/deployments/orders") for one in self.hosts]
+            return all((one["state"], one["resilience"]["have"]) == ("whole", len(self.hosts)) for one in said)
+
+        self._cluster.eventually(is_whole, PATIENCE_S, f"{host} is back")
+        self.settle()

@@ -1,0 +1,110 @@
+"""Whole agents in virtual time: ``gary deploy`` waits for what is meant to end, and ends as that did."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+import typer
+
+from gary.cli import render
+from gary.cli.exits import reports_errors
+from gary.cli.progress import SETTLE_S, wait_until_whole
+from gary.compose import load
+from gary.runtime.memory import Behaviour
+from simulations.cluster import Cluster
+from tests.simulations.support import cluster_of
+
+JOB = "job: {image: job, deploy: {mode: replicated-job, replicas: 2}}"
+ONCE = "job: {image: job, restart: 'no', deploy: {mode: replicated-job}}"
+EVERYWHERE = "job: {image: job, deploy: {mode: global-job}}"
+AWAITED = "job: {image: job}, web: {image: web, depends_on: {job: {condition: service_completed_successfully}}}"
+
+
+class Operator:
+    """Gives commands as the command line does."""
+
+    def __init__(self, ends_after_s: float = 2.0, exit_code: int = 0) -> None:
+        self.cluster: Cluster = cluster_of(3, 1, has_private_networks=True)
+        self.let_jobs_end(ends_after_s, exit_code)
+
+    def let_jobs_end(self, after_s: float, exit_code: int) -> None:
+        for host in self.cluster.hosts:
+            host.engine.behave("job", Behaviour(ends_after_s=after_s, exit_code=exit_code))
+
+    def call(self, operation: str, **arguments: Any) -> Any:
+        return self.cluster.answer(self.cluster.live()[0], operation, {"app": "shop", **arguments})
+
+    def deploy(self, services: str) -> int:
+        """The exit code."""
+        cluster, spec = self.cluster, load(None, {}, text=f"{{name: shop, services: {{{services}}}}}")
+        assert cluster.deploy(cluster.live()[0], spec).error is None
+        wait, generation = reports_errors(wait_until_whole), self.call("status")["generation"]
+        try:
+            wait(self, "shop", generation, 300.0, clock=lambda: cluster.clock.now, sleep=cluster.run)
+        except typer.Exit as ended:
+            return ended.exit_code
+        return 0
+
+    def shown(self) -> list[str]:
+        return [render.slot_line(slot).split()[1].rstrip(":") for slot in self.call("status")["slots"]]
+
+    def starts(self) -> set[tuple[str, float]]:
+        now = self.cluster.clock.now
+        return {(one.labels.slot, one.started_at_s) for host in self.cluster.hosts for one in host.engine.present(now)}
+
+
+@pytest.mark.parametrize(("services", "count"), [(JOB, 2), (EVERYWHERE, 3)])
+def test_a_deploy_waits_for_jobs_that_take_long(services: str, count: int) -> None:
+    operator = Operator(2 * SETTLE_S)
+    assert operator.deploy(services) == 0
+    assert operator.shown() == ["completed"] * count
+    assert {(slot["state"], slot["reason"]) for slot in operator.call("status")["slots"]} == {("healthy", "completed")}
+
+
+@pytest.mark.parametrize("services", [ONCE, AWAITED, JOB])
+def test_a_deploy_ends_with_the_code_of_a_job_and_the_next_one_tries_again(services: str) -> None:
+    operator = Operator(exit_code=42)
+    assert operator.deploy(services) == 42
+    operator.let_jobs_end(2.0, 0)
+    assert operator.deploy(services) == 0
+
+
+def test_a_restart_policy_alone_makes_no_deploy_wait_for_an_end() -> None:
+    operator = Operator(20.0)
+    assert operator.deploy("job: {image: job, restart: on-failure}") == 0
+    assert operator.shown() == ["healthy"]
+    operator.cluster.run(25.0)
+    assert operator.shown() == ["completed"]
+
+
+@pytest.mark.parametrize("services", [JOB, EVERYWHERE, JOB.replace("2", "3, placement: {max_replicas_per_node: 1}")])
+def test_jobs_stay_completed_while_each_host_dies_and_returns(services: str) -> None:
+    operator = Operator()
+    assert operator.deploy(services) == 0
+    cluster, before = operator.cluster, operator.starts()
+    for host in cluster.hosts:
+        for change in (cluster.kill, cluster.start):
+            change(host)
+            cluster.run(30.0)
+            status = operator.call("status")
+            assert (status["state"], render.missing(status), set(operator.shown())) == ("whole", [], {"completed"})
+            assert operator.starts() <= before
+
+
+def test_a_restart_takes_along_those_that_depend_on_it_with_restart() -> None:
+    operator = Operator()
+    services = """
+        db: {image: db}, other: {image: other, depends_on: [db]},
+        app: {image: app, depends_on: {db: {restart: true}}}, web: {image: web, depends_on: {app: {restart: true}}}
+    """
+    assert operator.deploy(services) == 0
+    for _ in range(2):
+        before = operator.starts()
+        operator.call("restart", service="db")
+        operator.cluster.run(20.0)
+        assert [slot for slot, _ in sorted(operator.starts() - before, key=lambda one: one[1])] == [
+            "db/1",
+            "app/1",
+            "web/1",
+        ]
