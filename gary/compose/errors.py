@@ -9,12 +9,16 @@ from typing import TypeVar
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where something stands in a file. ``line`` and ``column`` count from 1; 0 is the file as a whole."""
+    """Where something stands in a file. ``line`` and ``column`` count from 1; 0 is the file as a whole.
+
+    ``directory``: where relative paths that stand here begin; empty: in the application's directory.
+    """
 
     file: str
     line: int
     column: int
     key: str
+    directory: str = ""
 
 
 @dataclass(frozen=True, slots=True)
