@@ -54,6 +54,11 @@ def deployment_id(pseudonym: Pseudonym, secret: bytes) -> DeploymentId:
     return hashlib.blake2b(pseudonym.encode(), key=secret, digest_size=16).hexdigest()
 
 
+def plain_name(written: str) -> str:
+    """What Gary calls a service or a network that a Compose file calls ``written``."""
+    return written.lower().replace(".", "-").lstrip("_-") or written
+
+
 def service_of(slot: Slot) -> str:
     return slot.partition("/")[0]
 

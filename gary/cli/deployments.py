@@ -8,7 +8,7 @@ import os
 import shlex
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -23,7 +23,6 @@ from gary.errors import CommandError, ErrorCode
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
-    from gary.spec import Spec
 
 WAIT_TIMEOUT_S = 300.0
 MAY_BE_DONE = "it may have been done all the same"
@@ -37,7 +36,10 @@ Timeout = Annotated[
 def add_to(app: typer.Typer) -> None:
     app.command(
         epilog=example(
-            "gary deploy app.yaml", "gary deploy app.yaml --dry-run", "gary deploy app.yaml --name shop-test"
+            "gary deploy",
+            "gary deploy app.yaml --dry-run",
+            "gary deploy app.yaml --name shop-test",
+            "gary deploy -f compose.yaml -f production.yaml --profile metrics",
         )
     )(deploy)
     app.command(epilog=example("gary ps"))(ps)
@@ -54,7 +56,22 @@ def add_to(app: typer.Typer) -> None:
 @reports_errors
 def deploy(
     context: typer.Context,
-    file: Annotated[Path, typer.Argument(metavar="FILE", help="A Compose file; - is standard input.")],
+    file: Annotated[
+        Path | None,
+        typer.Argument(
+            metavar="[FILE]",
+            help="A Compose file; - is standard input. Default: those that docker compose would take here.",
+            show_default=False,
+        ),
+    ] = None,
+    files: Annotated[
+        list[Path] | None,
+        typer.Option("--file", "-f", metavar="FILE", help="A Compose file, laid over those before it; repeatable."),
+    ] = None,
+    profiles: Annotated[
+        list[str] | None,
+        typer.Option("--profile", metavar="PROFILE", help="Run the services of this profile, too; repeatable."),
+    ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Say what would change, and change nothing.")] = False,
     detach: Annotated[
         bool, typer.Option("--detach", "-d", help="End as soon as the deployment is durable on enough nodes.")
@@ -79,9 +96,11 @@ def deploy(
     as_json: AsJson = False,
 ) -> None:
     """Run a Compose file on the cluster, or update what runs."""
+    from gary.cli.compose_files import Choice, chosen_spec
     from gary.spec import to_json
 
-    spec = _load(file, name, tuple(env_files or ()))
+    choice = Choice(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
+    spec = chosen_spec(choice, client(context))
     body = {"spec": to_json(spec), "dry_run": dry_run, "replace": replace}
     if no_way_back:
         body["no_way_back"] = True  # Left out otherwise: an agent that is not upgraded yet would refuse it.
@@ -92,7 +111,7 @@ def deploy(
     if answer.get("waits_for"):
         _wait_for_upgrade(answer, detach=detach)
     elif not dry_run and not detach:
-        again = shlex.join(["gary", "deploy", str(file), *_flags(name, env_files or [], replace=replace)])
+        again = shlex.join(["gary", "deploy", *choice.words(), *(["--replace"] if replace else [])])
         way = "To change it, mend the file" if answer.get("created") else "To go back, deploy the file as it was before"
         _wait(client(context), answer, timeout_s, as_json, f"{way}: {again}")
     else:
@@ -315,45 +334,6 @@ def _ask_about(agent: Client, operation: str, app: str | None) -> Answer:
     name = application(agent, app)
     with telling_services_apart(agent, name, f"gary {operation} APP"):
         return agent.call(operation, app=name)
-
-
-def _flags(name: str | None, env_files: list[Path], *, replace: bool) -> list[str]:
-    """What a deploy has to say again to mean the same application."""
-    flags = [word for file in env_files for word in ("--env-file", str(file))]
-    return flags + (["--name", name] if name else []) + (["--replace"] if replace else [])
-
-
-def _load(file: Path, name: str | None, env_files: tuple[Path, ...]) -> Spec:
-    """The spec in ``file`` (``-``: standard input); every error in it at once, as ``BadInput``."""
-    from gary.compose import ComposeErrors, load
-
-    piped = str(file) == "-"
-    try:
-        return load(
-            None if piped else file,
-            _environment(env_files),
-            text=sys.stdin.buffer.read() if piped else None,
-            name=name,
-            warn=lambda warning: say(f"warning: {warning}"),
-        )
-    except ComposeErrors as errors:
-        count = len(errors.errors)
-        message = f"{file} has {count} error{'s' if count > 1 else ''}; nothing was deployed"
-        raise BadInput(message, tuple(str(error) for error in errors.errors)) from errors
-
-
-def _environment(env_files: tuple[Path, ...]) -> Mapping[str, str]:
-    """The variables in ``env_files``, of which the last one wins; those of this process win over all of them."""
-    from gary.compose.dotenv import read_dotenv
-    from gary.compose.errors import Place, Problems
-
-    problems = Problems()
-    found: dict[str, str] = {}
-    for file in env_files:
-        known = {**found, **os.environ}
-        found |= read_dotenv(file, known.get, problems, Place(str(file), 0, 0, ""))
-    problems.check()
-    return {**found, **os.environ}
 
 
 def _tell_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:

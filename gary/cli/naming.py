@@ -18,7 +18,7 @@ def application(agent: Client, typed: str | None) -> str:
     """The name that was typed, else that of the only application in view. Raises ``BadInput`` if there is no such."""
     if typed is not None:
         return typed.lower()
-    names = _applications(agent)
+    names = applications(agent)
     if not names:
         raise BadInput("no application is in view", hint="'gary deploy FILE' runs one")
     if len(names) > 1:
@@ -28,7 +28,7 @@ def application(agent: Client, typed: str | None) -> str:
 
 def owners(agent: Client, service: str) -> list[str]:
     """The applications that have a service of that name; none if an application itself is called so."""
-    names = _applications(agent)
+    names = applications(agent)
     if service in names or len(names) > SEARCHED_MAX:
         return []
     return [name for name in names if service in (row["name"] for row in brief_status(agent, name)["services"])]
@@ -55,5 +55,5 @@ def telling_services_apart(agent: Client, name: str, command: str) -> Iterator[N
         raise CommandError(error.code, error.message, hint) from error
 
 
-def _applications(agent: Client) -> list[str]:
+def applications(agent: Client) -> list[str]:
     return [row["name"] for row in agent.call("ps").get("deployments", ()) if not row.get("network")]

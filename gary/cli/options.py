@@ -11,6 +11,7 @@ from gary.cli.client import Client
 from gary.cli.exits import BadInput
 from gary.cli.key_file import default_key_file
 from gary.config import default_socket
+from gary.identity import plain_name
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print the agent's answer as JSON.")]
 App = Annotated[str, typer.Argument(metavar="APP", help="The deployment's name.")]
@@ -35,7 +36,7 @@ def split_slot(text: str) -> tuple[str, str]:
     app, slash, slot = text.partition("/")
     if not app or not slash or slot.count("/") != 1 or slot.startswith("/") or slot.endswith("/"):
         raise BadInput(f"{text!r} is not APP/SERVICE/INDEX, such as shop/web/1")
-    return app, slot
+    return app, plain_name(slot)
 
 
 def split_source(text: str) -> tuple[str, str | None, str | None]:
@@ -45,7 +46,7 @@ def split_source(text: str) -> tuple[str, str | None, str | None]:
         raise BadInput(f"{text!r} is not APP, APP/SERVICE or APP/SERVICE/INDEX")
     app, service, index = (*parts, None, None)[:3]
     assert app is not None
-    return app, service, index
+    return app, service and plain_name(service), index
 
 
 def split_replicas(texts: list[str]) -> dict[str, int]:
@@ -55,6 +56,7 @@ def split_replicas(texts: list[str]) -> dict[str, int]:
         service, equals, count = text.partition("=")
         if not service or not equals or not (count.isascii() and count.isdigit() and len(count) < 7):
             raise BadInput(f"{text!r} is not SERVICE=N, such as web=3")
+        service = plain_name(service)
         if service in replicas:
             raise BadInput(f"the service {service!r} is given twice")
         replicas[service] = int(count)

@@ -15,10 +15,12 @@ The JSON schema knows types and names, but no lines, no short syntaxes and no re
 events by PyYAML (``tree``), which keeps the place of every key; variables are replaced as Compose does
 (``interpolation``, ``dotenv``); one table says of each key of the specification whether it is honoured (``keys``); and
 each value is read by the rules of the specification (``values``, ``mounts``, ``service``). Scalars keep the text that
-the file shows: ``1.10`` stays ``1.10``, where Compose makes it ``1.1``.
+the file shows: ``1.10`` stays ``1.10``, where Compose makes it ``1.1``. Several files become one tree before any
+key is read (``sources``, ``assembly``, ``merge``).
 """
 
-from gary.compose.application import default_name, load
+from gary.compose.application import Application, default_name, load, read
 from gary.compose.errors import ComposeError, ComposeErrors
+from gary.compose.sources import Source
 
-__all__ = ["ComposeError", "ComposeErrors", "default_name", "load"]
+__all__ = ["Application", "ComposeError", "ComposeErrors", "Source", "default_name", "load", "read"]

@@ -1,25 +1,27 @@
-"""A Compose file from its bytes to a ``Spec``: the whole way, with everything that is wrong told at once."""
+"""Compose files from their bytes to a ``Spec``: the whole way, with everything that is wrong told at once."""
 
 from __future__ import annotations
 
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path, PurePath
 
 from gary.compose import keys, values
+from gary.compose.assembly import Assembly
 from gary.compose.dependencies import with_dependencies
-from gary.compose.dotenv import read_dotenv
-from gary.compose.encoding import decoded
-from gary.compose.errors import ComposeError, ComposeErrors, Place, Problems, Wrong, problem
+from gary.compose.errors import ComposeError, ComposeErrors, Place, Problems, Tell, Wrong, problem
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_volumes, table_of
+from gary.compose.names import WRITTEN_NAME_RULE, also_called, with_plain_names
 from gary.compose.networks import Names, check_together, is_special, read_networks
 from gary.compose.readers import host_path, is_null, parsed, table, texts
 from gary.compose.readers import text as text_of
 from gary.compose.service import Surroundings, read_service
-from gary.compose.tree import Entry, Node, Table, Text, parse
+from gary.compose.slips import explained
+from gary.compose.sources import Source, default_env_files, variables
+from gary.compose.tree import Entry, Node, Table
 from gary.spec import Network, Service, Spec, SpecError, from_json, to_json
 from gary.spec.limits import (
     NAME,
@@ -28,10 +30,19 @@ from gary.spec.limits import (
     RESILIENCE_DEFAULT,
     RESILIENCE_MAX,
     SERVICES_MAX,
-    SIZE_BYTES_MAX,
 )
 
 Warn = Callable[[ComposeError], None]
+
+_NAME_VARIABLE = "COMPOSE_PROJECT_NAME"
+
+
+@dataclass(frozen=True, slots=True)
+class Application:
+    """``own_name``: what its files or their directory call it; the spec may have been given another name."""
+
+    spec: Spec
+    own_name: str
 
 
 def load(
@@ -50,65 +61,53 @@ def load(
     ``env_files``, fill in variables. ``name`` overrides the application's name. ``warn`` hears of what is odd and no
     error. Raises ``ComposeErrors`` with all that is wrong.
     """
-    file = path if path is not None else Path("compose.yaml")
-    shown = str(path) if path is not None else "<input>"
-    directory = file.absolute().parent
+    outside = os.environ if environment is None else environment
+    return read([Source(path, text)], outside.get, name=name, env_files=env_files, warn=warn).spec
+
+
+def read(
+    sources: Sequence[Source],
+    environment: Lookup,
+    *,
+    name: str | None = None,
+    env_files: Sequence[Path] = (),
+    profiles: Sequence[str] = (),
+    warn: Warn = lambda warning: None,
+) -> Application:
+    """As ``load``, for files of which each is laid over those before it. ``profiles`` go before COMPOSE_PROFILES."""
+    directory = next((source.path for source in sources if source.path), Path("-")).absolute().parent
     problems = Problems()
+    assembly = Assembly(directory, problems, _once(warn))
     try:
-        source = _source(file, shown, text)
-        outside = os.environ if environment is None else environment
-        lookup = _variables(directory, outside, env_files, shown, problems)
-        tree = _tree(source, shown, lookup, problems, warn)
-        spec = _application(tree, directory, lookup, name, problems, warn)
+        given = variables(environment, env_files or default_env_files(directory), problems)
+        own_name = _own_name(assembly.name(sources, given), directory, problems)
+        chosen = _name(name, given(_NAME_VARIABLE), own_name, sources[0], problems)
+
+        def lookup(variable: str) -> str | None:
+            return (given(variable) or chosen) if variable == _NAME_VARIABLE else given(variable)
+
+        tree, renamed = with_plain_names(assembly.tree(sources, lookup), problems, assembly.warn)
+        asked = profiles or [one.strip() for one in (lookup("COMPOSE_PROFILES") or "").split(",")]
+        left_out = _left_out(tree.entries, set(asked), problems, warn)
+        spec = _application(chosen, tree, assembly, lookup, left_out, renamed)
     except Wrong as wrong:
         problems.add(wrong.place, wrong.reason, wrong.hint)
-        raise ComposeErrors(problems.errors) from wrong
-    problems.check()
-    return _canonical(spec, tree)
+        raise ComposeErrors(explained(problems.errors, assembly.texts)) from wrong
+    if problems.errors:
+        raise ComposeErrors(explained(problems.errors, assembly.texts))
+    return Application(_canonical(spec, tree), own_name)
 
 
 def default_name(directory: Path) -> str:
     """The name that Compose gives to an application in ``directory``; empty if nothing of that can be used."""
-    return re.sub(r"[^a-z0-9_-]", "", directory.name.lower()).lstrip("_-")[:63]
+    return _normalised(Path(os.path.normpath(directory)).name)[:63]
 
 
-def _source(file: Path, shown: str, data: str | bytes | None) -> str:
-    top = Place(shown, 0, 0, "")
-    if data is None:
-        try:
-            with file.open("rb") as stream:
-                data = stream.read(SIZE_BYTES_MAX + 1)
-        except (OSError, ValueError) as error:
-            reason = getattr(error, "strerror", None) or error
-            raise Wrong(top, f"cannot be read: {reason}") from error
-    if len(data) > SIZE_BYTES_MAX:
-        raise Wrong(top, f"is larger than {SIZE_BYTES_MAX} bytes")
-    if isinstance(data, str):
-        return data
-    try:
-        return decoded(data)
-    except UnicodeDecodeError as error:
-        before = data[: error.start]
-        place = Place(shown, before.count(b"\n") + 1, len(before) - before.rfind(b"\n"), "")
-        raise Wrong(place, "is not UTF-8 text") from error
+def _normalised(name: str) -> str:
+    return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
 
 
-def _variables(
-    directory: Path, environment: Mapping[str, str], env_files: Sequence[Path], shown: str, problems: Problems
-) -> Lookup:
-    beside = directory / ".env"
-    own: dict[str, str] = {}
-
-    def lookup(name: str) -> str | None:
-        value = environment.get(name)
-        return own.get(name) if value is None else value
-
-    for file in env_files or ((beside,) if beside.is_file() else ()):
-        own |= read_dotenv(file, lookup, problems, Place(shown, 0, 0, ""))
-    return lookup
-
-
-def _once(warn: Warn) -> Callable[[Place, str], None]:
+def _once(warn: Warn) -> Tell:
     """Tells each reason where it is first met."""
     told: set[str] = set()
 
@@ -120,43 +119,35 @@ def _once(warn: Warn) -> Callable[[Place, str], None]:
     return warn_once
 
 
-def _tree(source: str, shown: str, lookup: Lookup, problems: Problems, warn: Warn) -> Table:
-    node = parse(source, shown, lookup, problems, _once(warn))
-    if not isinstance(node, Table):
-        empty = isinstance(node, Text) and node.null
-        raise Wrong(node.place, "is empty" if empty else "is no Compose file: it must be a mapping with services")
-    return node
-
-
 def _application(
-    tree: Table, directory: Path, lookup: Lookup, name: str | None, problems: Problems, warn: Warn
+    name: str, tree: Table, assembly: Assembly, lookup: Lookup, left_out: frozenset[str], renamed: Mapping[str, str]
 ) -> Spec:
+    directory, problems, warn = assembly.directory, assembly.problems, assembly.warn
     entries = keys.honoured(tree, keys.TOP, problems)
     if "version" in entries:
-        warn(problem(entries["version"].place, "has no effect; Compose calls it obsolete"))
+        warn(entries["version"].place, "has no effect; Compose calls it obsolete")
     volumes: dict[str, str] = {}
     if "volumes" in entries and not is_null(entries["volumes"].value):
         volumes = problems.read(lambda node: read_volumes(node, problems), entries["volumes"].value, volumes)
     networks: dict[str, Network] = {}
     if "networks" in entries:
-        networks = problems.read(lambda node: read_networks(node, problems), entries["networks"].value, networks)
+        networks = problems.read(lambda node: read_networks(node, problems, warn), entries["networks"].value, networks)
     gary = table_of(entries["x-gary"].value, keys.X_GARY, problems) if "x-gary" in entries else {}
     resilience = RESILIENCE_DEFAULT
     if "resilience" in gary:
         reader = parsed(lambda written: values.integer(written, 1, RESILIENCE_MAX))
         resilience = problems.read(reader, gary["resilience"].value, resilience)
     everywhere = _everywhere(gary, directory, volumes, problems)
-    left_out = _left_out(entries, lookup, problems, warn)
     names = Names((), networks)
-    around = Surroundings(directory, lookup, volumes, tuple(everywhere), names, problems, _once(warn))
-    services = _services(entries, left_out, tree, around)
+    around = Surroundings(directory, lookup, volumes, tuple(everywhere), names, problems, warn)
+    services = _services(entries, left_out, tree, around, renamed, assembly.lookups)
     used = {source for service in services for source in service.same_everywhere}
     for source, place in everywhere.items():
         if not left_out and not any(PurePath(one).is_relative_to(source) for one in used):
             problems.add(place, f"names {source[:64]!r}, which no service mounts", "Write it as the services do")
     joined = {network for service in services for network in service.networks}
     special = tuple(networks[one] for one in sorted(joined & networks.keys()) if is_special(networks[one]))
-    spec = Spec(_name(entries, directory, name, tree.place, problems), services, resilience, special)
+    spec = Spec(name, services, resilience, special)
     check_together(spec, tree, problems)
     return spec
 
@@ -179,10 +170,9 @@ def _everywhere(
     return dict(problems.read(lambda node: texts(node, problems, source), gary["same_everywhere"].value, ()))
 
 
-def _left_out(entries: Mapping[str, Entry], lookup: Lookup, problems: Problems, warn: Warn) -> frozenset[str]:
+def _left_out(entries: Mapping[str, Entry], asked: set[str], problems: Problems, warn: Warn) -> frozenset[str]:
     """The services that have profiles, of which none is asked for."""
     services = entries["services"].value if "services" in entries else None
-    asked = {name.strip() for name in (lookup("COMPOSE_PROFILES") or "").split(",")}
     found = set()
     for name, entry in services.entries.items() if isinstance(services, Table) else ():
         profiles = entry.value.entries.get("profiles") if isinstance(entry.value, Table) else None
@@ -191,12 +181,17 @@ def _left_out(entries: Mapping[str, Entry], lookup: Lookup, problems: Problems, 
         own = problems.read(lambda node: texts(node, problems, text_of), profiles.value, ())
         if own and "*" not in asked and not asked.intersection(own):
             found.add(name)
-            warn(problem(entry.place, f"is left out: COMPOSE_PROFILES names none of its profiles, {', '.join(own)}"))
+            warn(problem(entry.place, f"is left out: it needs --profile {' or '.join(own)}"))
     return frozenset(found)
 
 
 def _services(
-    entries: Mapping[str, Entry], left_out: frozenset[str], tree: Table, around: Surroundings
+    entries: Mapping[str, Entry],
+    left_out: frozenset[str],
+    tree: Table,
+    around: Surroundings,
+    renamed: Mapping[str, str],
+    lookups: Mapping[str, Lookup],
 ) -> tuple[Service, ...]:
     if "services" not in entries:
         raise Wrong(tree.place, "has no services", "Add services: with at least one service")
@@ -207,12 +202,15 @@ def _services(
         if name.startswith("x-"):
             continue
         if not NAME.fullmatch(name):
-            around.problems.add(entry.place, f"is no name that a service can have: it is {NAME_RULE}", "Rename it")
+            reason = f"is no name that a service can have: it is {WRITTEN_NAME_RULE}, and does not begin like x-"
+            around.problems.add(entry.place, reason, "Rename it")
         elif name in RESERVED_SERVICES:
             around.problems.add(entry.place, f"is no name that a service can have: {name} is Gary's own", "Rename it")
-        found.append(read_service(name, entry, around))
+        called = renamed.get(name, name)
+        service = read_service(name, entry, replace(around, lookup=lookups.get(called, around.lookup)))
+        found.append(also_called(service, called))
     if not found:
-        hint = "Set COMPOSE_PROFILES to one of their profiles" if left_out else "Add at least one"
+        hint = "Name one of their profiles with --profile" if left_out else "Add at least one"
         raise Wrong(entries["services"].place, "has no service", hint)
     if len(found) > SERVICES_MAX:
         raise Wrong(entries["services"].place, f"has {len(found)} services; at most {SERVICES_MAX} are taken")
@@ -231,20 +229,25 @@ def _check_ingress(services: Sequence[Service], written: Mapping[str, Entry], pr
                 problems.add(written[service.name].place, reason, "Publish another port")
 
 
-def _name(entries: Mapping[str, Entry], directory: Path, override: str | None, top: Place, problems: Problems) -> str:
-    if "name" in entries:
-        written, place = problems.read(text_of, entries["name"].value, ""), entries["name"].value.place
-        if not NAME.fullmatch(written):
-            problems.add(place, f"is {written[:64]!r}; a name is {NAME_RULE}")
-    else:
-        written, place = default_name(directory), replace(top, line=0, column=0, key="name")
-        if not written and override is None:
-            problems.add(place, f"is missing, and the directory {directory} cannot give one", "Add name: at the top")
-    if override is None:
-        return written
-    if not NAME.fullmatch(override):
-        problems.add(replace(top, line=0, column=0, key="--name"), f"is {override[:64]!r}; a name is {NAME_RULE}")
-    return override
+def _own_name(node: Node | None, directory: Path, problems: Problems) -> str:
+    if node is None:
+        return default_name(directory)
+    written = problems.read(text_of, node, "unnamed")
+    if not NAME.fullmatch(_normalised(written)):
+        problems.add(node.place, f"is {written[:64]!r}; a name is {NAME_RULE}")
+    return _normalised(written) or written
+
+
+def _name(flag: str | None, variable: str | None, own: str, source: Source, problems: Problems) -> str:
+    for key, given in (("--name", flag), (_NAME_VARIABLE, _normalised(variable or "") or variable or None)):
+        if given is not None:
+            if not NAME.fullmatch(given):
+                problems.add(Place(source.shown, 0, 0, key), f"is {given[:64]!r}; a name is {NAME_RULE}")
+            return given
+    if not own:
+        reason = "is missing, and the file's directory cannot give one"
+        problems.add(Place(source.shown, 0, 0, "name"), reason, "Add name: at the top")
+    return own
 
 
 def _canonical(spec: Spec, tree: Table) -> Spec:

@@ -80,7 +80,7 @@ def _present(
         elif name not in left_out:
             problems.add(one.place, f"refers to the service {name[:64]!r}, which the file does not have")
         elif one.dependency.required:
-            hint = "Add one of them to COMPOSE_PROFILES, or write required: false"
+            hint = "Name one of them with --profile, or write required: false"
             problems.add(one.place, f"refers to the service {name[:64]!r}, which its profiles leave out", hint)
 
 

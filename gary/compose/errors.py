@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
-from typing import TypeVar
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, TypeVar
+
+_SHORT_LIST_MAX: Final = 10
+_WEIGHTY: Final = ("is not supported", "needs the variable", "the file ")
+"""How the reasons begin that decide whether a file can run at all, the weightiest first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,12 +42,43 @@ class ComposeError:
         return f"{where}: {what}. {self.hint}".rstrip() if self.hint else f"{where}: {what}"
 
 
+Tell = Callable[[Place, str], None]
+"""Hears of what is odd at a place, and no error."""
+
+
 class ComposeErrors(Exception):
-    """All that is wrong with a file, in the order of its lines."""
+    """All that is wrong. ``errors``: in the order of files and lines. ``as_told``: in the order for people."""
 
     def __init__(self, errors: Iterable[ComposeError]) -> None:
-        self.errors = tuple(sorted(set(errors), key=lambda error: (error.line, error.column, error.key, error.reason)))
-        super().__init__("\n".join(str(error) for error in self.errors))
+        ordered = sorted(set(errors), key=lambda error: (error.file, error.line, error.column, error.key, error.reason))
+        self.errors = tuple(_once_each(ordered))
+        self.as_told = self.errors if len(self.errors) <= _SHORT_LIST_MAX else _by_weight(self.errors)
+        super().__init__("\n".join(str(error) for error in self.as_told))
+
+
+def _kind(error: ComposeError) -> tuple[str, str]:
+    """The same for one mistake, in whichever service it is made."""
+    parent, _, key = error.key.rpartition(".")
+    return key.partition("[")[0], error.reason.removesuffix(parent[:64])
+
+
+def _once_each(errors: Sequence[ComposeError]) -> Iterator[ComposeError]:
+    """What an anchor brings to many keys is mended in one place."""
+    alike: dict[object, list[ComposeError]] = {}
+    for error in errors:
+        alike.setdefault((error.file, error.line, error.column, _kind(error)), []).append(error)
+    for first, *others in alike.values():
+        yield replace(first, reason=f"{first.reason} (used in {len(others) + 1} places)") if others else first
+
+
+def _by_weight(errors: Sequence[ComposeError]) -> tuple[ComposeError, ...]:
+    """One error of each kind, the weighty ones first; then those that repeat them."""
+    firsts = {_kind(error): error for error in reversed(errors)}
+
+    def rank(error: ComposeError) -> list[bool]:
+        return [firsts[_kind(error)] is not error, *(not error.reason.startswith(words) for words in _WEIGHTY)]
+
+    return tuple(sorted(errors, key=rank))
 
 
 class Wrong(Exception):

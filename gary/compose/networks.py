@@ -9,12 +9,14 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from gary.compose import keys
-from gary.compose.errors import Place, Problems, Wrong
+from gary.compose.errors import Place, Problems, Tell, Wrong
 from gary.compose.mounts import table_of
+from gary.compose.names import WRITTEN_NAME_RULE
 from gary.compose.readers import is_null, items, pairs, parsed, table, text, texts
-from gary.compose.tree import Entry, Items, Node, Table, Text
+from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.compose.values import flag, integer
-from gary.spec.limits import COUNT_MAX, DEFAULT_NETWORK, HOST_NAME, HOST_NAME_RULE, NAME, NAME_RULE, NETWORK_MODES
+from gary.identity import plain_name
+from gary.spec.limits import COUNT_MAX, DEFAULT_NETWORK, HOST_NAME, HOST_NAME_RULE, NAME, NETWORK_MODES
 from gary.spec.model import Alias, EndpointMode, Network, RuntimeName, Service, Spec
 from gary.spec.networks import network_faults, parse_subnet
 
@@ -27,6 +29,21 @@ _ENGINES_OWN: Final = {
     "bridge": "Leave networks out of the services",
 }
 """Networks that every engine has, and what to write instead of naming them."""
+_ON_THE_WIRE: Final = (
+    "puts containers into the local network of one host, and Gary's networks span all nodes",
+    "Publish ports, or write network_mode: host with a constraint that chooses the node",
+)
+_REFUSED_DRIVERS: Final = {
+    **dict.fromkeys(("macvlan", "ipvlan"), _ON_THE_WIRE),
+    **dict.fromkeys(("none", "null"), ("is no network at all", _ENGINES_OWN["none"])),
+    "host": ("is the network of the host itself", _ENGINES_OWN["host"]),
+}
+_IPV4_ONLY: Final = "has no effect: private networks have IPv4 addresses only"
+_POOL_KEYS_WITHOUT_EFFECT: Final = {
+    "gateway": "each node takes a part of the subnet, with a gateway of its own",
+    "ip_range": "containers get addresses from all of the subnet",
+    "aux_addresses": "these addresses are not kept free",
+}
 _OPTIONS: Final[Mapping[str, str]] = {
     "encrypted": "",
     "com.docker.network.bridge.name": "",
@@ -34,8 +51,12 @@ _OPTIONS: Final[Mapping[str, str]] = {
     "com.docker.network.driver.overlay.vxlanid_list": "",
     "com.docker.network.bridge.enable_icc": "true",
     "com.docker.network.bridge.enable_ip_masquerade": "true",
+    "com.docker.network.bridge.host_binding_ipv4": "0.0.0.0",
 }
-"""Options of drivers that change nothing here: with any value (empty), or with the one that says what is so anyway."""
+"""Options of drivers that change nothing here: with any value (empty), or with the one that says what is so anyway.
+
+Another value would shut something off, so a warning is not enough.
+"""
 _HOSTS_OWN: Final = re.compile(r"(?i)localhost|(?:host|gateway)\.(?:docker|containers)\.internal|\d+(?:\.\d+){3}")
 _OF_THE_OWNER: Final = (
     "ports",
@@ -53,17 +74,17 @@ _HOST_NAME_CHARACTERS_MAX: Final = 64
 """Linux takes no longer name of a host or its domain."""
 
 
-def read_networks(node: Node, problems: Problems) -> dict[str, Network]:
+def read_networks(node: Node, problems: Problems, warn: Tell) -> dict[str, Network]:
     """The networks that a file declares, by their names in it."""
     found = {}
     for name, entry in table(node).entries.items():
         if not NAME.fullmatch(name):
-            problems.add(entry.place, f"is no name that a network can have: it is {NAME_RULE}", "Rename it")
-        found[name] = _network(name, entry.value, problems)
+            problems.add(entry.place, f"is no name that a network can have: it is {WRITTEN_NAME_RULE}", "Rename it")
+        found[name] = _network(name, entry.value, problems, warn)
     return found
 
 
-def _network(name: str, node: Node, problems: Problems) -> Network:
+def _network(name: str, node: Node, problems: Problems, warn: Tell) -> Network:
     entries = {} if is_null(node) else table_of(node, keys.NETWORK, problems)
     own, external = _external(entries, problems)
     if "name" in entries:
@@ -72,37 +93,50 @@ def _network(name: str, node: Node, problems: Problems) -> Network:
         own = name
         if name in _ENGINES_OWN:
             problems.add(entries["external"].place, "means a network of the engine itself", _ENGINES_OWN[name])
-    _check_driver(entries, problems)
-    for key, wanted, reason in _FIXED:
-        if key in entries and problems.read(parsed(flag), entries[key].value, wanted) is not wanted:
-            problems.add(entries[key].value.place, reason, "Remove the key")
+    if own != plain_name(own):
+        own = plain_name(own)
+        warn(node.place, f"is shared under the name {own} in Gary")
+    _check_driver(entries, problems, warn)
+    if "enable_ipv4" in entries and not problems.read(parsed(flag), entries["enable_ipv4"].value, True):
+        reason = "is false, but the containers of a private network find each other by IPv4"
+        problems.add(entries["enable_ipv4"].value.place, reason, "Remove the key")
+    if "enable_ipv6" in entries and problems.read(parsed(flag), entries["enable_ipv6"].value, False):
+        warn(entries["enable_ipv6"].place, _IPV4_ONLY)
     if "attachable" in entries:
         problems.read(parsed(flag), entries["attachable"].value, False)
     if "labels" in entries:
         pairs(entries["labels"].value, problems)
-    subnet = _subnet(entries["ipam"].value, problems) if "ipam" in entries else ""
+    subnet = _subnet(entries["ipam"].value, problems, warn) if "ipam" in entries else ""
     internal = "internal" in entries and problems.read(parsed(flag), entries["internal"].value, False)
     return Network(name, internal, own, subnet=subnet)
 
 
-def _subnet(node: Node, problems: Problems) -> str:
+def _subnet(node: Node, problems: Problems, warn: Tell) -> str:
     """The addresses that ``ipam`` asks for; empty: any."""
     ipam = table_of(node, keys.NETWORK_IPAM, problems)
     if "driver" in ipam:
         problems.read(parsed(_address_driver), ipam["driver"].value, "")
-    pools = problems.read(items, ipam["config"].value, ()) if "config" in ipam else ()
+    if "options" in ipam:
+        warn(ipam["options"].place, "has no effect: Gary chooses the addresses")
+    pools = []
+    for one in problems.read(items, ipam["config"].value, ()) if "config" in ipam else ():
+        if _is_ipv6(under(one, "subnet")):
+            warn(one.place, _IPV4_ONLY)
+        else:
+            pools.append(one)
     for further in pools[1:]:
         problems.add(further.place, "is a second range; a private network has one", "Remove it")
     pool = table_of(pools[0], keys.IPAM_CONFIG, problems) if pools else {}
+    for key, reason in _POOL_KEYS_WITHOUT_EFFECT.items():
+        if key in pool:
+            warn(pool[key].place, f"has no effect: {reason}")
     if "subnet" not in pool:
         return ""
     return problems.read(parsed(lambda written: str(parse_subnet(written))), pool["subnet"].value, "")
 
 
-_FIXED: Final = (
-    ("enable_ipv4", True, "is false, but the containers of a private network find each other by IPv4"),
-    ("enable_ipv6", False, "is true, but private networks have IPv4 addresses only"),
-)
+def _is_ipv6(subnet: Node | None) -> bool:
+    return isinstance(subnet, Text) and ":" in subnet.text
 
 
 def _external(entries: Entries, problems: Problems) -> tuple[str, bool]:
@@ -119,29 +153,30 @@ def _shared_name(node: Node) -> str:
     name = text(node)
     if name in _ENGINES_OWN:
         raise Wrong(node.place, f"is {name}, a network of the engine itself", _ENGINES_OWN[name])
-    if not NAME.fullmatch(name):
-        raise Wrong(node.place, f"is {name[:64]!r}; a network's name is {NAME_RULE}")
+    if not NAME.fullmatch(plain_name(name)):
+        raise Wrong(node.place, f"is {name[:64]!r}; a network's name is {WRITTEN_NAME_RULE}")
     return name
 
 
-def _check_driver(entries: Entries, problems: Problems) -> None:
-    if "driver" in entries:
-        problems.read(_driver, entries["driver"].value, "")
+def _check_driver(entries: Entries, problems: Problems, warn: Tell) -> None:
+    driver = problems.read(_driver, entries["driver"].value, "") if "driver" in entries else ""
+    if driver and driver not in _DRIVERS:
+        warn(entries["driver"].place, f"{driver[:64]!r} is not used: Gary makes the network itself, across all nodes")
     if "driver_opts" not in entries:
         return
     for name, value, place in pairs(entries["driver_opts"].value, problems):
         wanted = _OPTIONS.get(name)
         if wanted is None:
-            problems.add(place, "is not an option that private networks have", "Remove it")
+            warn(place, f"has no effect: Gary makes the network itself, and has no option {name[:64]!r}")
         elif wanted and value != wanted:
             problems.add(place, f"is {(value or '')[:64]!r}; private networks have {wanted}", "Remove it")
 
 
 def _driver(node: Node) -> str:
     written = text(node)
-    if written not in _DRIVERS:
-        hint = _ENGINES_OWN.get(written, "Leave it out: Gary's networks span all nodes")
-        raise Wrong(node.place, f"is {written[:64]!r}; it must be one of {', '.join(_DRIVERS)}", hint)
+    if written in _REFUSED_DRIVERS:
+        reason, hint = _REFUSED_DRIVERS[written]
+        raise Wrong(node.place, f"is {written}, which {reason}", hint)
     return written
 
 

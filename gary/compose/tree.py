@@ -7,21 +7,26 @@ No scalar gets a type here: who reads a value knows what it must be, so ``no`` c
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeAlias
 
 import yaml
 
-from gary.compose.errors import Place, Problems, Wrong
+from gary.compose.errors import Place, Problems, Tell, Wrong
 from gary.compose.interpolation import InterpolationError, Lookup, interpolate
 from gary.spec.limits import SIZE_BYTES_MAX
 
+NOT_YAML: Final = "is not YAML"
+
+_DOCUMENTS_MAX: Final = 256
 _DEPTH_MAX: Final = 48
 _NODES_MAX: Final = 100_000
 _CHARACTERS_MAX: Final = 8 * SIZE_BYTES_MAX
 """Of all values together once variables and aliases are replaced."""
 _TAGS: Final = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "int", "float", "bool", "null", "map", "seq"))
+_RESET: Final = "!reset"
+_MERGE_TAGS: Final = (_RESET, "!override")
 _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
@@ -53,13 +58,37 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A mapping, in the order of the file."""
+    """A mapping, in the order of the file.
+
+    ``clears``: the keys with ``!override`` or ``!reset``. The latter are not among the entries.
+    """
 
     place: Place
     entries: dict[str, Entry]
+    clears: frozenset[str] = frozenset()
 
 
 Node: TypeAlias = Text | Items | Table
+
+
+def under(node: Node, *keys: str) -> Node | None:
+    """The value that ``keys`` lead to, if there is one."""
+    for key in keys:
+        if not isinstance(node, Table) or key not in node.entries:
+            return None
+        node = node.entries[key].value
+    return node
+
+
+def entries_under(node: Node, key: str) -> dict[str, Entry]:
+    """Those of the mapping at ``key``; none if anything else is there."""
+    found = under(node, key)
+    return found.entries if isinstance(found, Table) else {}
+
+
+def with_value(table: Table, key: str, value: Node) -> Table:
+    """``table`` with another value at a key that it has."""
+    return replace(table, entries=table.entries | {key: Entry(table.entries[key].place, value)})
 
 
 @dataclass(slots=True)
@@ -72,47 +101,49 @@ class _Raw:
     plain: bool = False
     mapping: bool = False
     complete: bool = True
+    tag: str | None = None
 
 
-def parse(text: str, file: str, lookup: Lookup, problems: Problems, warn: Callable[[Place, str], None]) -> Node:
-    """The tree of ``text``. Raises ``Wrong`` if it is no YAML or out of bounds; smaller faults go to ``problems``."""
-    top = Place(file, 0, 0, "")
+def parse(text: str, top: Place, lookup: Lookup, problems: Problems, warn: Tell, only: str = "") -> list[Node]:
+    """The tree of each document in ``text``. ``top``: its file. ``only``: the one key at the top that is wanted.
+
+    Raises ``Wrong`` if it is no YAML or out of bounds; smaller faults go to ``problems``.
+    """
     try:
-        raw = _Composer(file, yaml.parse(text, Loader=_LOADER)).document()
+        documents = _Composer(top.file, yaml.parse(text, Loader=_LOADER)).documents()
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         # libyaml puts what is missing at the end onto the line after the last.
         last = max(1, len(text.splitlines()))
         place = replace(top, line=min(mark.line + 1, last), column=mark.column + 1) if mark else top
         words = " ".join(part for part in (error.context, error.problem) if part)
-        raise Wrong(place, f"is not YAML: {words}") from error
+        raise Wrong(place, f"{NOT_YAML}: {words}") from error
     except yaml.reader.ReaderError as error:
         before = text[: error.position]
         place = replace(top, line=before.count("\n") + 1, column=len(before) - before.rfind("\n"))
-        raise Wrong(place, f"is not YAML: the character {error.character!r} is not allowed there") from error
+        raise Wrong(place, f"{NOT_YAML}: the character {error.character!r} is not allowed there") from error
     except (yaml.YAMLError, ValueError) as error:
-        raise Wrong(top, f"is not YAML: {error}") from error
-    return _Resolver(file, lookup, problems, warn).resolve(raw, "", 0)
+        raise Wrong(top, f"{NOT_YAML}: {error}") from error
+    resolver = _Resolver(top, lookup, problems, warn, only)
+    return [resolver.resolve(raw, "", 0) for raw in documents]
 
 
 @dataclass(slots=True)
 class _Composer:
-    """Events to raw nodes; refuses what is too deep, has several documents, or refers to itself."""
+    """Events to raw nodes; refuses what is too deep or refers to itself."""
 
     file: str
     events: Iterator[Any]
     anchors: dict[str, _Raw] = field(default_factory=dict)
 
-    def document(self) -> _Raw:
-        raw: _Raw | None = None
+    def documents(self) -> list[_Raw]:
+        found: list[_Raw] = []
         for event in self.events:
-            if isinstance(event, yaml.DocumentStartEvent) and raw is not None:
-                raise self._wrong(
-                    event, "is a second document in one file", "Put each application into a file of its own"
-                )
             if isinstance(event, yaml.NodeEvent):
-                raw = self._node(event, 0)
-        return raw or _Raw(1, 1, "", plain=True)
+                if len(found) == _DOCUMENTS_MAX:
+                    raise self._wrong(event, f"is one document too many; at most {_DOCUMENTS_MAX} are read")
+                found.append(self._node(event, 0))
+        return found
 
     def _node(self, event: Any, depth: int) -> _Raw:
         if depth > _DEPTH_MAX:
@@ -124,13 +155,14 @@ class _Composer:
             if not target.complete:
                 raise self._wrong(event, f"the alias *{event.anchor} stands inside of what it refers to")
             return target
-        if event.tag is not None and event.tag != "!" and event.tag not in _TAGS:
+        if event.tag not in (None, "!", *_MERGE_TAGS) and event.tag not in _TAGS:
             raise self._wrong(event, f"has the tag {event.tag}, which means nothing here", "Leave the tag out")
-        raw = _Raw(event.start_mark.line + 1, event.start_mark.column + 1, "", complete=False)
+        raw = _Raw(event.start_mark.line + 1, event.start_mark.column + 1, "", complete=False, tag=event.tag)
         if event.anchor is not None:
             self.anchors[event.anchor] = raw
         if isinstance(event, yaml.ScalarEvent):
-            raw.value, raw.plain = event.value, bool(event.implicit[0])
+            raw.value = event.value
+            raw.plain = not event.style if raw.tag in _MERGE_TAGS else bool(event.implicit[0])
         elif isinstance(event, yaml.SequenceStartEvent):
             raw.value = list(self._until(yaml.SequenceEndEvent, depth))
         else:
@@ -154,24 +186,29 @@ class _Composer:
 class _Resolver:
     """Raw nodes to the tree: aliases and merges spread out, variables replaced, each node with its path."""
 
-    file: str
+    top: Place
     lookup: Lookup
     problems: Problems
-    warn: Callable[[Place, str], None]
+    warn: Tell
+    only: str
     nodes: int = 0
     characters: int = 0
 
     def resolve(self, raw: _Raw, key: str, depth: int) -> Node:
-        place = Place(self.file, raw.line, raw.column, key)
+        place = self._place(raw, key)
         self.nodes += 1
         if self.nodes > _NODES_MAX or self.characters > _CHARACTERS_MAX or depth > _DEPTH_MAX:
             raise Wrong(place, "the file becomes too large once its aliases and variables are replaced")
         if isinstance(raw.value, str):
             return self._text(raw, raw.value, place)
         if raw.mapping:
-            return Table(place, self._entries(raw, key, depth))
+            return self._table(raw, key, depth)
         items: list[Any] = raw.value
-        return Items(place, tuple(self.resolve(item, f"{key}[{index}]", depth + 1) for index, item in enumerate(items)))
+        kept = ((index, item) for index, item in enumerate(items) if item.tag != _RESET)
+        return Items(place, tuple(self.resolve(item, f"{key}[{index}]", depth + 1) for index, item in kept))
+
+    def _place(self, raw: _Raw, key: str) -> Place:
+        return Place(self.top.file, raw.line, raw.column, key, self.top.directory)
 
     def _text(self, raw: _Raw, text: str, place: Place) -> Text:
         if raw.plain and text in _NULLS:
@@ -184,38 +221,49 @@ class _Resolver:
         self.characters += len(value)
         return Text(place, value)
 
-    def _entries(self, raw: _Raw, key: str, depth: int) -> dict[str, Entry]:
+    def _table(self, raw: _Raw, key: str, depth: int) -> Table:
         own: dict[str, Entry] = {}
-        merged: dict[str, Entry] = {}
+        sources: list[Table] = []
+        clears: set[str] = set()
         pairs: list[Any] = raw.value if isinstance(raw.value, list) else []
         for name_raw, value_raw in pairs:
-            place = Place(self.file, name_raw.line, name_raw.column, key)
+            place = self._place(name_raw, key)
             if not isinstance(name_raw.value, str) or (name_raw.plain and name_raw.value in _NULLS):
                 self.problems.add(place, "a key must be a text")
                 continue
             name = name_raw.value
             if name == "<<" and name_raw.plain:
-                for entry_name, entry in self._merged(value_raw, key, depth):
-                    merged.setdefault(entry_name, entry)
+                if sources:
+                    self.warn(place, "has a second <<, which Compose refuses; the first wins. Write <<: [*one, *other]")
+                sources += self._merged(value_raw, key, depth)
+                continue
+            if self.only and not key and name != self.only:
                 continue
             path = f"{key}.{name[:128]}" if key else name[:128]
             place = replace(place, key=path)
             if name in own:
                 self.problems.add(place, f"is given twice; the first time on line {own[name].place.line}")
                 continue
-            own[name] = Entry(place, self.resolve(value_raw, path, depth + 1))
-        return merged | own if merged else own
+            if value_raw.tag in _MERGE_TAGS:
+                clears.add(name)
+            if value_raw.tag != _RESET:
+                own[name] = Entry(place, self.resolve(value_raw, path, depth + 1))
+        merged: dict[str, Entry] = {}
+        for source in sources:
+            merged |= {name: entry for name, entry in source.entries.items() if name not in merged}
+            clears |= source.clears
+        return Table(self._place(raw, key), merged | own, frozenset(clears))
 
-    def _merged(self, raw: _Raw, key: str, depth: int) -> Iterator[tuple[str, Entry]]:
+    def _merged(self, raw: _Raw, key: str, depth: int) -> Iterator[Table]:
         sources: list[Any] = [raw] if raw.mapping or isinstance(raw.value, str) else raw.value
         for source in sources:
             if not source.mapping:
-                place = Place(self.file, source.line, source.column, f"{key}.<<" if key else "<<")
+                place = self._place(source, f"{key}.<<" if key else "<<")
                 self.problems.add(place, "can only merge mappings, such as an alias of one")
                 continue
             node = self.resolve(source, key, depth + 1)
             assert isinstance(node, Table)
-            yield from node.entries.items()
+            yield node
 
 
 def _unset(name: str) -> str:

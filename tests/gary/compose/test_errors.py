@@ -35,7 +35,7 @@ def errors_in_service(lines: str) -> list[tuple[int, str, str]]:
 def test_everything_that_is_wrong_is_told_at_once_in_the_order_of_lines() -> None:
     errors = errors_of(
         dedent("""\
-            name: Bad Name
+            name: (?)
             servces: {}
             networks: {front: {colour: red}}
             services:
@@ -49,7 +49,7 @@ def test_everything_that_is_wrong_is_told_at_once_in_the_order_of_lines() -> Non
                   update_config: {order: start-first}
                 colour: red
               db: {image: "not an image"}
-              Cache: {image: redis}
+              ca+che: {image: redis}
               witness: {image: x}
             x-gary: {resilence: 2}
         """)
@@ -67,13 +67,13 @@ def test_everything_that_is_wrong_is_told_at_once_in_the_order_of_lines() -> Non
         (12, "services.web.deploy.update_config.order"),
         (13, "services.web.colour"),
         (14, "services.db.image"),
-        (15, "services.Cache"),
+        (15, "services.ca+che"),
         (16, "services.witness"),
         (17, "x-gary.resilence"),
     ]
     assert errors[1].hint == "Is it services?"
     assert "must be set" in errors[7].reason
-    assert str(errors[0]).startswith("/srv/app/compose.yaml:1:7: name: is 'Bad Name'; ")
+    assert str(errors[0]).startswith("/srv/app/compose.yaml:1:7: name: is '(?)'; ")
 
 
 @pytest.mark.parametrize(
@@ -242,17 +242,15 @@ def test_a_wrong_value_is_refused_where_it_stands(lines: str, key: str, reason: 
 @pytest.mark.parametrize(
     ("lines", "key", "reason"),
     [
-        ("My.Net:", "My.Net", "is no name that a network can have"),
+        ("My Net:", "My Net", "is no name that a network can have"),
         ("a: {name: My Net}", "a.name", "a network's name is"),
-        ("a: {driver: macvlan}", "a.driver", "bridge, overlay"),
-        ("a: {driver: host}", "a.driver", "bridge, overlay"),
+        ("a: {driver: macvlan}", "a.driver", "is macvlan, which puts containers into the local network"),
+        ("a: {driver: host}", "a.driver", "the host itself"),
         ("a: {external: true, name: host}", "a.name", "a network of the engine itself"),
         ("host: {external: true}", "host.external", "a network of the engine itself"),
         ("a: {internal: perhaps}", "a.internal", "true or false"),
         ("a: {attachable: perhaps}", "a.attachable", "true or false"),
-        ("a: {enable_ipv6: true}", "a.enable_ipv6", "IPv4 addresses only"),
         ("a: {enable_ipv4: false}", "a.enable_ipv4", "find each other by IPv4"),
-        ("a: {driver_opts: {parent: eth0}}", "a.driver_opts.parent", "is not an option that private networks have"),
         (
             "a: {driver_opts: {com.docker.network.bridge.enable_icc: false}}",
             "a.driver_opts.com.docker.network.bridge.enable_icc",
@@ -261,7 +259,6 @@ def test_a_wrong_value_is_refused_where_it_stands(lines: str, key: str, reason: 
         ("a: {ipam: {driver: dhcp}}", "a.ipam.driver", "Gary chooses"),
         ("a: {ipam: {config: [{subnet: 10.0.0.0/29}]}}", "a.ipam.config[0].subnet", "each host takes 16"),
         ("a: {ipam: {config: [{subnet: 192.0.2.0/24}]}}", "a.ipam.config[0].subnet", "it must lie in one of"),
-        ("a: {ipam: {config: [{gateway: 10.0.0.1}]}}", "a.ipam.config[0].gateway", "a gateway of its own"),
     ],
 )
 def test_a_network_that_cannot_be_is_refused_where_it_stands(lines: str, key: str, reason: str) -> None:
@@ -362,7 +359,7 @@ def test_a_process_needs_no_image_and_has_its_own_ports() -> None:
         ("services: {web: *nowhere}", 1, "no anchor"),
         ("services: &a {web: *a}", 1, "inside of what it refers to"),
         ("services: {web: !own {image: x}}", 1, "tag"),
-        ("services: {web: {image: x}}\n---\nservices: {}", 2, "second document"),
+        ("services: {web: {image: x}}\n---\ntext", 3, "must be a mapping"),
         ("services: {web: {image: x}}\nx-a:\n  ? [a]\n  : b", 3, "a key must be a text"),
         ("services: {web: {image: \x07}}", 1, "is not YAML"),
         (b"services:\n  web:\n    image: \xff", 3, "not UTF-8"),
