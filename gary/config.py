@@ -34,6 +34,10 @@ SHARED_SOCKET = Path("/run/gary") / SOCKET_NAME
 
 PROFILES = ("lan", "wan")
 """The names in ``gossip.PROFILES``, which the command line does without: importing it takes longer than a command."""
+DECLINABLE = ("privileged", "devices", "host-namespaces", "engine-socket", "bind-mounts")
+"""The values of ``gary.core.policy.Access``, likewise."""
+LISTED_MAX = 32
+"""So many directories, and platforms, a node publishes."""
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 
@@ -73,7 +77,9 @@ class AgentConfig:
     ``/metrics`` over TCP; empty: only on the agent's socket. ``vouch``: whether this node may hold the secret half of
     its cluster's root. ``network_port``: the UDP port of the tunnel between hosts; 0: no private networks.
     ``network_mtu``: the largest packet in them. ``network_range``: from where this node draws the addresses of new
-    ones. ``network``: the name of what makes them.
+    ones. ``network``: the name of what makes them. ``declines``: what this node never runs, of ``DECLINABLE``.
+    ``bind_dirs``: if there are any, it declines bind mounts outside them. ``emulates``: platforms that its engine runs
+    beside its own. ``gpus``: whether that has any; None: it is found out.
     """
 
     state_dir: Path
@@ -98,6 +104,10 @@ class AgentConfig:
     vouch: bool = True
     log_format: str = "text"
     log_level: str = "info"
+    declines: tuple[str, ...] = ()
+    bind_dirs: tuple[str, ...] = ()
+    emulates: tuple[str, ...] = ()
+    gpus: bool | None = None
 
     @property
     def control(self) -> ControlSocket:
@@ -340,6 +350,30 @@ def _choice(*choices: str) -> Callable[[object], str]:
     return parse
 
 
+def _each(parse: Callable[[str], str]) -> Callable[[object], tuple[str, ...]]:
+    def parse_all(given: object) -> tuple[str, ...]:
+        found = tuple(dict.fromkeys(map(parse, _texts(given))))
+        if len(found) > LISTED_MAX:
+            raise ValueError(f"these are {len(found)}; name at most {LISTED_MAX}")
+        return found
+
+    return parse_all
+
+
+def _absolute(text: str) -> str:
+    if not text.startswith("/") or not text.isprintable() or len(text) > 256:
+        raise ValueError(f"{text!r} is not an absolute path of at most 256 characters, such as /srv")
+    return text
+
+
+def _platform(text: str) -> str:
+    from gary.spec.platforms import platform  # Here, because most commands do without the spec.
+
+    if "/" not in (found := platform(text)):
+        raise ValueError(f"{text!r} is not a platform such as linux/arm64")
+    return found
+
+
 def _count(given: object) -> int:
     if isinstance(given, str) and given.isascii() and given.isdigit() and len(given) < 7:
         given = int(given)
@@ -414,6 +448,10 @@ _SETTINGS: tuple[_Setting[Any], ...] = (
     _Setting("transport", "--transport", _node_name, _always("nng")),
     _Setting("profile", "--profile", _choice(*PROFILES), _always("lan")),
     _Setting("containers_max", "--containers-max", _count, _always(100)),
+    _Setting("declines", "--decline", _each(_choice(*DECLINABLE)), _always(())),
+    _Setting("bind_dirs", "--bind-dir", _each(_absolute), _always(())),
+    _Setting("emulates", "--emulate", _each(_platform), _always(())),
+    _Setting("gpus", "--gpus", _flag, _always(None)),
     _Setting("agent_wait_s", "--agent-wait-s", _count, _always(30)),
     _Setting("network_port", "--network-port", _port, _always(DEFAULT_NETWORK_PORT)),
     _Setting("network_mtu", "--network-mtu", _mtu, _always(1420)),

@@ -174,6 +174,7 @@ class Cluster:
             changes_per_epoch=self._changes_per_epoch,
             vouches=host.vouches,
             speaks=host.speaks,
+            policy=host.policy,
             tunnel_port=0 if self.wire is None or host.lacks_network else TUNNEL_PORT,
         )
         wall_s = host.wall_offset_s + self.clock.now

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from gary.core.agent import Agent
 from gary.core.effects import Reply
+from gary.core.policy import Policy
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork
 from gary.runtime.memory import MemoryEngine
@@ -72,6 +73,7 @@ class Host:
     speaks: VersionRange = VERSIONS
     containers_max: int = 100
     vouches: bool = True
+    policy: Policy = field(default_factory=Policy)
     machine: int = 0
     credentials: Credentials = NOTHING
     backup: MemoryStorage | None = None

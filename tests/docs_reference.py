@@ -45,6 +45,7 @@ _TOLD_BY_THE_HOST = {
     "name": "the host's name",
     "runtimes": "`docker` if it answers, and `process`",
     "socket": "`agent.sock` in the state directory",
+    "gpus": "if the engine has a toolkit for them",
     "socket_owner": "the agent's user",
     "socket_group": "the agent's group",
     "advertise": "the bound address, or that of the default route",

@@ -6,7 +6,7 @@ An answer may come from an agent of another version. A field that is missing is 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
@@ -80,7 +80,27 @@ def nodes(answer: Answer) -> RenderableType:
             ", ".join(f"{key}={value}" for key, value in sorted(_mapping(node.get("labels")).items())),
             _short(node.get("node")),
         )
-    return table
+    lines = _peculiarities(_rows(answer, "nodes"))
+    return Group(table, "", *map(Text, lines)) if lines else table
+
+
+def _peculiarities(nodes: Sequence[Answer]) -> list[str]:
+    """What some nodes run and others do not; one line for all that are alike."""
+    is_mixed = len({_cell(node["platform"]) for node in nodes if node.get("platform")}) > 1
+    alike: dict[str, list[str]] = {}
+    for node in nodes:
+        directories = ", ".join(_list(node.get("bind_dirs")))
+        declined = [
+            f"{what} outside {directories}" if what == "bind-mounts" and directories else what
+            for what in _list(node.get("declines"))
+        ]
+        said = [_cell(node["platform"])] if is_mixed and node.get("platform") else []
+        said += [f"emulates {platform}" for platform in _list(node.get("emulates"))]
+        said += ["has GPUs"] if node.get("gpus") else []
+        said += [f"declines {', '.join(declined)}"] if declined else []
+        if said:
+            alike.setdefault("; ".join(said), []).append(_cell(node.get("name")))
+    return [f"{', '.join(names)}: {said}" for said, names in alike.items()]
 
 
 def upgrade(answer: Answer) -> RenderableType:
@@ -154,6 +174,8 @@ def status(answer: Answer) -> RenderableType:
         parts += ["", own_networks(answer)]
     if _rows(answer, "data"):
         parts += ["", data(answer)]
+    if lines := _service_labels(answer):
+        parts += ["", Text("Labels"), *map(_indented, lines)]
     if keys := list(_list(answer.get("operators"))):
         parts += ["", Text("Commanded through other nodes by"), *(Text(f"  {key}") for key in keys)]
     if lines := waiting(answer):
@@ -161,6 +183,14 @@ def status(answer: Answer) -> RenderableType:
     if lines := missing(answer):
         parts += ["", Text("Missing", _BAD), *map(_indented, lines)]
     return Group(*parts)
+
+
+def _service_labels(answer: Answer) -> list[str]:
+    return [
+        f"{_cell(row.get('name'))}: {_cell(key)}={_cell(value)}"
+        for row in _rows(answer, "services")
+        for key, value in _mapping(row.get("labels")).items()
+    ]
 
 
 def own_networks(answer: Answer) -> RenderableType:

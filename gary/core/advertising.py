@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from ipaddress import IPv4Network
 from typing import Protocol
 
 from gary import formats
+from gary.core.abilities import Abilities, abilities_of
 from gary.core.advertisements import Profile, encode_profile
 from gary.core.deployments.addresses import SPACE
 from gary.core.deployments.epochs import CHANGES_PER_EPOCH
-from gary.core.deployments.placement import Room, requirement
+from gary.core.deployments.placement import Room, objection, requirement, supports
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.engines import Engines
+from gary.core.policy import Policy
 from gary.core.retained_data import RetainedData
 from gary.core.trust.standing import Standing
 from gary.core.upgrade import Upgrade
 from gary.identity import DeploymentId, NodeId
+from gary.runtime.base import Capacity
 from gary.spec import Service
 from gossip import VERSIONS, Advertisement, VersionRange
 
@@ -33,6 +36,7 @@ class Settings:
     ``speaks``: versions of the protocol between nodes. ``names_runtimes``: each of its runtimes was asked for.
     ``tunnel_port``: see ``Profile``. ``network_mtu``: of the packets in private networks.
     ``network_obstacles``: why this host has none, though it ought to. ``network_range``: from where it draws theirs.
+    ``emulates`` and ``has_gpus``: see ``abilities_of``.
     """
 
     name: str
@@ -47,6 +51,9 @@ class Settings:
     network_mtu: int = 1420
     network_obstacles: tuple[str, ...] = ()
     network_range: IPv4Network = SPACE
+    policy: Policy = field(default_factory=Policy)
+    emulates: tuple[str, ...] = ()
+    has_gpus: bool | None = None
 
 
 class HeldDeployment(Protocol):
@@ -87,6 +94,8 @@ class Advertising:
         self._emit = emit
         self._published: Advertisement | None = None
         self._is_due = False
+        self._engine: Capacity | None = None
+        self._known_abilities = Abilities()
 
     def room(self) -> Room:
         """What this node has to offer now."""
@@ -111,7 +120,27 @@ class Advertising:
             free_containers=self._settings.containers_max - count,
             ports=frozenset(ports),
             accepting=not self.is_draining,
+            abilities=self._abilities(),
+            policy=self._settings.policy,
         )
+
+    def objection(self, service: Service) -> str:
+        """Why this node does not run ``service`` however much room it has; empty: it does."""
+        runtimes, policy = tuple(self._engines.answering()), self._settings.policy
+        needed, room = (
+            requirement(service),
+            Room(self._node, runtimes=runtimes, abilities=self._abilities(), policy=policy),
+        )
+        if not supports(needed.runtime, room):
+            return policy.objection(needed.use) or ""  # What its engine can do is known when that answers.
+        return objection(needed, room) or ""
+
+    def _abilities(self) -> Abilities:
+        engine = self._engines.principal()
+        if engine is not self._engine:
+            self._engine = engine
+            self._known_abilities = abilities_of(engine, self._settings.emulates, self._settings.has_gpus)
+        return self._known_abilities
 
     def profile(self) -> Profile:
         room = self.room()

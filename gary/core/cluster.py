@@ -9,7 +9,7 @@ from gary import formats
 from gary.core.advertisements import Profile
 from gary.core.advertising import Advertising
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.placement import Room, supports, unmet_constraint
+from gary.core.deployments.placement import Room, suits, supports, unmet_constraint
 from gary.core.deployments.state import PromiseState, State
 from gary.core.engines import Engines
 from gary.identity import DeploymentId, NodeId
@@ -319,12 +319,13 @@ class Cluster:
         """The live nodes that ought to answer at the service's ports, and can."""
         found = []
         for node in sorted(self.alive):
-            room, profile = self._room(node), self.profile(node)
+            room, profile = self.room(node), self.profile(node)
             if room and profile and profile.tunnel_port and not unmet_constraint(service.entries, room):
                 found.append(node)
         return tuple(found[:ENTRIES_MAX])
 
-    def _room(self, node: NodeId) -> Room | None:
+    def room(self, node: NodeId) -> Room | None:
+        """What this node has to offer, or another one last advertised."""
         return self._advertising.room() if node == self._node else self.advertised(node)
 
     def _behind(self, format: int) -> frozenset[NodeId]:
@@ -332,12 +333,12 @@ class Cluster:
 
     def _is_eligible(self, node: NodeId, service: Service, state: State) -> bool:
         """Whether ``node`` ought to run the global service. An engine that is away takes no slot from its keeper."""
-        room = self._room(node)
+        room = self.room(node)
         if room is None or not room.accepting or self.reads(node) < state.format:
-            return False
-        if unmet_constraint(service.constraints, room):
             return False
         kept = state.promise(node, f"{service.name}/{node}")
         is_kept = kept is not None and kept.state is not PromiseState.WITHDRAWN
+        if not suits(service, room, is_kept=is_kept):
+            return False
         has_engine = node != self._node or self._engines.runtime_for(service) is not None
         return (is_kept and has_engine) or supports(service.runtime, room)

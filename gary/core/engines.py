@@ -200,6 +200,11 @@ class Engines:
         capacity = self._engines[runtime].capacity
         return () if capacity is None else capacity.ports_in_use
 
+    def principal(self) -> Capacity | None:
+        """What the engine for containers last said of itself; without one, what the host says."""
+        ranked = sorted(self._engines, key=lambda name: (name != RuntimeName.DOCKER, name == RuntimeName.PROCESS))
+        return next(filter(None, (self._engines[name].capacity for name in ranked)), None)
+
     def capacity(self, runtimes: Iterable[str]) -> tuple[float, int]:
         """The CPUs and the bytes of memory of the host, by the runtimes named: several see the same ones."""
         seen = [self._engines[name].capacity for name in runtimes]

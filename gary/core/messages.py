@@ -13,7 +13,9 @@ from typing import Any
 
 import msgpack
 
+from gary.core.abilities import Abilities
 from gary.core.deployments.placement import Requirement, Room
+from gary.core.policy import Policy
 from gary.errors import GaryError
 from gary.identity import DeploymentId, NodeId, Slot, is_node_id
 from gary.spec import Constraint, RuntimeName
@@ -346,7 +348,27 @@ def room_fields(room: Room) -> list[Any]:
         room.free_containers,
         [list(port) for port in sorted(room.ports)],
         room.accepting,
+        *_later_room_fields(room.abilities, room.policy),
     ]
+
+
+def _later_room_fields(abilities: Abilities, policy: Policy) -> list[Any]:
+    """Those that Gary 0.1 does not know, without the empty ones at their end."""
+    fields: list[Any] = [
+        abilities.platform,
+        list(abilities.runtimes),
+        abilities.has_gpus,
+        [list(label) for label in abilities.labels],
+        *map(list, (abilities.emulates, policy.declines, policy.bind_dirs, policy.sockets)),
+    ]
+    while fields and not fields[-1]:
+        fields.pop()
+    return fields
+
+
+def _abilities(fields: list[Any]) -> Abilities:
+    readers: tuple[_Reader, ...] = (_text, _texts, _flag, _pairs, _texts)
+    return Abilities(*(read(value) for read, value in zip(readers, fields, strict=False)))
 
 
 def room_from(fields: Any) -> Room:
@@ -363,6 +385,8 @@ def room_from(fields: Any) -> Room:
         free_containers=_signed(containers),
         ports=frozenset((_number(port), _text(protocol)) for port, protocol in _list(ports)),
         accepting=accepting is True,
+        abilities=_abilities(fields[9:14]),
+        policy=Policy(*map(_texts, fields[14:17])),
     )
 
 
@@ -432,8 +456,8 @@ def _requirements(value: Any) -> tuple[Requirement, ...]:
     return tuple(_requirement(one) for one in _list(value))
 
 
-def _declined(value: Any) -> tuple[tuple[Slot, str], ...]:
-    return tuple((_text(slot), _text(reason)) for slot, reason in _list(value))
+def _pairs(value: Any) -> tuple[tuple[str, str], ...]:
+    return tuple((_text(first), _text(second)) for first, second in _list(value))
 
 
 _Reader = Callable[[Any], Any]
@@ -444,7 +468,7 @@ _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     3: (CallForVolunteers, (_number, _id, _requirements)),
     4: (Offer, (_number, _id, room_from)),
     5: (Invitation, (_number, _id, _texts, bytes_from)),
-    6: (Acceptance, (_number, _id, _texts, _declined)),
+    6: (Acceptance, (_number, _id, _texts, _pairs)),
     7: (ContactQuery, (_number, _id)),
     8: (ContactAnswer, (_number, _id, _real, _flag)),
     9: (OrphanQuery, (_id, _texts, _all_bytes)),

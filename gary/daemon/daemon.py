@@ -50,6 +50,7 @@ from gary.core.effects import (
 )
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.standing import Standing, found, founding_writes
+from gary.daemon.host_access import check_links, has_gpus, policy_of
 from gary.daemon.logs import configure_logging
 from gary.daemon.notary import Notary
 from gary.daemon.world import World
@@ -99,6 +100,7 @@ class Daemon:
         self._make_transport = transport
         self._loop = asyncio.get_running_loop()
         self._agent: Agent | None = None
+        self._policy = policy_of(config)
         self._runtimes: dict[str, ContainerRuntime] = {}
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="disk")
         self._writes: list[Persist] = []
@@ -169,6 +171,9 @@ class Daemon:
                 network_mtu=self._config.network_mtu,
                 network_range=IPv4Network(self._config.network_range),
                 network_obstacles=tuple(network_obstacles),
+                policy=self._policy,
+                emulates=self._config.emulates,
+                has_gpus=has_gpus(self._config),
             ),
             boot=identity,
             stored=stored,
@@ -407,6 +412,8 @@ class Daemon:
         container, reason = None, ""
         self._under_way[effect.runtime] += 1
         try:
+            if self._policy.declines and not isinstance(effect, StopContainer):
+                await asyncio.to_thread(check_links, self._policy, effect.request.service)
             match effect:
                 case CreateContainer(request=request):
                     container = await runtime.create(request)

@@ -12,6 +12,7 @@ from gary.core.commands.names import NAMED_MAX, listed
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.survey import gather
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.placement import Room
 from gary.core.deployments.state import Promise
 from gary.core.requests import Responder
 from gary.core.trust import tokens
@@ -72,6 +73,7 @@ class ClusterCommands:
             "containers": 0 if profile is None else profile.containers,
             "containers_max": 0 if profile is None else profile.containers_max,
             "deployments": 0 if advertisement is None else len(advertisement.names),
+            **_what_it_runs(room or Room(member.node)),
         }
 
     # Joining
@@ -308,6 +310,18 @@ class ClusterCommands:
 
 def _count(number: int, what: str) -> str:
     return f"{number} {what}" if number == 1 else f"{number} {what}s"
+
+
+def _what_it_runs(room: Room) -> Json:
+    return {
+        "platform": room.abilities.platform,
+        "emulates": list(room.abilities.emulates),
+        "engine_runtimes": list(room.abilities.runtimes),
+        "engine_labels": dict(room.abilities.labels),
+        "gpus": room.abilities.has_gpus,
+        "declines": list(room.policy.declines),
+        "bind_dirs": list(room.policy.bind_dirs),
+    }
 
 
 def _why_not_joined(address: str, reason: JoinFailure, detail: str) -> tuple[str, str]:

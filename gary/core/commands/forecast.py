@@ -8,7 +8,7 @@ from dataclasses import replace
 from gary import spec as specs
 from gary.core.advertisements import CPU_STEP, MEMORY_STEP_BYTES, Profile
 from gary.core.commands.names import listed
-from gary.core.deployments.placement import Room, refusal, requirement, unmet_constraint
+from gary.core.deployments.placement import Room, objection, refusal, requirement, suits, unmet_constraint
 from gary.spec import Mode, Partition, Service, Spec
 
 
@@ -30,7 +30,10 @@ def room_at_best(profile: Profile, kept: Iterable[Service]) -> Room:
 
 
 def too_many(spec: Spec, rooms: Sequence[Room]) -> list[str]:
-    """A sentence for each service whose replicas would not fit even if it had ``rooms`` to itself."""
+    """A sentence for each service whose replicas would not fit even if it had ``rooms`` to itself.
+
+    A global service does not fit on the nodes that satisfy its constraints and do not run it.
+    """
     found = []
     for service in _replicated(spec):
         limits = [_limit(service, room) for room in rooms]
@@ -40,7 +43,17 @@ def too_many(spec: Spec, rooms: Sequence[Room]) -> list[str]:
                 f"{service.name}: at most {fitting} of {service.replicas} fit on the nodes that are there "
                 f"({listed(sorted({why for _, why in limits}))}); what does not fit waits for room"
             )
-    return found
+    return found + [said for one in spec.services if one.mode is Mode.GLOBAL for said in _left_out(one, rooms)]
+
+
+def _left_out(service: Service, rooms: Sequence[Room]) -> list[str]:
+    needed, by_reason = requirement(service), dict[str, list[str]]()
+    for room in rooms:
+        if not unmet_constraint(service.constraints, room) and (reason := objection(needed, room)):
+            by_reason.setdefault(reason, []).append(room.name)
+    return [
+        f"{service.name} will not run on {listed(sorted(names))}: {why}" for why, names in sorted(by_reason.items())
+    ]
 
 
 def _limit(service: Service, room: Room) -> tuple[int, str]:
@@ -79,7 +92,10 @@ def _tie(service: Service, rooms: Sequence[Room]) -> str:
     if service.partition is Partition.HOLD:
         return "the file says partition: hold"
     fitting = [room.name for room in rooms if unmet_constraint(service.constraints, room) is None]
-    return f"only {fitting[0]} satisfies its constraints" if service.constraints and len(fitting) == 1 else ""
+    if service.constraints and len(fitting) == 1:
+        return f"only {fitting[0]} satisfies its constraints"
+    taking = [room.name for room in rooms if suits(service, room, is_kept=False)]
+    return f"all but {taking[0]} decline it" if len(taking) == 1 < len(fitting) else ""
 
 
 def _replicated(spec: Spec) -> list[Service]:

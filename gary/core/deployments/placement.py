@@ -1,7 +1,7 @@
 """Finding nodes that take on slots: what is asked for, who could, who is chosen. Pure, but for the one open ``Call``.
 
-A call shows requirements and nothing else: never a name, an image or an environment (rule 2). An offer is a hint and
-holds nothing; what counts is the invited node's own promise.
+A call shows requirements and nothing else: never a name, an image, a path or an environment (rule 2). An offer is a
+hint and holds nothing; what counts is the invited node's own promise.
 """
 
 from __future__ import annotations
@@ -12,8 +12,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from gary.core.abilities import Abilities, needs_gpus
+from gary.core.policy import HostUse, Policy, host_use
 from gary.identity import DeploymentId, NodeId, Slot, index_of, rendezvous, service_of
 from gary.spec import Constraint, Mode, RuntimeName, Service
+from gary.spec.platforms import architecture
 
 DEFAULT_CPUS = 0.05
 DEFAULT_MEMORY_BYTES = 32 * 1024 * 1024
@@ -26,13 +29,25 @@ NO_NETWORKS = "the host has no private networks"
 
 @dataclass(frozen=True, slots=True)
 class Requirement:
-    """What one replica of a service needs of a node. ``ports``: fixed host ports as (port, protocol)."""
+    """What one replica of a service needs of a node. ``ports``: fixed host ports as (port, protocol).
+
+    ``platforms``: the node has to run one of them; none: any will do.
+    """
 
     runtime: RuntimeName
     cpus: float
     memory_bytes: int
     ports: tuple[tuple[int, str], ...] = ()
     constraints: tuple[Constraint, ...] = ()
+    platforms: frozenset[str] = frozenset()
+    engine_runtime: str = ""
+    gpus: bool = False
+    has_image: bool = True
+    use: HostUse = field(default_factory=HostUse)
+
+    def shown(self) -> Requirement:
+        """What a call shows of it. The caller compares the rest with the offers."""
+        return Requirement(self.runtime, self.cpus, self.memory_bytes, self.ports, self.constraints)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,11 +63,31 @@ class Room:
     free_containers: int = 0
     ports: frozenset[tuple[int, str]] = frozenset()
     accepting: bool = True
+    abilities: Abilities = field(default_factory=Abilities)
+    policy: Policy = field(default_factory=Policy)
 
     @property
     def zone(self) -> str:
         """What it may fail together with; nodes without that label are one zone."""
         return self.labels.get(ZONE, "")
+
+    def attribute(self, name: str) -> str:
+        """What constraints and preferences call ``name``; empty if the node has no such thing."""
+        match name.split(".", 2):
+            case ["node", "id"]:
+                return self.node
+            case ["node", "hostname"]:
+                return self.name
+            case ["node", "labels", label]:
+                return self.labels.get(label, "")
+            case ["node", "platform", "os"]:
+                return self.abilities.os
+            case ["node", "platform", "arch"]:
+                return self.abilities.architecture
+            case ["engine", "labels", label]:
+                return dict(self.abilities.labels).get(label, "")
+            case _:
+                return ""
 
 
 def requirement(service: Service) -> Requirement:
@@ -62,25 +97,56 @@ def requirement(service: Service) -> Requirement:
         DEFAULT_MEMORY_BYTES, resources.limit_memory_bytes or DEFAULT_MEMORY_BYTES
     )
     ports = tuple(sorted((port.host, port.protocol) for port in service.ports if port.host))
-    return Requirement(service.runtime, cpus, memory, ports, service.constraints)
+    return Requirement(
+        service.runtime,
+        cpus,
+        memory,
+        ports,
+        service.constraints,
+        platforms=frozenset([service.platform] if service.platform else []),
+        engine_runtime=service.engine_runtime,
+        gpus=needs_gpus(service),
+        has_image=bool(service.image),
+        use=host_use(service),
+    )
 
 
 def unmet_constraint(constraints: Iterable[Constraint], room: Room) -> str | None:
     """The first constraint that the node does not satisfy, in words."""
     for constraint in constraints:
-        match constraint.attribute.split(".", 2):
-            case ["node", "id"]:
-                actual = room.node
-            case ["node", "hostname"]:
-                actual = room.name
-            case ["node", "labels", label]:
-                actual = room.labels.get(label, "")
-            case _:
-                actual = ""
-        if (actual == constraint.value) is not constraint.equal:
+        if _is_equal(constraint, room.attribute(constraint.attribute)) is not constraint.equal:
             sign = "==" if constraint.equal else "!="
             return f"constraint {constraint.attribute} {sign} {constraint.value} is not satisfied"
     return None
+
+
+def _is_equal(constraint: Constraint, actual: str) -> bool:
+    if constraint.attribute == "node.platform.arch":
+        return actual == architecture(constraint.value)
+    return actual == (constraint.value.lower() if constraint.attribute == "node.platform.os" else constraint.value)
+
+
+def objection(needed: Requirement, room: Room) -> str | None:
+    """Why the node does not run that however much room it has: it will not, or its engine cannot."""
+    prefers_process = not needed.has_image or RuntimeName.DOCKER not in room.runtimes
+    is_process = needed.runtime is RuntimeName.PROCESS or (
+        needed.runtime is RuntimeName.ANY and prefers_process and RuntimeName.PROCESS in room.runtimes
+    )
+    declined = room.policy.objection(needed.use, is_process=is_process)
+    return declined or room.abilities.lack(needed.platforms, needed.engine_runtime, gpus=needed.gpus)
+
+
+def suits(service: Service, room: Room, *, is_kept: bool) -> bool:
+    """Whether the node is of the kind that runs the service.
+
+    ``is_kept``: it does already. Then what only its engine can tell counts only while that answers (rule 5).
+    """
+    if is_kept and not any(name != RuntimeName.PROCESS for name in room.runtimes):
+        is_process = service.runtime is RuntimeName.PROCESS
+        unknown = ("engine.",) if is_process and room.runtimes else ("engine.", "node.platform.")
+        known = (one for one in service.constraints if not one.attribute.startswith(unknown))
+        return not (unmet_constraint(known, room) or room.policy.objection(host_use(service), is_process=is_process))
+    return not (unmet_constraint(service.constraints, room) or objection(requirement(service), room))
 
 
 def supports(runtime: RuntimeName, room: Room) -> bool:
@@ -93,7 +159,7 @@ def refusal(needed: Requirement, room: Room) -> str | None:
         return "the node is draining"
     if not supports(needed.runtime, room):
         return "no runtime answers there" if needed.runtime is RuntimeName.ANY else f"no {needed.runtime} runtime"
-    unmet = unmet_constraint(needed.constraints, room)
+    unmet = unmet_constraint(needed.constraints, room) or objection(needed, room)
     if unmet:
         return unmet
     if room.free_containers < 1:
@@ -167,6 +233,7 @@ def distribute(
     kept: Mapping[NodeId, Sequence[Slot]],
     members: Mapping[NodeId, str],
     failing: Collection[tuple[NodeId, str]] = (),
+    keepers: Iterable[Room] = (),
 ) -> Distribution:
     """Spread ``vacancies`` over the nodes that offered, one group after the other.
 
@@ -176,8 +243,11 @@ def distribute(
     with fewer of them, then one with fewer of the deployment's, each time in the zone that has fewer; then a member,
     then the one with more free containers. So each zone gets one, and after that all nodes get as many, however large
     their zones are. What belongs together goes to the first of those nodes that have room for the most of it.
+
+    What a service is to be spread over counts before zones. ``keepers``: what the nodes in ``kept`` advertise.
     """
     left = {room.node: room for room in rooms}
+    known = {**{room.node: room for room in keepers}, **left}
     zones = {**members, **{room.node: room.zone for room in rooms}}
     # Of each service, and of the whole deployment as of one without a name: by node, and by zone.
     of_service = Counter(
@@ -190,17 +260,20 @@ def distribute(
     declined: dict[Slot, dict[NodeId, str]] = {}
     for together in _groups(vacancies):
         name, slot = together[0].service.name, together[0].slot
-        refusals = {node: _refusals(together, room, partial(_kept, of_service, node)) for node, room in left.items()}
+        needs = [(vacancy, requirement(vacancy.service)) for vacancy in together]
+        refusals = {node: _refusals(needs, room, partial(_kept, of_service, node)) for node, room in left.items()}
         fewest = min(map(len, refusals.values()), default=len(together))
         possible = [node for node, refused in refusals.items() if len(refused) == fewest < len(together)]
         if not possible:
             declined |= {one.slot: {node: refused[one.slot] for node, refused in refusals.items()} for one in together}
             continue
         place = {node: position for position, node in enumerate(rendezvous(slot, possible))}
+        crowding = _crowding(together, known, of_service)
         chosen = min(
             possible,
             key=lambda node: (
                 (node, name) in failing,
+                crowding.get(node, ()),
                 in_zone[zones[node], name] > 0,
                 of_service[node, name],
                 in_zone[zones[node], name],
@@ -221,6 +294,21 @@ def distribute(
                 in_zone[zones[chosen], name] += 1
             invited.setdefault(chosen, []).append(vacancy.slot)
     return Distribution({node: tuple(slots) for node, slots in invited.items()}, declined)
+
+
+def _crowding(
+    together: Sequence[Vacancy], rooms: Mapping[NodeId, Room], of_service: Mapping[tuple[NodeId, str], int]
+) -> dict[NodeId, tuple[int, ...]]:
+    """For each node how many replicas those have that are like it: in the first preference, in the first two, …"""
+    service = next((vacancy.service for vacancy in together if vacancy.service.spread), None)
+    if service is None:
+        return {}
+    levels = [service.spread[: depth + 1] for depth in range(len(service.spread))]
+    groups = {node: [tuple(map(room.attribute, level)) for level in levels] for node, room in rooms.items()}
+    replicas = Counter[tuple[str, ...]]()
+    for node, own in groups.items():
+        replicas.update(dict.fromkeys(own, of_service[node, service.name]))
+    return {node: tuple(replicas[group] for group in own) for node, own in groups.items()}
 
 
 def guardians(rooms: Iterable[Room], count: int, zones: Iterable[str], deployment: DeploymentId) -> list[NodeId]:
@@ -251,12 +339,14 @@ def _groups(vacancies: Sequence[Vacancy]) -> list[list[Vacancy]]:
     return list(groups.values())
 
 
-def _refusals(together: Sequence[Vacancy], room: Room, kept: Callable[[str], int]) -> dict[Slot, str]:
+def _refusals(
+    together: Sequence[tuple[Vacancy, Requirement]], room: Room, kept: Callable[[str], int]
+) -> dict[Slot, str]:
     """Which of these a node does not take, and why. ``kept``: how many replicas of a service it has already."""
     refused: dict[Slot, str] = {}
     taken = Counter[str]()
-    for vacancy in together:
-        name, needed = vacancy.service.name, requirement(vacancy.service)
+    for vacancy, needed in together:
+        name = vacancy.service.name
         reason = _refusal_for(vacancy, needed, room, kept(name) + taken[name])
         if reason is None:
             room = after(room, needed)

@@ -10,7 +10,7 @@ ago, nothing happens. Otherwise at least two members must have found the node si
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 
 from gary import formats
@@ -32,6 +32,7 @@ from gary.core.deployments.node import MemberNode
 from gary.core.deployments.placement import (
     NO_NETWORKS,
     Call,
+    Requirement,
     Room,
     Vacancy,
     distribute,
@@ -419,13 +420,14 @@ class Recruitment:
         self, state: State, view: ClusterView, vacancies: tuple[Vacancy, ...], witnesses: int, now: float
     ) -> Call:
         """Ask a sample of nodes, larger each time; everybody that could help when there are few."""
-        requirements = tuple(dict.fromkeys(requirement(vacancy.service) for vacancy in vacancies))
+        requirements = tuple(dict.fromkeys(requirement(vacancy.service).shown() for vacancy in vacancies))
         weights = self._candidates(state, view, vacancies, witnesses)
         only = frozenset[NodeId]().union(*(vacancy.only() for vacancy in vacancies))
         may_be_any = witnesses or not all(vacancy.only() for vacancy in vacancies)
         count = (2 * (len(vacancies) + witnesses) + 3) * 2**self._rounds
         asked = sample(weights, count, self._node.rng) if may_be_any else []
-        asked += [node for node in weights if node in only and node not in asked]
+        wanted = only | self._preferred(state, view, vacancies, weights)
+        asked += [node for node in weights if node in wanted and node not in asked]
         self._rounds += 1
         self._asked.update(asked)
         call = self._call = Call(self._node.next_number(), vacancies, witnesses, tuple(asked))
@@ -434,17 +436,28 @@ class Recruitment:
             self._node.mail.send(node, CallForVolunteers(call.id, self._deployment, requirements))
         return call
 
+    def _preferred(
+        self, state: State, view: ClusterView, vacancies: Sequence[Vacancy], candidates: Iterable[NodeId]
+    ) -> set[NodeId]:
+        """Where what is to be spread would go, by what nodes advertise. A sample may miss the only node of its kind."""
+        spread = [vacancy for vacancy in vacancies if vacancy.service.spread]
+        if not spread:
+            return set()
+        kept = self._slots_kept(state, view)
+        return set(distribute(spread, self._rooms(candidates), kept, {}, keepers=self._rooms(kept)).invited)
+
     def _candidates(
         self, state: State, view: ClusterView, vacancies: tuple[Vacancy, ...], witnesses: int
     ) -> dict[NodeId, float]:
         """The nodes that may help, by what they advertise, and have not been asked. The more room, the more weight."""
         weights: dict[NodeId, float] = {}
+        needs = [(vacancy, requirement(vacancy.service)) for vacancy in vacancies]
         for node in sorted(view.alive):
             if node == view.node or node in self._asked:
                 continue
             room = self._node.cluster.advertised(node)
             can_read = state.format == formats.FIRST or self._node.cluster.reads(node) >= state.format
-            reasons = {vacancy.slot: _unfit(vacancy, node, room) if can_read else TOO_OLD for vacancy in vacancies}
+            reasons = {one.slot: _unfit(one, needed, node, room) if can_read else TOO_OLD for one, needed in needs}
             if all(reasons.values()) and not (witnesses and can_read and (room is None or room.accepting)):
                 self._asked.add(node)
                 for slot, reason in reasons.items():
@@ -469,7 +482,7 @@ class Recruitment:
         rooms = [self._node.advertising.room(), *offers]
         kept = self._slots_kept(state, view)
         zones = self._zones({*live_members(state, view), *kept})
-        distribution = distribute(vacancies, rooms, kept, zones, self._failing(state, now))
+        distribution = distribute(vacancies, rooms, kept, zones, self._failing(state, now), self._rooms(kept))
         invited = dict(distribution.invited)
         own = invited.pop(view.node, ())
         coming = {*staying_members(state, view), *invited, *self._invited_until}
@@ -496,13 +509,12 @@ class Recruitment:
             kept.setdefault(node, []).append(slot)
         return kept
 
-    def _zones(self, nodes: Iterable[NodeId]) -> dict[NodeId, str]:
-        here = self._node.node
-        rooms = {
-            node: self._node.advertising.room() if node == here else self._node.cluster.advertised(node)
-            for node in sorted(nodes)
-        }
-        return {node: "" if room is None else room.zone for node, room in rooms.items()}
+    def _rooms(self, nodes: Iterable[NodeId]) -> list[Room]:
+        """Of those that have introduced themselves."""
+        return [room for node in sorted(nodes) if (room := self._node.cluster.room(node)) is not None]
+
+    def _zones(self, nodes: Collection[NodeId]) -> dict[NodeId, str]:
+        return dict.fromkeys(sorted(nodes), "") | {room.node: room.zone for room in self._rooms(nodes)}
 
     def _failing(self, state: State, now: float) -> set[tuple[NodeId, str]]:
         """The nodes on which containers of a service fail now, or have failed for good a short while ago."""
@@ -551,6 +563,6 @@ class Recruitment:
         return report
 
 
-def _unfit(vacancy: Vacancy, node: NodeId, room: Room | None) -> str | None:
+def _unfit(vacancy: Vacancy, needed: Requirement, node: NodeId, room: Room | None) -> str | None:
     reason = unsuitable(vacancy, node, is_accepting=room is None or room.accepting)
-    return reason if reason or room is None else refusal(requirement(vacancy.service), room)
+    return reason if reason or room is None else refusal(needed, room)
