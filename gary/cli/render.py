@@ -25,15 +25,18 @@ _GOOD, _UNDERWAY, _BAD, _QUIET = "green", "yellow", "red", "dim"
 _STYLES = {
     "whole": _GOOD,
     "healthy": _GOOD,
+    "completed": _GOOD,
     "alive": _GOOD,
     "open": _GOOD,
     "kept": _GOOD,
     "converging": _UNDERWAY,
     "starting": _UNDERWAY,
+    "running": _UNDERWAY,
     "suspect": _UNDERWAY,
     "held": _UNDERWAY,
     "degraded": _BAD,
     "failing": _BAD,
+    "failed": _BAD,
     "unkept": _BAD,
     "dead": _BAD,
     "down": _BAD,
@@ -286,7 +289,7 @@ def services(answer: Answer) -> RenderableType:
 
 def slots(answer: Answer, rows_max: int | None = None) -> RenderableType:
     """If there are too many, those that need no attention are the first to be left out, and a line counts them."""
-    rows = _rows(answer, "slots")
+    rows = _slots(answer)
     unkept = [index for index, row in enumerate(rows) if row.get("state") == "unkept"]
     chosen = set(range(len(rows))).difference(unkept[_UNKEPT_SHOWN:])
     chosen = set(sorted(chosen, key=lambda index: (_calm(rows[index]), index))[:rows_max])
@@ -316,8 +319,18 @@ def slots(answer: Answer, rows_max: int | None = None) -> RenderableType:
     return Group(table, Text(f"and {counts}; --json lists all", _QUIET)) if rest else table
 
 
+def _slots(answer: Answer) -> list[Answer]:
+    return [_for_people(slot) for slot in _rows(answer, "slots")]
+
+
+def _for_people(slot: Answer) -> Answer:
+    """A job shows how far it is, in place of the state of its promise."""
+    job = slot.get("job")
+    return {**slot, "state": job, "reason": "" if slot.get("reason") == job else slot.get("reason")} if job else slot
+
+
 def _calm(slot: Answer) -> tuple[bool, bool]:
-    is_healthy = slot.get("state") == "healthy"
+    is_healthy = slot.get("state") in ("healthy", "completed")
     return is_healthy, is_healthy and bool(slot.get("current"))
 
 
@@ -336,6 +349,7 @@ def _indented(line: str) -> RenderableType:
 
 def slot_line(slot: Answer) -> str:
     """A slot in one line, for output that is read line by line."""
+    slot = _for_people(slot)
     node = _cell(slot.get("node_name"))
     old = "" if slot.get("current", True) or not slot.get("node") else ", not updated yet"
     reason = f": {_cell(slot['reason'])}" if slot.get("reason") else ""
@@ -350,9 +364,9 @@ def progress(answer: Answer, height: int) -> RenderableType:
         (_cell(answer.get("name")), "bold"), "  ", _state(answer.get("state")), f"  {healthy} of {wanted} healthy"
     )
     updated = sum(row.get("updated", 0) for row in _rows(answer, "services"))
-    if any(row.get("node") and not row.get("current") for row in _rows(answer, "slots")):
+    if any(row.get("node") and not row.get("current") for row in _slots(answer)):
         head.append(f", {updated} updated")
-    untold = [row for row in _rows(answer, "slots") if _has_long_reason(row) or not row.get("node")]
+    untold = [row for row in _slots(answer) if _has_long_reason(row) or not row.get("node")]
     names = {_cell(row.get("slot")) for row in untold}
     asked = [row for row in _rows(answer, "missing") if _cell(row.get("slot")) in names]
     lines = missing({"slots": untold, "missing": asked, "unlisted": answer.get("unlisted")})
@@ -362,11 +376,15 @@ def progress(answer: Answer, height: int) -> RenderableType:
 
 def running(answer: Answer) -> list[str]:
     """For each service how many replicas are healthy, and how many of those an update has not reached."""
-    healthy = (row for row in _rows(answer, "slots") if row.get("state") == "healthy")
+    healthy = (row for row in _slots(answer) if row.get("state") == "healthy")
     old = Counter(_cell(row.get("service")) for row in healthy if not row.get("current"))
+    jobs = [slot for slot in _slots(answer) if slot.get("job")]
     lines = []
     for row in _rows(answer, "services"):
         name = _cell(row.get("name"))
+        if states := [slot["state"] for slot in jobs if slot.get("service") == name]:
+            lines.append(f"{name}: {_counted(states).plain}")
+            continue
         before = f", {old[name]} still as before the change" if old[name] else ""
         lines.append(f"{name}: {_cell(row.get('healthy'))} of {_cell(row.get('wanted'))} healthy{before}")
     return lines
@@ -409,10 +427,15 @@ def missing(answer: Answer) -> list[str]:
     """The slots that are not as they should be, with all that is known about why; one line for all that are alike."""
     alike: dict[tuple[str, str], list[Answer]] = {}
     asked_about = {_cell(row.get("slot")): row for row in _rows(answer, "missing")}
-    for row in _rows(answer, "slots"):
+    for row in _slots(answer):
         asked = asked_about.pop(_cell(row.get("slot")), {})
         is_held_back = row.get("reason") and not row.get("current")
-        if row.get("state") not in ("healthy", "withdrawn") or asked or is_held_back or _has_long_reason(row):
+        if (
+            row.get("state") not in ("healthy", "completed", "withdrawn")
+            or asked
+            or is_held_back
+            or _has_long_reason(row)
+        ):
             alike.setdefault((_cell(row.get("state")), _because(row.get("reason"), asked)), []).append(row)
     for row in asked_about.values():
         alike.setdefault(("missing", _because("", row)), []).append(row)
