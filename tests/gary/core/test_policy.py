@@ -1,0 +1,142 @@
+"""What a node declines, what its engine can run, and how both are set and told."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gary import config
+from gary.core.abilities import Abilities
+from gary.core.deployments.placement import Room, Vacancy, distribute, refusal, requirement, suits
+from gary.core.messages import Offer, decode, encode
+from gary.core.policy import Access, Policy
+from gary.daemon.host_access import check_links, policy_of
+from gary.errors import ConfigError
+from gary.runtime.errors import StartRefused
+from gary.spec import Constraint, Device, DeviceRequest, Mount, MountType, RuntimeName, Service
+from tests.gary.facts import A
+
+ROOM = Room(A, "a", {}, ("docker", "process"), 4.0, 1 << 32, 100, abilities=Abilities("linux/amd64", has_gpus=True))
+
+
+def binding(path: object) -> dict[str, Any]:
+    return {"mounts": (Mount(MountType.BIND, str(path), "/x", read_only=True),)}
+
+
+def reason(declines: tuple[str, ...], fields: dict[str, Any]) -> str | None:
+    room = replace(ROOM, policy=Policy(declines, ("/srv",), ("/run/engine/socket",)))
+    return refusal(requirement(Service("web", **{"image": "img", **fields})), room)
+
+
+DECLINED: dict[str, list[dict[str, Any]]] = {
+    "privileged": [
+        {"privileged": True},
+        {"cap_add": ("cap_sys_admin",)},
+        {"cap_add": ("ALL",)},
+        {"security_opt": ("seccomp:unconfined",)},
+        {"runtime": RuntimeName.PROCESS},
+        {"runtime": RuntimeName.ANY, "image": ""},
+    ],
+    "devices": [
+        {"devices": (Device("/dev/fuse", "/dev/fuse"),)},
+        {"device_cgroup_rules": ("a *:* rwm",)},
+        {"device_requests": (DeviceRequest(count=-1, capabilities=("gpu",)),)},
+        {"engine_runtime": "nvidia"},
+        {"privileged": True},
+        binding("/dev/bus"),
+    ],
+    "host-namespaces": [{f"{name}_mode": "host"} for name in ("network", "pid", "ipc", "uts", "userns", "cgroup")],
+    "engine-socket": [*map(binding, ("/run/engine/socket", "/run/engine/", "//run", "/", "/srv/../run/./engine"))],
+    "bind-mounts": [*map(binding, ("/etc", "/srv/../etc", "/srv2", "/"))],
+}
+
+
+@pytest.mark.parametrize(("what", "fields"), [(what, one) for what, cases in DECLINED.items() for one in cases])
+def test_a_node_declines_what_it_is_set_to_and_by_default_nothing(what: str, fields: dict[str, Any]) -> None:
+    assert str(reason((what,), fields)).startswith(f"the node declines {what} ")
+    assert reason((), fields) is None
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        binding("/srv"),
+        binding("/srv/a/../b"),
+        {"mounts": (Mount(MountType.VOLUME, "data", "/data"),)},
+        {"cap_add": ("NET_ADMIN",), "security_opt": ("no-new-privileges:true",)},
+        {"runtime": RuntimeName.ANY},
+    ],
+)
+def test_the_strictest_node_takes_what_stays_in_its_container(fields: dict[str, Any]) -> None:
+    assert reason(config.DECLINABLE, fields) is None
+
+
+def test_a_link_is_judged_by_where_it_leads(tmp_path: Path) -> None:
+    (tmp_path / "disk").mkdir()
+    (tmp_path / "srv").symlink_to("disk")
+    (tmp_path / "srv/out").symlink_to(tmp_path)
+    policy = policy_of(config.AgentConfig(tmp_path, bind_dirs=(f"{tmp_path}/srv/",)))
+    check_links(policy, Service("web", **binding(tmp_path / "srv/data")))
+    for path in ("srv/out", "srv/out/../data"):
+        with pytest.raises(StartRefused, match="declines bind-mounts"):
+            check_links(policy, Service("web", **binding(tmp_path / path)))
+
+
+def test_settings_reach_the_agent() -> None:
+    environment = {"GARY_DECLINES": ",".join(Access), "GARY_EMULATES": "aarch64", "GARY_GPUS": "no"}
+    found = config.resolve({"config": "/dev/null", "bind_dirs": ["/srv"]}, environment)
+    assert (found.declines, found.emulates, found.gpus) == (config.DECLINABLE, ("linux/arm64",), False)
+    assert config.decode(config.encode(found)) == found
+
+
+@pytest.mark.parametrize("flags", [{"declines": ["root"]}, {"bind_dirs": ["srv"]}, {"emulates": ["linux"]}])
+def test_a_setting_that_means_nothing_is_refused(flags: dict[str, object]) -> None:
+    with pytest.raises(ConfigError):
+        config.resolve({"config": "/dev/null", **flags}, {})
+
+
+def test_one_of_several_platforms_will_do_be_it_emulated() -> None:
+    needed = replace(requirement(Service("web")), platforms=frozenset({"linux/arm64", "linux/arm/v6"}))
+    assert refusal(needed, ROOM) == "its platform is linux/amd64, not linux/arm/v6 or linux/arm64"
+    assert refusal(needed, replace(ROOM, abilities=Abilities()))
+    for abilities in (Abilities("linux/arm/v7"), Abilities("linux/amd64", emulates=("linux/arm64",))):
+        assert refusal(needed, replace(ROOM, abilities=abilities)) is None
+
+
+def test_an_engine_that_is_away_takes_nothing_from_a_node() -> None:
+    service = Service("web", platform="linux/arm64", constraints=(Constraint("engine.labels.disk", True, "ssd"),))
+    away = replace(ROOM, runtimes=("process",))
+    assert suits(service, away, is_kept=True)
+    assert not suits(service, away, is_kept=False)
+    assert not suits(service, ROOM, is_kept=True)
+
+
+def test_a_second_preference_spreads_within_the_first() -> None:
+    rooms = [replace(ROOM, node=name, labels={"site": name[0], "rack": name[1]}) for name in ("a1", "a1x", "a2", "b1")]
+    service = Service("web", spread=("node.labels.site", "node.labels.rack"))
+    invited = distribute([Vacancy(f"web/{index}", service) for index in range(1, 17)], rooms, {}, {}).invited
+    assert {node: len(slots) for node, slots in invited.items()} == {"a1": 2, "a1x": 2, "a2": 4, "b1": 8}
+
+
+WORDS = st.sampled_from([(), ("a",), ("a", "b")])
+
+
+@given(
+    st.builds(
+        Abilities,
+        st.sampled_from(["", "linux/amd64"]),
+        WORDS,
+        st.booleans(),
+        st.sampled_from([(), (("a", ""),)]),
+        WORDS,
+    ),
+    st.builds(Policy, WORDS, WORDS, WORDS),
+)
+def test_abilities_and_policy_cross_the_wire(abilities: Abilities, policy: Policy) -> None:
+    offer = Offer(1, A, replace(ROOM, abilities=abilities, policy=policy))
+    assert decode(encode(offer)) == offer

@@ -1,0 +1,164 @@
+"""Nodes run only what they will and can, and replicas are spread as their file prefers."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from rich.console import Console, RenderableType
+
+from gary.cli import render
+from gary.core.messages import CallForVolunteers
+from gary.core.policy import Policy
+from gary.runtime.base import Capacity
+from gary.runtime.memory import DEFAULT_CAPACITY
+from gary.spec import Constraint, DeviceRequest, Mode, Mount, MountType
+from simulations.cluster import Cluster
+from tests.simulations.support import Tap, app, growth, per_host, settled
+
+STRICT = Policy(("bind-mounts", "privileged"), ("/srv",))
+DECLINED = "the node declines privileged (privileged: true)"
+PLAIN = replace(DEFAULT_CAPACITY, runtimes=("runc",))
+SPECIAL = replace(PLAIN, architecture="aarch64", runtimes=("nvidia", "runc"), labels=(("disk", "ssd"),))
+
+
+def cluster_with(*kinds: Policy | Capacity) -> Cluster:
+    cluster = Cluster(0, 1)
+    for kind in kinds:
+        if isinstance(kind, Policy):
+            cluster.add(PLAIN).policy = kind
+        else:
+            cluster.add(kind)
+    cluster.form()
+    return cluster
+
+
+def shown(renderable: RenderableType) -> str:
+    return "".join(segment.text for segment in Console(width=300).render(renderable))
+
+
+def status(cluster: Cluster) -> str:
+    return shown(render.status(cluster.answer(cluster.hosts[0], "status", {"app": "shop"})))
+
+
+def test_what_all_decline_runs_nowhere_and_deploy_and_status_say_why() -> None:
+    cluster = cluster_with(STRICT, STRICT)
+    assert DECLINED in cluster.deploy(cluster.hosts[0], app(1, privileged=True)).item["warnings"][0]
+    cluster.run(10)
+    assert not cluster.running()
+    assert DECLINED in status(cluster)
+    cluster.hosts[1].policy = Policy()
+    cluster.restart(cluster.hosts[1])
+    assert cluster.run_until(lambda: per_host(cluster) == {"n1": 1}, 30)
+
+
+def test_nodes_that_are_called_learn_no_path() -> None:
+    cluster, tap = cluster_with(STRICT, STRICT, PLAIN, PLAIN, PLAIN), Tap()
+    cluster.watch(tap)
+    settled(cluster, app(1, resilience=1, mounts=(Mount(MountType.BIND, "/home/canary", "/data", True),)))
+    assert not {"n0", "n1"} & set(per_host(cluster))
+    others = [host for host in cluster.hosts[1:] if host.name not in per_host(cluster)]
+    assert any(isinstance(message, CallForVolunteers) for host in others for message in tap.to(host))
+    assert not any(b"canary" in frame for host in others for _, peer, frame in tap.sent if peer.node == host.node)
+
+
+def test_an_update_that_a_node_declines_moves_the_slot() -> None:
+    cluster = settled(cluster_with(STRICT, PLAIN), app(2))
+    assert per_host(cluster) == {"n0": 1, "n1": 1}
+    settled(cluster, app(2, privileged=True))
+    assert cluster.run_until(lambda: per_host(cluster) == {"n1": 2}, 30)
+
+
+def test_an_update_that_all_decline_leaves_what_runs_and_is_not_started_after_a_power_cut() -> None:
+    cluster = settled(cluster_with(STRICT), app(1))
+    before, (host,) = cluster.started(), cluster.hosts
+    cluster.deploy(host, app(1, privileged=True))
+    cluster.run(10)
+    assert not growth(cluster, 60)
+    assert cluster.started() == before
+    assert len(host.engine.present(cluster.clock.now)) == 1
+    assert f"not updated: {DECLINED}" in status(cluster)
+    cluster.kill(host)
+    cluster.start(host)
+    cluster.run(30)
+    assert not cluster.running()
+    assert DECLINED in status(cluster)
+    settled(cluster, app(1))
+
+
+def test_a_node_that_becomes_strict_hands_over_what_it_declines() -> None:
+    cluster = settled(cluster_with(PLAIN, PLAIN), app(2, privileged=True))
+    cluster.hosts[1].policy = STRICT
+    cluster.restart(cluster.hosts[1])
+    assert cluster.run_until(lambda: per_host(cluster) == {"n0": 2}, 30)
+
+
+def test_a_node_declines_when_an_older_gary_invites_it() -> None:
+    cluster = Cluster(2, 1)
+    cluster.hosts[0].release, cluster.hosts[1].policy = "0.1.0", STRICT
+    cluster.form()
+    settled(cluster, app(2, cap_add=("SYS_ADMIN",)))
+    assert per_host(cluster) == {"n0": 2}
+
+
+def test_a_global_service_leaves_out_who_declines_it_and_deploy_says_so() -> None:
+    cluster, spec = cluster_with(STRICT, PLAIN), app(1, mode=Mode.GLOBAL, privileged=True)
+    assert cluster.deploy(cluster.hosts[0], spec).item["warnings"] == [f"web will not run on n0: {DECLINED}"]
+    assert per_host(settled(cluster, spec)) == {"n1": 1}
+
+
+@pytest.mark.parametrize(
+    ("needs", "reason"),
+    [
+        ({"platform": "linux/arm64"}, "its platform is linux/amd64, not linux/arm64"),
+        ({"engine_runtime": "nvidia"}, "its engine has no runtime nvidia"),
+        ({"device_requests": (DeviceRequest(count=1, capabilities=("gpu",)),)}, "its engine has no GPUs"),
+        ({"constraints": (Constraint("node.platform.arch", True, "aarch64"),)}, "node.platform.arch == aarch64"),
+        ({"constraints": (Constraint("node.platform.arch", False, "amd64"),)}, "node.platform.arch != amd64"),
+        ({"constraints": (Constraint("engine.labels.disk", True, "ssd"),)}, "engine.labels.disk == ssd"),
+    ],
+)
+def test_a_service_goes_only_where_the_engine_can_run_it(needs: dict[str, Any], reason: str) -> None:
+    cluster = settled(cluster_with(PLAIN, SPECIAL, PLAIN), app(2, **needs))
+    assert per_host(cluster) == {"n1": 2}
+    cluster.kill(cluster.hosts[1])
+    cluster.run(30)
+    assert not cluster.running()
+    assert reason in status(cluster)
+
+
+def test_an_agent_that_starts_before_its_engine_keeps_its_global_service() -> None:
+    spec = app(
+        1, mode=Mode.GLOBAL, platform="linux/arm64", constraints=(Constraint("engine.labels.disk", True, "ssd"),)
+    )
+    cluster = settled(cluster_with(PLAIN, SPECIAL), spec)
+    before = cluster.started()
+    cluster.restart(cluster.hosts[1])
+    cluster.run(20)
+    assert len(before) == 1
+    assert cluster.started() == before
+
+
+def test_replicas_are_spread_over_a_label_though_few_nodes_differ_in_it() -> None:
+    cluster = Cluster(0, 1)
+    sites = {cluster.add(labels={"site": site}).name: site for site in "a" * 18 + "bc"}
+    cluster.form()
+    for replicas in range(1, 7):
+        settled(cluster, app(replicas, spread=("node.labels.site",)))
+    assert Counter(sites[name] for name in per_host(cluster).elements()) == {"a": 2, "b": 2, "c": 2}
+
+
+def test_nodes_shows_what_each_runs() -> None:
+    cluster = cluster_with(PLAIN, STRICT, SPECIAL)
+    answer = cluster.answer(cluster.hosts[0], "nodes")
+    assert [node["platform"] for node in answer["nodes"]] == ["linux/amd64", "linux/amd64", "linux/arm64"]
+    assert shown(render.nodes(answer)).splitlines()[-2:] == [
+        "n1: linux/amd64; declines bind-mounts outside /srv, privileged",
+        "n2: linux/arm64; has GPUs",
+    ]
+
+
+def test_status_shows_the_labels_of_a_service() -> None:
+    assert "web: team=shop" in status(settled(cluster_with(PLAIN), app(1, service_labels=(("team", "shop"),))))
