@@ -27,9 +27,9 @@ if TYPE_CHECKING:
 WAIT_TIMEOUT_S = 300.0
 MAY_BE_DONE = "it may have been done all the same"
 
-Detach = Annotated[bool, typer.Option("--detach", "-d", help="Do not wait until all is healthy.")]
+Detach = Annotated[bool, typer.Option("--detach", "-d", help="Do not wait for health, and for jobs.")]
 Timeout = Annotated[
-    float, typer.Option("--timeout", metavar="SECONDS", help="Wait at most this long until all is healthy.")
+    float, typer.Option("--timeout", metavar="SECONDS", help="Wait at most this long for health, and for jobs.")
 ]
 
 
@@ -396,8 +396,10 @@ def _wait(client: Client, answer: Answer, timeout_s: float, as_json: bool, way_b
         )
     _warn_of_networks(status)
     healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
+    completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))
+    counts = f"{healthy - completed} healthy" + (f", {completed} completed" if completed else "")
     if not as_json:
-        print(f"{name}: whole, {healthy} healthy after {time.monotonic() - started:.1f} s")
+        print(f"{name}: whole, {counts} after {time.monotonic() - started:.1f} s")
         _tell_addresses(client, name, status)
 
 
