@@ -1,0 +1,98 @@
+"""``gary deploy`` chooses files, profiles and the name as ``docker compose`` does."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from gary.cli.compose_files import Choice
+from gary.cli.options import split_replicas, split_slot, split_source
+from gary.spec import Spec, from_json
+from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.cli.support import DEPLOYED, gary
+from tests.gary.compose.judge import config, ours, theirs, write
+
+FILES = {
+    "compose.yaml": "services: {web: {image: x}, a: {image: x, profiles: [a]}, b: {image: x, profiles: [b]}}",
+    "docker-compose.yml": "services: {old: {image: x}}",
+    "compose.override.yaml": "services: {web: {user: over-$WHO}}",
+    "more.yaml": "name: more\nservices: {web: {user: more-$WHO}}",
+    ".env": "WHO=top",
+    "vars": "WHO=vars\nCOMPOSE_FILE=compose.yaml:more.yaml",
+    "below/.env": "WHO=below",
+    "listed/.env": "COMPOSE_FILE=../compose.yaml:../more.yaml\nCOMPOSE_PROFILES=b",
+}
+
+
+@pytest.fixture(autouse=True)
+def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, commands: PreparedCommands) -> None:
+    write(tmp_path / "shop", FILES)
+    monkeypatch.chdir(tmp_path / "shop")
+    commands.answers = {"deploy": DEPLOYED}
+
+
+def deployed(commands: PreparedCommands) -> list[Spec]:
+    return [from_json(args["spec"]) for op, args in commands.given if op == "deploy" and not args["dry_run"]]
+
+
+@pytest.mark.parametrize(
+    ("directory", "words", "variables"),
+    [
+        (".", "", {}),
+        ("below", "", {}),
+        ("listed", "", {}),
+        ("below", "-f ../compose.yaml", {"COMPOSE_FILE": "none.yaml"}),
+        (".", "-f compose.yaml -f more.yaml --profile a", {"COMPOSE_PROFILES": "b"}),
+        (".", "--env-file vars --profile *", {"COMPOSE_PROJECT_NAME": "named"}),
+        (".", "", {"COMPOSE_FILE": "compose.yaml,more.yaml", "COMPOSE_PATH_SEPARATOR": ","}),
+    ],
+)
+def test_deploy_takes_what_compose_would_take(
+    agent: AgentDouble, commands: PreparedCommands, directory: str, words: str, variables: dict[str, str]
+) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.chdir(directory)
+        for name, value in variables.items():
+            patch.setenv(name, value)
+        result = gary(agent, "deploy", "-d", *words.split())
+        assert result.exit_code == 0, result.stderr
+        assert ours(*deployed(commands)) == theirs(config(Path.cwd(), *words.split(), environment=variables))
+
+
+def test_standard_input_is_laid_over_a_file_once(agent: AgentDouble, commands: PreparedCommands) -> None:
+    gary(agent, "deploy", "-d", "compose.yaml", "-f", "-", text="services: {web: {user: piped}}")
+    assert deployed(commands)[0].services[0].user == "piped"
+    assert "only once" in gary(agent, "deploy", "-", "-f", "-").stderr
+
+
+def test_without_any_file_deploy_says_what_it_looked_for(agent: AgentDouble, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir("/")
+    result = gary(agent, "deploy")
+    assert result.exit_code == 2
+    assert "none of compose.yaml, compose.yml" in result.stderr
+
+
+def test_what_runs_under_its_own_name_is_not_started_again_for_a_variable(
+    agent: AgentDouble, commands: PreparedCommands
+) -> None:
+    Path(".env").write_text("COMPOSE_PROJECT_NAME=named")
+    commands.answers["ps"] = {"deployments": [{"name": "shop"}]}
+    assert "--name shop updates that one" in gary(agent, "deploy", "-d").stderr
+    assert not deployed(commands)
+    commands.answers["deploy"] = DEPLOYED | {"changes": []}
+    gary(agent, "deploy", "-d")
+    gary(agent, "deploy", "-d", "--name", "named")
+    commands.answers["ps"] = {"deployments": [{"name": "shop"}, {"name": "named"}]}
+    gary(agent, "deploy", "-d")
+    assert [spec.name for spec in deployed(commands)] == ["shop", "named", "named"]
+
+
+def test_the_way_back_names_all_files_and_profiles() -> None:
+    assert " ".join(Choice([Path("a"), Path("b")], [], ["p"], None).words()) == "-f a -f b --profile p"
+
+
+def test_commands_take_a_service_as_its_file_calls_it() -> None:
+    assert split_source("shop/Shop.Api") == ("shop", "shop-api", None)
+    assert split_slot("shop/Shop.Api/1") == ("shop", "shop-api/1")
+    assert split_replicas(["Shop.Api=2"]) == {"shop-api": 2}

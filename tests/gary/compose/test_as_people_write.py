@@ -1,0 +1,102 @@
+"""Names, networks and slips in the files that people have, and what they are told of them."""
+
+from __future__ import annotations
+
+import pytest
+
+from gary.compose import ComposeError, ComposeErrors, load
+from gary.spec import Spec
+from tests.gary.compose.test_errors import HERE, errors_of
+
+
+def with_warnings(text: str) -> tuple[Spec, list[ComposeError]]:
+    warnings: list[ComposeError] = []
+    return load(HERE, {}, text=text, warn=warnings.append), warnings
+
+
+def test_names_with_capitals_and_dots_are_made_plain_and_still_found() -> None:
+    spec, warnings = with_warnings("""
+services:
+  1A: {image: x, depends_on: [Shop.Api], links: ["Shop.Api:api"], networks: [My.Net]}
+  Shop.Api: {image: x, networks: {My.Net: }}
+  side: {image: x, network_mode: "service:1A"}
+networks: {My.Net: {external: true}}
+""")
+    first, api, side = spec.services
+    assert (first.name, first.aliases, first.links) == ("1a", (), (("api", "shop-api"),))
+    assert first.depends_on[0].service == api.name == "shop-api"
+    assert [alias.name for alias in api.aliases] == ["Shop.Api"]
+    assert first.networks == api.networks == (spec.networks[0].external_name,) == ("my-net",)
+    assert side.network_of == "1a"
+    assert [warning.line for warning in warnings] == [3, 4, 6]
+
+
+def test_two_names_never_become_one() -> None:
+    (error,) = errors_of("services: {Web: {image: x}, web: {image: y}}")
+    assert error.reason == "is called web in Gary, and so is web"
+
+
+@pytest.mark.parametrize(
+    "written",
+    [
+        "driver: weave",
+        "driver_opts: {colour: red}",
+        "enable_ipv6: true",
+        "ipam: {options: {a: b}}",
+        "ipam: {config: [{subnet: 'fd00::/64'}]}",
+        "ipam: {config: [{gateway: 10.0.0.1}]}",
+        "ipam: {config: [{ip_range: 10.0.0.0/25}]}",
+    ],
+)
+def test_what_has_no_effect_on_a_network_is_taken_with_a_warning(written: str) -> None:
+    service = "services: {web: {image: x}}\n"
+    spec, (warning,) = with_warnings(f"{service}networks: {{default: {{{written}}}}}")
+    assert spec == load(HERE, {}, text=service)
+    assert warning.line == 2
+
+
+def test_an_option_that_would_keep_ports_private_is_not_passed_over() -> None:
+    options = "{com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}"
+    assert errors_of(f"services: {{web: {{image: x}}}}\nnetworks: {{default: {{driver_opts: {options}}}}}")
+
+
+def test_of_two_merge_keys_the_first_wins_with_a_warning() -> None:
+    spec, (warning,) = with_warnings("services:\n web:\n  <<: {image: a}\n  <<: {image: b, user: b}")
+    assert (spec.services[0].image, spec.services[0].user, warning.line) == ("a", "b", 4)
+
+
+@pytest.mark.parametrize(
+    ("text", "line", "cause"),
+    [
+        ("services:\n  web:\n    image: x\n\tuser: y", 4, "indented with a tab"),
+        ("services:\n\xa0\xa0web:\n\xa0\xa0\xa0\xa0image: x", 2, "no-break space"),
+        ("services:\n  web:\n    image:\xa0x\n    user: y", 3, "no-break space"),
+        ("services:\n  web:\n    image: x\n    ports:\n    -\xa080\n", 5, "no-break space"),
+        ("services:\n  web:\n    \u200bimage: x", 3, "cannot be seen"),
+        ("```yaml\nservices: {web: {image: x}}\n```", 1, "Markdown fence"),
+        ("services:\n  web:\n    image: x\n```\n", 4, "Markdown fence"),
+    ],
+)
+def test_a_slip_of_copying_is_one_error_that_names_it(text: str, line: int, cause: str) -> None:
+    (error,) = errors_of(text)
+    assert error.line == line
+    assert cause in error.reason
+
+
+@pytest.mark.parametrize("wrong", ["colour: red", "init: maybe", "user: '${NONE:?}'"])
+def test_what_an_anchor_brings_into_twenty_services_is_one_error(wrong: str) -> None:
+    services = "".join(f"\n  s{index}: {{<<: *all}}" for index in range(20))
+    (error,) = errors_of(f"x-all: &all {{image: x, {wrong}}}\nservices:{services}")
+    assert error.line == 1
+    assert "(used in 2" in error.reason
+
+
+def test_a_long_list_begins_with_what_is_not_supported_and_ends_with_repetitions() -> None:
+    services = "".join(f"\n  s{index}: {{image: x, colour: red}}" for index in range(12))
+    told = ComposeErrors(errors_of(f"services:{services}\n  z: {{image: x, init: maybe}}\nmodels: {{}}")).as_told
+    assert [error.key for error in told[:4]] == [
+        "models",
+        "services.s0.colour",
+        "services.z.init",
+        "services.s1.colour",
+    ]
