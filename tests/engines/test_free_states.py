@@ -19,6 +19,7 @@ def test_a_node_runs_only_what_it_will_and_can_and_says_why(hosts: Cluster) -> N
     allowed.mkdir()
     (allowed / "out").symlink_to(allowed.parent)
     (host,) = hosts.start_agents(1, arguments=("--decline", "engine-socket", "--bind-dir", str(allowed)))
+    hosts.eventually(lambda: "docker" in host.agent.gary("nodes")["nodes"][0]["runtimes"], 60, "the engine answers")
     (node,) = host.agent.gary("nodes")["nodes"]
     assert node["platform"].startswith(f"linux/{architecture(platform.machine())}")
     plain = anywhere(*SLEEP, constraints=(f"node.platform.arch == {platform.machine()}", "node.platform.os == linux"))
@@ -37,6 +38,6 @@ def test_a_node_runs_only_what_it_will_and_can_and_says_why(hosts: Cluster) -> N
         status = str(host.agent.gary("status", "shop"))
         return all(reason in status for reason in (*reasons, "out leads there")) and bool(host.running())
 
-    hosts.until(all_is_said, "each reason is in the status")
+    hosts.eventually(all_is_said, 120, "each reason is in the status")
     assert [container.slot for container in host.running()] == ["fine/1"]
     assert len(host.engine.ask("GET", "/containers/json?all=1")) == 1

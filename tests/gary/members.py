@@ -208,7 +208,7 @@ class _Role:
 
 class _Cluster(_Role):
     owners = staticmethod(lambda deployment: ())
-    advertised = staticmethod(lambda node: None)
+    advertised = room = staticmethod(lambda node: None)
     knows = staticmethod(lambda node: True)
 
     @property
@@ -309,6 +309,7 @@ class _Clock(_Role):
 
 class _Advertising(_Role):
     publish_soon = staticmethod(lambda: None)
+    objection = staticmethod(lambda service: "")
 
     @property
     def is_draining(self) -> bool:
