@@ -2,15 +2,28 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable, Mapping
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 from gary.compose import keys, values
 from gary.compose.errors import Problems, Wrong
 from gary.compose.mounts import table_of
-from gary.compose.readers import items, one_of, pairs, parsed, table, text, texts
+from gary.compose.readers import (
+    file_text,
+    host_path,
+    items,
+    named_texts,
+    one_of,
+    one_or_more,
+    parsed,
+    table,
+    text,
+    texts,
+)
 from gary.compose.tree import Entry, Node, Table, Text
 from gary.spec.limits import BYTES_MAX, COUNT_MAX
 from gary.spec.model import Device, DeviceRequest, Ulimit
@@ -18,10 +31,13 @@ from gary.spec.platforms import platform
 
 Entries = Mapping[str, Entry]
 
+_PROFILES: Final = ("unconfined", "builtin")
+_CDI_NAME: Final = re.compile(r"[A-Za-z][\w.-]*/[\w.-]+=[\w.:-]+")
+"""A device by its name in the Container Device Interface: ``nvidia.com/gpu=all``."""
 _PERMISSIONS: Final = re.compile(r"[rwm]{1,3}")
 
 
-def engine_fields(entries: Entries, deploy: Entries, problems: Problems) -> dict[str, Any]:
+def engine_fields(entries: Entries, deploy: Entries, directory: Path, problems: Problems) -> dict[str, Any]:
     """Fields of a ``Service``."""
     found: dict[str, Any] = {}
     for key, (field, read) in _READERS.items():
@@ -35,20 +51,16 @@ def engine_fields(entries: Entries, deploy: Entries, problems: Problems) -> dict
         if "driver" in logging:
             found["log_driver"] = problems.read(text, logging["driver"].value, "")
         if "options" in logging:
-            found["log_options"] = _settings(logging["options"].value, problems)
+            found["log_options"] = named_texts(logging["options"].value, problems)
     if "labels" in deploy:
-        found["service_labels"] = _settings(deploy["labels"].value, problems)
-    if "pull_policy" in entries:
-        problems.read(_check_pull, entries["pull_policy"].value, None)
+        found["service_labels"] = named_texts(deploy["labels"].value, problems)
+    if "security_opt" in entries:
+        option = partial(_security_option, directory=directory)
+        found["security_opt"] = problems.read(
+            lambda one: texts(one, problems, option), entries["security_opt"].value, ()
+        )
     _check_sysctls(entries, found, problems)
     return found
-
-
-def _check_pull(node: Node) -> None:
-    written = text(node)
-    if written not in ("missing", "if_not_present"):
-        reason = f"is {written[:64]!r}, but a local image is used first and pulled if it is missing"
-        raise Wrong(node.place, reason, "Use a tag or digest of its own")
 
 
 def _check_sysctls(entries: Entries, found: Mapping[str, Any], problems: Problems) -> None:
@@ -59,15 +71,6 @@ def _check_sysctls(entries: Entries, found: Mapping[str, Any], problems: Problem
         if name.startswith("net."):
             reason = f"sets {name[:64]}, which belongs to the node with network_mode: host"
             problems.add(entries["sysctls"].place, reason, "Set it on the nodes")
-
-
-def _settings(node: Node, problems: Problems) -> tuple[tuple[str, str], ...]:
-    found = {}
-    for name, value, place in pairs(node, problems):
-        if not name:
-            problems.add(place, "has an entry without a name")
-        found[name] = value or ""
-    return tuple(sorted(found.items()))
 
 
 def _flag(node: Node, problems: Problems) -> bool:
@@ -82,14 +85,17 @@ def _words(node: Node, problems: Problems) -> tuple[str, ...]:
     return texts(node, problems, text)
 
 
-def _security(node: Node, problems: Problems) -> tuple[str, ...]:
-    def option(written: str) -> str:
-        name, _, value = written.replace("=", ":", 1).partition(":")
-        if name == "seccomp" and value not in ("unconfined", "builtin"):
-            raise ValueError(f"is {written[:64]!r}; of seccomp profiles only unconfined and builtin are supported")
+def _security_option(node: Node, directory: Path) -> str:
+    """Engines take a seccomp profile itself, not its path."""
+    written = text(node)
+    if not written.startswith(("seccomp:", "seccomp=")) or (value := written[len("seccomp=") :]) in _PROFILES:
         return written
-
-    return texts(node, problems, parsed(option))
+    path = Path(host_path(value, directory, node.place))
+    try:
+        profile = json.loads(file_text(path, node.place))
+    except (ValueError, RecursionError) as error:
+        raise Wrong(node.place, f"the seccomp profile {path} is not JSON: {error}") from error
+    return f"seccomp={json.dumps(profile, separators=(',', ':'))}"
 
 
 def _ulimits(node: Node, problems: Problems) -> tuple[Ulimit, ...]:
@@ -117,7 +123,12 @@ def _ulimit_pair(node: Node) -> tuple[int, int]:
 
 
 def _devices(node: Node, problems: Problems) -> tuple[Device, ...]:
-    return texts(node, problems, _device)
+    found = (problems.read(_device, item, None) for item in items(node) if not _is_named(item))
+    return tuple({device.target: device for device in found if device}.values())
+
+
+def _is_named(device: Node) -> bool:
+    return isinstance(device, Text) and _CDI_NAME.fullmatch(device.text) is not None
 
 
 def _device(node: Node) -> Device:
@@ -139,8 +150,10 @@ def _device(node: Node) -> Device:
 
 
 def device_requests(entries: Entries, reservations: Entries, problems: Problems) -> tuple[DeviceRequest, ...]:
-    """What ``gpus`` and ``deploy.resources.reservations.devices`` ask for."""
-    found: list[DeviceRequest] = []
+    """What ``gpus``, names under ``devices`` and ``deploy.resources.reservations.devices`` ask for."""
+    devices = one_or_more(entries["devices"].value) if "devices" in entries else ()
+    named = tuple(text(device) for device in devices if _is_named(device))
+    found = [DeviceRequest("cdi", ids=named)] if named else []
     for entry, implied in ((reservations.get("devices"), ()), (entries.get("gpus"), ("gpu",))):
         if entry is None:
             continue
@@ -168,18 +181,23 @@ def _device_request(node: Node, implied: tuple[str, ...], problems: Problems) ->
         count=count,
         ids=ids,
         capabilities=tuple(sorted({*capabilities, *implied})),
-        options=_settings(own["options"], problems) if "options" in own else (),
+        options=named_texts(own["options"], problems) if "options" in own else (),
     )
 
 
+def _single(parse: Callable[[str], object]) -> Callable[[Node, Problems], object]:
+    return lambda node, problems: parsed(parse)(node)
+
+
 def _namespace(*words: str) -> Callable[[Node, Problems], str]:
-    return lambda node, problems: one_of(*words)(node)
+    return lambda node, problems: text(node) and one_of(*words)(node)
 
 
 _READERS: Final[Mapping[str, tuple[str, Callable[[Node, Problems], Any]]]] = {
     "ulimits": ("ulimits", _ulimits),
-    "security_opt": ("security_opt", _security),
-    "sysctls": ("sysctls", _settings),
+    "pull_policy": ("pull_policy", _single(values.pull_policy)),
+    "mac_address": ("mac_address", _single(values.mac_address)),
+    "sysctls": ("sysctls", named_texts),
     "devices": ("devices", _devices),
     "group_add": ("group_add", _words),
     "privileged": ("privileged", _flag),
@@ -192,6 +210,6 @@ _READERS: Final[Mapping[str, tuple[str, Callable[[Node, Problems], Any]]]] = {
     "userns_mode": ("userns_mode", _word),
     "cgroup": ("cgroup_mode", _namespace("host", "private")),
     "device_cgroup_rules": ("device_cgroup_rules", _words),
-    "platform": ("platform", lambda node, problems: parsed(platform)(node)),
+    "platform": ("platform", _single(platform)),
 }
 """Keys that stand for one field: the field and its reader."""

@@ -13,6 +13,7 @@ from typing import Final
 
 from gary.compose.errors import Problems
 from gary.compose.tree import Entry, Table
+from gary.spec.settings import SETTINGS
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,26 +43,14 @@ _LATER_BUILD = Refused(
 _ADDRESS = Refused(
     "is not supported: Gary chooses the addresses of containers", "Use the service's name, or a name under aliases"
 )
-_PARTS = Refused("is not supported: each node takes a part of the subnet, with a gateway of its own")
-_ONE_HOST = Refused(
-    "ties a container to others on its host, and replicas move between hosts", "Use published ports and gary endpoints"
-)
-_NAMESPACE = Refused("is not supported: containers get the namespaces that the engine gives by default")
-_SECURITY = Refused(
-    "is not supported: containers run with the engine's default confinement",
-    "Use cap_add, cap_drop, user and read_only",
-)
-_DEVICE = Refused(
-    "is not supported: Gary does not know which nodes have which devices",
-    "Bind what is needed with volumes, and use constraints",
-)
-_TUNING = Refused("is not supported: of CPU only the number can be limited", "Use deploy.resources.limits.cpus")
-_MEMORY = Refused("is not supported: of memory only limit, reservation and shm_size can be set", "Use deploy.resources")
-_TERMINAL = Refused("is not supported: nobody is attached to a container that may run anywhere", "Use gary logs")
-_PULL = Refused(
-    "is not supported: a local image is used first and pulled if it is missing", "Use a tag or digest of its own"
-)
-_HOOK = Refused("is not supported: Gary runs nothing but the container's own program", "Do it in the entrypoint")
+_PARTS = Honoured("No effect, with a warning: each node takes a part of the subnet, with a gateway of its own.")
+
+
+def _passed_on(section: str) -> dict[str, Rule]:
+    """The rows of ``SETTINGS`` under a key of a service; empty: under the service itself."""
+    rows = ((*key.rpartition("."), setting) for key, setting in SETTINGS.items())
+    return {name: Honoured(setting.note) for under, _, name, setting in rows if under == section}
+
 
 TOP: Final = ""
 SERVICE: Final = "services.*"
@@ -75,6 +64,11 @@ UPDATE_CONFIG: Final = "services.*.deploy.update_config"
 ROLLBACK_CONFIG: Final = "services.*.deploy.rollback_config"
 PREFERENCE: Final = "services.*.deploy.placement.preferences[]"
 DEVICE_REQUEST: Final = "services.*.deploy.resources.reservations.devices[]"
+INCLUDE: Final = "include[]"
+EXTENDS: Final = "services.*.extends"
+MOUNT_VOLUME: Final = "services.*.volumes[].volume"
+HOOK: Final = "services.*.post_start[]"
+BLKIO: Final = "services.*.blkio_config"
 HEALTHCHECK: Final = "services.*.healthcheck"
 DEPENDENCY: Final = "services.*.depends_on.*"
 LOGGING: Final = "services.*.logging"
@@ -93,8 +87,14 @@ SERVICE_X_GARY: Final = "services.*.x-gary"
 
 KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     TOP: {
-        "name": Honoured("The application's name. Default: the name of the file's directory, as Compose makes it."),
-        "services": Honoured("At least one. Names: 1 to 63 of a-z, 0-9, `_`, `-`. `witness` is Gary's own."),
+        "name": Honoured(
+            "The application's name, unless `--name` or `COMPOSE_PROJECT_NAME` gives one. Default: the name of the "
+            "file's directory, as Compose makes it."
+        ),
+        "services": Honoured(
+            "At least one. Names: letters, digits, `_`, `-`, `.`; in Gary's commands they are in lower case, with `-`"
+            " for `.`. `witness` is Gary's own."
+        ),
         "version": Honoured("No effect, as in Compose, which calls it obsolete; Gary warns."),
         "volumes": Honoured("The named volumes; each lives on the node that runs the container, and does not move."),
         "x-gary": Honoured("Gary's own settings of the application."),
@@ -108,6 +108,11 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "Other Compose files, whose services, volumes and networks become part of this application."
         ),
         "models": Refused("is not supported: Gary runs containers only", "Run the model as a service"),
+    },
+    INCLUDE: {
+        "path": Honoured("A file, or a list of files that are merged."),
+        "project_directory": Honoured("Default: that of the first file."),
+        "env_file": Honoured("Default: `.env` in that directory."),
     },
     X_GARY: {
         "resilience": Honoured("How many live nodes shall hold the application's document; 1 to 128, default 3."),
@@ -123,11 +128,15 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "external": Honoured(
             "The volume's name in the engine is `name`, or the key. It has to be on the node; Gary does not make it."
         ),
-        "driver": Honoured("`local` only."),
-        "driver_opts": Refused(
-            "is not supported: volumes are plain local ones", "Create it on the nodes, and use external"
+        "driver": Honoured(
+            "Default: `local`. The node must have it. If it gives all nodes the same data, say so in "
+            "`x-gary.same_everywhere`."
         ),
-        "labels": Refused("is not supported: volumes carry Gary's labels", "Create it on the nodes, and use external"),
+        "driver_opts": Honoured(
+            "With `type` `nfs`, `nfs4`, `cifs` or `smb3` the volume is the same on every node, and binds no service "
+            "to one. A volume that is there with other options is not used."
+        ),
+        "labels": Honoured("Given to the volume when it is made."),
     },
     NETWORK: {
         "name": Honoured(
@@ -135,17 +144,22 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "external": Honoured("As `name`, with the key as the name if there is no `name`."),
         "internal": Honoured("Nothing in the network reaches the world outside."),
-        "driver": Honoured("`bridge` or `overlay`; both mean the same here."),
-        "driver_opts": Honoured("Those that mean nothing here, such as `encrypted`: traffic between nodes always is."),
+        "driver": Honoured(
+            "`bridge` and `overlay` mean the same here; so does a plug-in's name, with a warning. Not `macvlan`, "
+            "`ipvlan`, `host`, `none`."
+        ),
+        "driver_opts": Honoured(
+            "No effect; Gary warns of those that it does not know, and refuses those that would shut something off."
+        ),
         "attachable": Honoured("No effect: only services of applications can be in a private network."),
         "labels": Honoured("No effect: the networks that Gary makes in engines have its own labels."),
         "enable_ipv4": Honoured("`true` only."),
-        "enable_ipv6": Honoured("`false` only."),
+        "enable_ipv6": Honoured("`true` has no effect, with a warning: private networks have IPv4 only."),
         "ipam": Honoured(""),
     },
     NETWORK_IPAM: {
         "driver": Honoured("`default` only."),
-        "config": Honoured("One entry. Without it Gary chooses the network's addresses."),
+        "config": Honoured("One IPv4 range; those of IPv6 have no effect, with a warning. Without it Gary chooses."),
         "options": _PARTS,
     },
     IPAM_CONFIG: {
@@ -166,13 +180,14 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "ports": Honoured("Without a host port the engine chooses one. With one, a node runs one replica at most."),
         "expose": Honoured("As in Compose; it tells, and opens nothing."),
         "volumes": Honoured(
-            "Bind mounts, named volumes, tmpfs; short and long syntax. Named ones must be declared; "
-            "the path of a bind mount must exist on the node. Modes: `ro`, `rw`; `z`, `Z`, `cached`, `delegated` and "
-            "`consistent` have no effect: where SELinux is in force, label the directory on the nodes."
+            "Bind mounts, named volumes, tmpfs; short and long syntax. Named ones must be declared; the path of a "
+            "bind mount must exist on the node. Modes: `ro`, `rw`, `z`, `Z`, `nocopy` and those of propagation; "
+            "`cached`, `delegated` and `consistent` have no effect on Linux."
         ),
         "network_mode": Honoured(
-            "`bridge` (default), `host`, `none` or `service:NAME`. `default` means `bridge`. With `service:NAME` each "
-            "container runs beside one of that service, uses its network, and starts anew when that one has."
+            "`bridge` (default), `host`, `none` or `service:NAME`. `default` means `bridge`. With `service:NAME` each"
+            " container runs beside one of that service, uses its network, and starts anew when that one has. "
+            "`container:NAME` means the service of this file with that `container_name`."
         ),
         "networks": Honoured(
             "List or map. The containers are in these private networks, and find the services there by their names. "
@@ -187,7 +202,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "In the engine containers have names that Gary gives them."
         ),
         "hostname": Honoured(
-            "What each container calls itself, and a further name of the service in its private networks."
+            "What each container calls itself, and a further name of the service in its private networks. With a "
+            "template it is only the first: `{{.Node.Hostname}}`, `.Node.ID`, `.Service.Name`, `.Service.ID`, "
+            "`.Task.Slot` (from 1), `.Task.Name`, `.Task.ID`."
         ),
         "domainname": Honoured(""),
         "extra_hosts": Honoured("Map or list, with `=` or `:`. `host-gateway` is the node that runs the container."),
@@ -200,7 +217,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "restart": Honoured("`no`, `always`, `on-failure[:n]`, `unless-stopped` (as `always`). Default: `always`."),
         "stop_grace_period": Honoured("Default 10s."),
         "stop_signal": Honoured(""),
-        "init": Honoured(""),
+        "init": Honoured("`false` is as if nothing were said: the engine's default counts."),
         "read_only": Honoured(""),
         "cap_add": Honoured(""),
         "cap_drop": Honoured(""),
@@ -214,14 +231,17 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "pids_limit": Honoured("As `deploy.resources.limits.pids`; both must agree."),
         "scale": Honoured("As `deploy.replicas`; both must agree."),
         "profiles": Honoured(
-            "A service with profiles is left out, with a warning, unless the variable `COMPOSE_PROFILES` names one of "
-            "them, or is `*`."
+            "A service with profiles is left out, with a warning, unless `--profile` or else `COMPOSE_PROFILES` names"
+            " one of them, or is `*`."
         ),
-        "pull_policy": Honoured("`missing` or `if_not_present` only, which is what Gary does."),
-        "tmpfs": Honoured("Text or list of `TARGET[:OPTIONS]`, with `size=`, `ro` and what engines do by themselves."),
+        "pull_policy": Honoured(
+            "`missing` (default), `never`, or `always`: before each new container. `daily`, `weekly`, `every_…` and "
+            "`refresh` count as `always`."
+        ),
+        "tmpfs": Honoured("Text or list of `TARGET[:OPTIONS]`. The engine judges the options."),
         "logging": Honoured(""),
         "ulimits": Honoured(""),
-        "security_opt": Honoured("As in Compose, but of seccomp profiles only `unconfined` and `builtin`."),
+        "security_opt": Honoured("A seccomp profile is read by `gary deploy`, relative to the file."),
         "sysctls": Honoured(""),
         "devices": Honoured("They must exist on the node; constraints choose one that has them."),
         "group_add": Honoured(""),
@@ -237,29 +257,17 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "ipc": Honoured("`host`, `private`, `shareable` or `none`."),
         "deploy": Honoured(""),
         "x-gary": Honoured("Gary's own settings of the service."),
-        "annotations": Refused("is not supported: containers carry labels only", "Use labels"),
-        "attach": _TERMINAL,
-        "blkio_config": Refused("is not supported: disk bandwidth is not limited"),
+        "attach": Honoured("No effect: `gary deploy` shows no logs."),
+        "blkio_config": Honoured(""),
         "build": _LATER_BUILD,
         "cgroup": Honoured("`host` or `private`."),
-        "cgroup_parent": _NAMESPACE,
         "configs": _LATER_SECRETS,
-        "cpu_count": _TUNING,
-        "cpu_percent": _TUNING,
-        "cpu_period": _TUNING,
-        "cpu_quota": _TUNING,
-        "cpu_rt_period": _TUNING,
-        "cpu_rt_runtime": _TUNING,
-        "cpu_shares": _TUNING,
-        "cpuset": _TUNING,
-        "credential_spec": Refused(
-            "is not supported yet: Gary has no credentials", "Pull the image on the nodes beforehand"
-        ),
+        "credential_spec": Refused("is for Windows, and Gary runs on Linux"),
         "depends_on": Honoured(
             "List or map. A replica waits for these services, wherever they run, before its first start and before an "
             "update. One that replaces a dead host's does not wait."
         ),
-        "develop": Refused("is for work on one machine, which Gary is not made for", "Use docker compose for it"),
+        "develop": Honoured("No effect: it is for `docker compose watch`."),
         "device_cgroup_rules": Honoured(""),
         "extends": Honoured("The service begins as a copy of another one, of this file or of another."),
         "external_links": Refused(
@@ -267,26 +275,44 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "Put both services into a network with the same name, and use the service's name",
         ),
         "gpus": Honoured("`all`, or a list as under `deploy.resources.reservations.devices`."),
-        "isolation": _NAMESPACE,
-        "label_file": Refused("is not supported: labels stand in the file", "Use labels"),
-        "mac_address": _ADDRESS,
-        "mem_swappiness": _MEMORY,
-        "memswap_limit": _MEMORY,
+        "label_file": Honoured("Read by `gary deploy`, relative to the file; `labels` wins."),
+        "mac_address": Honoured(
+            "Of the container in its first network, by name. It is seen on its node only, where no other container "
+            "may have it."
+        ),
         "models": Refused("is not supported: Gary runs containers only", "Run the model as a service"),
-        "oom_kill_disable": _MEMORY,
-        "oom_score_adj": _MEMORY,
         "platform": Honoured("The image for this platform is used, on nodes of this platform."),
-        "post_start": _HOOK,
-        "pre_stop": _HOOK,
-        "provider": Refused("is not supported: Gary runs containers only"),
-        "pull_refresh_after": _PULL,
+        "post_start": Honoured("Run after each start, within two minutes. If one fails, the start has failed."),
+        "pre_stop": Honoured(
+            "Run before Gary stops a container, as a part of `stop_grace_period`. It is stopped even if one fails."
+        ),
+        "provider": Refused(
+            "runs a plug-in of Compose on one machine", "Run it yourself, and pass its results in environment"
+        ),
+        "pull_refresh_after": Honoured("No effect: `pull_policy: refresh` counts as `always`."),
         "secrets": _LATER_SECRETS,
-        "storage_opt": Refused("is not supported: disk space is not limited"),
-        "use_api_socket": _SECURITY,
+        "use_api_socket": Refused(
+            "would hand out the credentials of one machine", "Mount /var/run/docker.sock with volumes"
+        ),
         "userns_mode": Honoured(""),
         "uts": Honoured("`host`."),
-        "volumes_from": _ONE_HOST,
+        "volumes_from": Honoured(
+            "The named volumes and bind mounts of another service of this file; not those that only its image declares."
+        ),
+        **_passed_on(""),
     },
+    EXTENDS: {
+        "service": Honoured(""),
+        "file": Honoured("Default: this one."),
+    },
+    HOOK: {
+        "command": Honoured(""),
+        "user": Honoured(""),
+        "privileged": Honoured(""),
+        "working_dir": Honoured(""),
+        "environment": Honoured(""),
+    },
+    BLKIO: _passed_on("blkio_config"),
     LOGGING: {
         "driver": Honoured("Default: the engine's. `gary logs` shows what the engine can read of it."),
         "options": Honoured(""),
@@ -297,7 +323,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             'the default of that service is `restart: "no"`.'
         ),
         "required": Honoured("`false`: no waiting for a service that is left out, fails or is held."),
-        "restart": Honoured("`true`: a deploy that replaces that service's containers replaces this one's, too."),
+        "restart": Honoured(
+            "`true`: a deploy or `gary restart` that replaces that service's containers replaces this one's, too."
+        ),
     },
     SERVICE_NETWORK: {
         "aliases": Honoured("Further names of the service in this network."),
@@ -309,7 +337,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "ipv6_address": _ADDRESS,
         "link_local_ips": _ADDRESS,
-        "mac_address": _ADDRESS,
+        "mac_address": Refused("is not supported for each network", "Put mac_address under the service"),
         "driver_opts": Refused("is not supported: containers are in networks as Gary puts them there"),
         "interface_name": Refused("is not supported: the engine names interfaces"),
     },
@@ -332,19 +360,19 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     ENV_FILE: {
         "path": Honoured(""),
         "required": Honoured("`false`: the file may be missing."),
-        "format": Refused("is not supported: files are read with Compose's own rules"),
+        "format": Honoured("`raw`: values are taken as they stand, with quotes and `$`."),
     },
     PORT: {
         "target": Honoured("A port or a range."),
-        "published": Honoured("A port or a range of equal length. Without it the engine chooses."),
+        "published": Honoured("A port, or a range: of equal length, or for the engine to choose from. Default: any."),
         "host_ip": Honoured(""),
         "protocol": Honoured("`tcp` (default), `udp` or `sctp`."),
         "mode": Honoured(
             "`host` (default here): the node of each replica answers. `ingress`: every member answers, for whichever "
             "replicas there are; only nodes that have private networks run them."
         ),
-        "name": Refused("is not supported: ports are known by their numbers"),
-        "app_protocol": Refused("is not supported: Gary does not look into traffic"),
+        "name": Honoured("No effect, as in Compose."),
+        "app_protocol": Honoured("No effect, as in Compose."),
     },
     MOUNT: {
         "type": Honoured("`bind`, `volume` or `tmpfs`."),
@@ -353,28 +381,33 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "read_only": Honoured(""),
         "bind": Honoured(""),
         "tmpfs": Honoured(""),
-        "volume": Refused("is not supported: volumes are mounted whole, in the engine's own way"),
+        "volume": Honoured(""),
         "consistency": Honoured("No effect on Linux."),
-        "image": Refused("is not supported: images cannot be mounted"),
+        "image": Refused("is not supported: images cannot be mounted", "Let a job copy the files into a volume"),
     },
     MOUNT_BIND: {
-        "create_host_path": Honoured("`false` only, which is the default here: the path must exist on the node."),
-        "selinux": Honoured("No effect: where SELinux is in force, label the directory on the nodes."),
-        "propagation": Refused("is not supported: mounts have the engine's default propagation"),
-        "recursive": Refused("is not supported: mounts are recursive as the engine makes them"),
+        "create_host_path": Honoured("`true`: a missing directory is made. Default: the path must exist on the node."),
+        "selinux": Honoured(""),
+        "propagation": Honoured(""),
+        "recursive": Honoured("`readonly` needs Docker 25 or later."),
+    },
+    MOUNT_VOLUME: {
+        "nocopy": Honoured(""),
+        "subpath": Honoured("Needs Docker 26 or later."),
+        "labels": Honoured("Given to the volume when it is made."),
     },
     MOUNT_TMPFS: {
         "size": Honoured("Default: no limit."),
-        "mode": Refused("is not supported: a tmpfs has the engine's default mode"),
+        "mode": Honoured("Octal if it begins with 0, such as `01777`."),
     },
     HEALTHCHECK: {
         "test": Honoured("Text runs in a shell; a list begins with `CMD`, `CMD-SHELL` or `NONE`."),
-        "interval": Honoured("Default 30s."),
-        "timeout": Honoured("Default 30s."),
-        "retries": Honoured("Default 3."),
+        "interval": Honoured("Default 30s; without `test`, the image's."),
+        "timeout": Honoured("Default 30s; without `test`, the image's."),
+        "retries": Honoured("Default 3; without `test`, the image's. 0: the image's."),
         "start_period": Honoured("Default 0s."),
         "start_interval": Honoured("Default: the engine's."),
-        "disable": Honoured("As `test: [NONE]`."),
+        "disable": Honoured("As `test: [NONE]`, whatever `test` says."),
     },
     DEPLOY: {
         "mode": Honoured(
@@ -383,7 +416,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "replicas": Honoured("0 to 10000, default 1."),
         "resources": Honoured(""),
-        "restart_policy": Honoured("As `restart`, in detail; both must agree."),
+        "restart_policy": Honoured("As `restart`, in detail. If both are there, this one counts."),
         "placement": Honoured(""),
         "update_config": Honoured(""),
         "labels": Honoured("Labels of the service. They are kept with it, and its containers do not have them."),
@@ -402,7 +435,10 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "cpus": Honoured(""),
         "memory": Honoured(""),
         "devices": Honoured("Devices that the node's engine picks, such as GPUs. Gary does not count them."),
-        "generic_resources": _DEVICE,
+        "generic_resources": Refused(
+            "is not supported: Gary counts CPUs and memory only",
+            "Use devices, with constraints and max_replicas_per_node",
+        ),
     },
     RESTART_POLICY: {
         "condition": Honoured("`none`, `on-failure` or `any` (default)."),

@@ -10,55 +10,67 @@ from typing import Final
 
 from gary.compose import keys
 from gary.compose.errors import Place, Problems, Wrong
-from gary.compose.readers import absolute_path, host_path, is_null, one_of, parsed, table, text
+from gary.compose.readers import absolute_path, host_path, is_null, named_texts, one_of, parsed, table, text
 from gary.compose.tree import Entry, Node, Table, Text
-from gary.compose.values import flag, size_bytes
+from gary.compose.values import file_mode, flag, size_bytes
+from gary.spec.limits import CREATE_HOST_PATH, MOUNT_FLAG, PROPAGATIONS, SELINUX_MODES
 from gary.spec.model import Mount, MountType
 
-_MODES: Final = ("ro", "rw")
-_MODES_WITHOUT_EFFECT: Final = ("z", "Z", "cached", "delegated", "consistent")
-"""Gary leaves the labels of files alone, and on Linux all mounts are consistent."""
-_TMPFS_OPTIONS: Final = ("rw", "noexec", "nosuid", "nodev")
+_CONSISTENCIES: Final = ("cached", "delegated", "consistent")
+"""On Linux all mounts are consistent."""
+_BIND_MODES: Final = (*SELINUX_MODES, *PROPAGATIONS)
+_MODES: Final = ("ro", "rw", "nocopy", *_BIND_MODES, *_CONSISTENCIES)
+_TMPFS_OPTIONS: Final = frozenset({"rw", "noexec", "nosuid", "nodev"})
 """Those that engines give to a tmpfs by themselves."""
+_ANONYMOUS: Final = Mount(MountType.VOLUME, "", "")
 _VOLUME_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}")
 
 
-class _External(str):
-    """The engine's name of a volume that somebody else has made."""
-
-    __slots__ = ()
-
-
-def read_volumes(node: Node, problems: Problems) -> dict[str, str]:
-    """The volumes that a file declares: its name for each, and the engine's own name (empty: none)."""
+def read_volumes(node: Node, directory: Path, problems: Problems) -> dict[str, Mount]:
+    """The volumes that a file declares, by its names for them: each as a mount that has no target yet."""
     found = {}
     for name, entry in table(node).entries.items():
         if name.startswith("x-"):
             continue
         if not _VOLUME_NAME.fullmatch(name):
             problems.add(entry.place, f"{name[:64]!r} is no name of a volume: letters, digits, _, . and -")
-        found[name] = (
-            "" if is_null(entry.value) else _engine_name(name, table_of(entry.value, keys.VOLUME, problems), problems)
-        )
+        found[name] = _declared(name, table_of(entry.value, keys.VOLUME, problems), directory, problems)
     return found
 
 
 def table_of(node: Node, scope: str, problems: Problems) -> dict[str, Entry]:
-    """What is honoured of a mapping; nothing of something else, which is noted."""
+    """What is honoured of a mapping, which may be left empty; nothing of something else, which is noted."""
     if isinstance(node, Table):
         return keys.honoured(node, scope, problems)
-    problems.read(table, node, None)
+    if not is_null(node):
+        problems.read(table, node, None)
     return {}
 
 
-def _engine_name(name: str, entries: Mapping[str, Entry], problems: Problems) -> str:
+def _declared(name: str, entries: Mapping[str, Entry], directory: Path, problems: Problems) -> Mount:
     own = problems.read(parsed(_volume_name), entries["name"].value, "") if "name" in entries else ""
-    external = False
     if "external" in entries:
-        external = problems.read(parsed(flag), entries["external"].value, False)
-    if "driver" in entries:
-        problems.read(one_of("local"), entries["driver"].value, "")
-    return _External(own or name) if external else own
+        node = entries["external"].value
+        if isinstance(node, Table) and node.entries.keys() == {"name"}:  # the old form
+            own = problems.read(parsed(_volume_name), node.entries["name"].value, "")
+            return replace(_ANONYMOUS, external_name=own)
+        if problems.read(parsed(flag), node, False):
+            if "driver_opts" in entries:
+                reason = "does not go with external: Gary does not make this volume"
+                problems.add(entries["driver_opts"].place, reason, "Remove one of the two")
+            return replace(_ANONYMOUS, external_name=own or name)
+    driver = problems.read(text, entries["driver"].value, "") if "driver" in entries else ""
+    options, labels = (
+        named_texts(entries[key].value, problems) if key in entries else () for key in ("driver_opts", "labels")
+    )
+    if any(label.startswith("gary.") for label, _ in labels):
+        problems.add(entries["labels"].place, "has a label that begins with gary., as Gary's own do", "Rename it")
+    driver = "" if driver == "local" else driver
+    said = dict(options)
+    if not driver and "device" in said and {"bind", "rbind"}.intersection(said.get("o", "").split(",")):
+        said["device"] = host_path(said["device"], directory, entries["driver_opts"].place)
+        options = tuple(said.items())
+    return replace(_ANONYMOUS, source=name, external_name=own, driver=driver, options=options, labels=labels)
 
 
 def _volume_name(name: str) -> str:
@@ -67,14 +79,14 @@ def _volume_name(name: str) -> str:
     return name
 
 
-def read_mount(node: Node, directory: Path, volumes: Mapping[str, str], problems: Problems) -> Mount:
+def read_mount(node: Node, directory: Path, volumes: Mapping[str, Mount], problems: Problems) -> Mount:
     """One item of ``volumes``. Raises ``Wrong``."""
     if isinstance(node, Table):
         return _long(node, directory, volumes, problems)
     return _short(text(node), node.place, directory, volumes)
 
 
-def _short(written: str, place: Place, directory: Path, volumes: Mapping[str, str]) -> Mount:
+def _short(written: str, place: Place, directory: Path, volumes: Mapping[str, Mount]) -> Mount:
     parts = written.split(":")
     if len(parts) > 3:
         raise Wrong(place, f"is {written[:64]!r}; it must be [SOURCE:]TARGET[:ro|rw]")
@@ -83,15 +95,17 @@ def _short(written: str, place: Place, directory: Path, volumes: Mapping[str, st
     source, target, *modes = parts
     if not target.startswith("/"):
         raise Wrong(place, f"has the target {target[:64]!r}; it must be an absolute path")
-    for mode in ",".join(modes).split(",") if modes else ():
-        if mode not in (*_MODES, *_MODES_WITHOUT_EFFECT):
-            raise Wrong(place, f"has the mode {mode[:64]!r}; only ro and rw are supported", "Leave the other modes out")
-    read_only = bool(modes) and "ro" in modes[0].split(",")
+    modes = [mode for mode in "".join(modes).split(",") if mode]
+    for mode in modes:
+        if mode not in _MODES:
+            raise Wrong(place, f"has the mode {mode[:64]!r}; it must be one of {', '.join(_MODES)}")
     if source.startswith((".", "/", "~")):
-        return Mount(MountType.BIND, host_path(source, directory, place), target, read_only)
-    if len(parts) > 1 and not source and written.startswith(":"):
+        flags = tuple(sorted(set(modes).intersection(_BIND_MODES)))
+        return Mount(MountType.BIND, host_path(source, directory, place), target, "ro" in modes, flags=flags)
+    if written.startswith(":"):
         raise Wrong(place, "has no source before the colon")
-    return _volume(source, target, read_only, volumes, place)
+    flags = ("nocopy",) if "nocopy" in modes else ()  # Engines label their volumes for SELinux by themselves.
+    return replace(_volume(source, volumes, place), target=target, read_only="ro" in modes, flags=flags)
 
 
 def read_tmpfs(node: Node) -> Mount:
@@ -100,20 +114,22 @@ def read_tmpfs(node: Node) -> Mount:
     assert isinstance(node, Text)
     if not target.startswith("/"):
         raise Wrong(node.place, f"has the target {target[:64]!r}; it must be an absolute path")
-    size, read_only = 0, False
+    size, read_only, flags = 0, False, []
     for option in options.split(",") if options else ():
         name, _, value = option.partition("=")
-        if name == "size":
+        if name == "size" and not value.endswith("%"):
             size = parsed(size_bytes)(replace(node, text=value))
         elif option == "ro":
             read_only = True
-        elif option not in _TMPFS_OPTIONS:
-            known = ", ".join((*_TMPFS_OPTIONS, "ro", "size=SIZE"))
-            raise Wrong(node.place, f"has the option {option[:64]!r}; only {known} are supported", "Leave it out")
-    return Mount(MountType.TMPFS, "", target, read_only, size_bytes=size)
+        elif MOUNT_FLAG.fullmatch(option):
+            flags.append(option)
+        else:
+            raise Wrong(node.place, f"has the option {option[:64]!r}; it must be NAME or NAME=VALUE, such as mode=1777")
+    said = () if _TMPFS_OPTIONS.issuperset(flags) else tuple(flags)
+    return Mount(MountType.TMPFS, "", target, read_only, size_bytes=size, flags=said)
 
 
-def _long(node: Table, directory: Path, volumes: Mapping[str, str], problems: Problems) -> Mount:
+def _long(node: Table, directory: Path, volumes: Mapping[str, Mount], problems: Problems) -> Mount:
     entries = keys.honoured(node, keys.MOUNT, problems)
     for key in ("type", "target"):
         if key not in entries:
@@ -122,43 +138,53 @@ def _long(node: Table, directory: Path, volumes: Mapping[str, str], problems: Pr
     target = absolute_path(entries["target"].value)
     read_only = parsed(flag)(entries["read_only"].value) if "read_only" in entries else False
     if "consistency" in entries:
-        problems.read(one_of("cached", "delegated", "consistent"), entries["consistency"].value, "")
-    for key, owner in (("bind", MountType.BIND), ("tmpfs", MountType.TMPFS)):
-        if key in entries and type_ is not owner:
-            problems.add(entries[key].place, f"does not go with type {type_}")
+        problems.read(one_of(*_CONSISTENCIES), entries["consistency"].value, "")
+    for other in MountType:
+        if other in entries and other is not type_:
+            problems.add(entries[other].place, f"does not go with type {type_}")
+    own = table_of(entries[type_].value, f"{keys.MOUNT}.{type_}", problems) if type_ in entries else {}
+    options = {key: entry.value for key, entry in own.items()}
     source = text(entries["source"].value) if "source" in entries else ""
     if type_ is MountType.TMPFS:
         if source:
             raise Wrong(entries["source"].place, "does not go with type tmpfs")
-        return Mount(type_, "", target, read_only, size_bytes=_tmpfs_size(entries, problems))
+        size = parsed(size_bytes)(options["size"]) if "size" in options else 0
+        mode = (f"mode={parsed(file_mode)(options['mode']):o}",) if "mode" in options else ()
+        return Mount(type_, "", target, read_only, size_bytes=size, flags=mode)
     if type_ is MountType.VOLUME:
-        return _volume(source, target, read_only, volumes, entries.get("source", entries["target"]).place)
+        volume = _volume(source, volumes, entries.get("source", entries["target"]).place)
+        return _with_options(replace(volume, target=target, read_only=read_only), options, problems)
     if not source:
         raise Wrong(node.place, "has no source, which type bind needs")
-    _check_bind(entries, problems)
-    return Mount(type_, host_path(source, directory, entries["source"].value.place), target, read_only)
+    path = host_path(source, directory, entries["source"].value.place)
+    return Mount(type_, path, target, read_only, flags=_bind_flags(options))
 
 
-def _tmpfs_size(entries: Mapping[str, Entry], problems: Problems) -> int:
-    options = table_of(entries["tmpfs"].value, keys.MOUNT_TMPFS, problems) if "tmpfs" in entries else {}
-    return parsed(size_bytes)(options["size"].value) if "size" in options else 0
+def _with_options(volume: Mount, options: Mapping[str, Node], problems: Problems) -> Mount:
+    labels = named_texts(options["labels"], problems) if "labels" in options else ()
+    return replace(
+        volume,
+        flags=("nocopy",) if "nocopy" in options and parsed(flag)(options["nocopy"]) else (),
+        subpath=text(options["subpath"]) if "subpath" in options else "",
+        labels=tuple(sorted(dict(labels + volume.labels).items())),
+    )
 
 
-def _check_bind(entries: Mapping[str, Entry], problems: Problems) -> None:
-    options = table_of(entries["bind"].value, keys.MOUNT_BIND, problems) if "bind" in entries else {}
-    if "selinux" in options:
-        problems.read(one_of("z", "Z"), options["selinux"].value, "")
-    create = options.get("create_host_path")
-    if create is not None and problems.read(parsed(flag), create.value, False):
-        reason = "is true, but Gary makes no directories: an empty one would hide that the data is missing"
-        problems.add(create.value.place, reason, "Make it on every node that may run the service")
+def _bind_flags(options: Mapping[str, Node]) -> tuple[str, ...]:
+    flags = [one_of(*SELINUX_MODES)(options["selinux"])] if "selinux" in options else []
+    if CREATE_HOST_PATH in options and parsed(flag)(options[CREATE_HOST_PATH]):
+        flags.append(CREATE_HOST_PATH)
+    if "recursive" in options and text(node := options["recursive"]) != "enabled":
+        if flags:
+            raise Wrong(node.place, "does not go with selinux or create_host_path", "Prepare the path on the nodes")
+        flags.append(f"recursive={one_of('enabled', 'disabled', 'writable', 'readonly')(node)}")
+    if "propagation" in options:
+        flags.append(one_of(*PROPAGATIONS)(options["propagation"]))
+    return tuple(sorted(flags))
 
 
-def _volume(source: str, target: str, read_only: bool, volumes: Mapping[str, str], place: Place) -> Mount:
+def _volume(source: str, volumes: Mapping[str, Mount], place: Place) -> Mount:
     if source and source not in volumes:
         hint = f"Add {source[:64]!r} under volumes at the top of the file, or begin a path with ./ or /"
         raise Wrong(place, f"refers to the volume {source[:64]!r}, which the file does not declare", hint)
-    own = volumes.get(source, "")
-    if isinstance(own, _External):
-        source = ""
-    return Mount(MountType.VOLUME, source, target, read_only, external_name=str(own))
+    return volumes.get(source, _ANONYMOUS)

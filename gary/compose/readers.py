@@ -7,8 +7,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
+from gary.compose import values
+from gary.compose.encoding import decoded
 from gary.compose.errors import Place, Problems, Wrong
 from gary.compose.tree import Items, Node, Table, Text
+from gary.spec.limits import SIZE_BYTES_MAX
 
 T = TypeVar("T")
 
@@ -64,7 +67,7 @@ def host_path(path: str, directory: Path, place: Place) -> str:
         if expanded.startswith("~"):
             raise Wrong(place, f"is {path[:64]!r}; of homes only one's own can be named, as ~/")
         path = expanded
-    return os.path.normpath(directory / path)
+    return os.path.normpath(directory / place.directory / path)
 
 
 def table(node: Node) -> Table:
@@ -105,6 +108,42 @@ def pairs(node: Node, problems: Problems) -> list[tuple[str, str | None, Place]]
         name, sign, value = problems.read(text, item, "x").partition("=")
         pairs.append((name, value if sign else None, item.place))
     return pairs
+
+
+def named_texts(node: Node, problems: Problems) -> tuple[tuple[str, str], ...]:
+    """As ``pairs``, sorted, each name once; without a value it has an empty one."""
+    found = {}
+    for name, value, place in pairs(node, problems):
+        if not name:
+            problems.add(place, "has an entry without a name")
+        found[name] = value or ""
+    return tuple(sorted(found.items()))
+
+
+def one_or_more(node: Node) -> tuple[Node, ...]:
+    """A list, or what stands for a list of one."""
+    return node.items if isinstance(node, Items) else (node,)
+
+
+def arguments(node: Node) -> tuple[str, ...] | None:
+    """A command as a list or as a line. None: it has no value."""
+    if isinstance(node, Items):
+        return tuple(text(item) for item in node.items)
+    return None if is_null(node) else parsed(values.arguments)(node)
+
+
+def file_text(path: Path, place: Place) -> str:
+    """What is in a file that is named at ``place``."""
+    try:
+        with path.open("rb") as file:
+            data = file.read(SIZE_BYTES_MAX + 1)
+        if len(data) > SIZE_BYTES_MAX:
+            raise Wrong(place, f"the file {path} is larger than {SIZE_BYTES_MAX} bytes")
+        return decoded(data)
+    except OSError as error:
+        raise Wrong(place, f"the file {path} cannot be read: {error.strerror}") from error
+    except UnicodeError as error:
+        raise Wrong(place, f"the file {path} is not UTF-8 text") from error
 
 
 def is_null(node: Node) -> bool:

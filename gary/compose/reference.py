@@ -33,6 +33,14 @@ _TITLES: Final = {
     keys.RESTART_POLICY: "deploy.restart_policy",
     keys.PLACEMENT: "deploy.placement",
     keys.UPDATE_CONFIG: "deploy.update_config",
+    keys.ROLLBACK_CONFIG: "deploy.rollback_config",
+    keys.PREFERENCE: "An entry of deploy.placement.preferences",
+    keys.DEVICE_REQUEST: "An entry of gpus or of reserved devices",
+    keys.INCLUDE: "An include, long syntax",
+    keys.EXTENDS: "extends",
+    keys.MOUNT_VOLUME: "volume of a mount",
+    keys.HOOK: "An entry of post_start or pre_stop",
+    keys.BLKIO: "blkio_config",
 }
 
 _INTRODUCTION: Final = """\
@@ -41,7 +49,7 @@ _INTRODUCTION: Final = """\
 <!-- Made by `python -m gary.compose reference`; do not edit. -->
 
 `gary deploy` reads a [Compose file](https://github.com/compose-spec/compose-spec/blob/main/spec.md). Each key of the
-specification is either honoured in full or refused by name, with its line and the reason; nothing is ignored. All
+specification has a row here that says what becomes of it. What is refused is told with its line and the reason. All
 errors of a file are reported at once, and nothing is deployed.
 
 - Variables are replaced as Compose does it: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME-default}`,

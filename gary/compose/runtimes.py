@@ -8,6 +8,7 @@ from typing import Final
 from gary.compose.errors import Place, Problems
 from gary.compose.tree import Entry, Table
 from gary.spec.model import RuntimeName, Service
+from gary.spec.settings import SETTINGS
 
 CONTAINER_ONLY: Final[Mapping[str, str]] = {
     "volumes": "a process sees the host's own files",
@@ -38,6 +39,11 @@ CONTAINER_ONLY: Final[Mapping[str, str]] = {
     "dns": "a process asks for names as the host does",
     "dns_search": "a process asks for names as the host does",
     "dns_opt": "a process asks for names as the host does",
+    "mac_address": "a process is on the host's network",
+    **dict.fromkeys(("volumes_from", "gpus", "device_cgroup_rules"), "a process sees the host's own files"),
+    **dict.fromkeys(("uts", "userns_mode", "cgroup"), "a process is in the host's namespaces"),
+    **dict.fromkeys(("post_start", "pre_stop"), "a process has no container"),
+    **{key.partition(".")[0]: "a process needs no engine" for key in SETTINGS},
 }
 """Keys that only a container can honour, and what a process has instead."""
 
@@ -67,6 +73,8 @@ def _check_process(service: Service, place: Place, entries: Mapping[str, Entry],
     if "network_mode" in entries and service.network_mode != "host":
         reason = f"does not go with {runtime}: a process is on the host's network"
         problems.add(entries["network_mode"].place, reason, "Write host, or leave it out")
+    if service.device_requests and not {"gpus", "devices"} & entries.keys():
+        problems.add(entries["deploy"].place, f"reserves devices, which does not go with {runtime}", hint)
     _check_process_limits(service, entries, runtime, problems)
     if any(port.host != port.container for port in service.ports):
         reason = f"do not go with {runtime}: a process opens its ports on the host itself"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path, PurePath
 from typing import Any, Final
 
@@ -14,16 +15,33 @@ from gary.compose.errors import Place, Problems, Wrong
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_mount, read_tmpfs, table_of
 from gary.compose.networks import Names, check_network, connections
-from gary.compose.readers import absolute_path, host_path, items, one_of, pairs, parsed, table, text, texts
+from gary.compose.readers import (
+    absolute_path,
+    arguments,
+    file_text,
+    host_path,
+    items,
+    one_of,
+    one_or_more,
+    pairs,
+    parsed,
+    table,
+    text,
+    texts,
+)
 from gary.compose.runtimes import check_runtime
+from gary.compose.settings import read_settings
+from gary.compose.siblings import borrowed_mounts, with_network_of_service
 from gary.compose.tree import Entry, Items, Node, Table, Text
-from gary.spec.data import source_of, sources
+from gary.spec import templates
+from gary.spec.data import is_on_network, source_of, sources
 from gary.spec.limits import COUNT_MAX, REPLICAS_MAX
 from gary.spec.model import (
     Constraint,
     EndpointMode,
     FailureAction,
     Healthcheck,
+    Hook,
     Mode,
     Mount,
     Order,
@@ -45,15 +63,17 @@ Reader = Callable[[Node], Any]
 class Surroundings:
     """What a service is read in: the file's directory, the environment, the volumes that the file declares, the
     sources of mounts that it says are the same on every node, and its names of services and networks.
+    ``services``: all of them, as they are written.
     """
 
     directory: Path
     lookup: Lookup
-    volumes: Mapping[str, str]
+    volumes: Mapping[str, Mount]
     same_everywhere: tuple[str, ...]
     names: Names
     problems: Problems
     warn: Callable[[Place, str], None]
+    services: Entries
 
 
 def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
@@ -62,7 +82,7 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
     if not isinstance(entry.value, Table):
         problems.read(table, entry.value, None)
         return Service(name)
-    entries = keys.honoured(entry.value, keys.SERVICE, problems)
+    entries = with_network_of_service(keys.honoured(entry.value, keys.SERVICE, problems), around.services)
     deploy = _section(entries, "deploy", keys.DEPLOY, problems)
     gary = _section(entries, "x-gary", keys.SERVICE_X_GARY, problems)
     resources = _section(deploy, "resources", keys.RESOURCES, problems)
@@ -73,32 +93,70 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
         **_simple(entries, _SIMPLE, problems),
         **_simple(gary, _OWN, problems),
         environment=_environment(entries, around),
-        labels=_labels(entries, problems),
+        labels=_labels(entries, around),
+        settings=read_settings(entries, problems),
+        post_start=_list(entries, "post_start", partial(_hook, around=around), problems),
+        pre_stop=_list(entries, "pre_stop", partial(_hook, around=around), problems),
         **_ports(entries, problems),
-        **engine_fields(entries, deploy, problems),
-        **connections(name, entries, around.names, problems),
+        **engine_fields(entries, deploy, around.directory, problems),
+        **_connections(name, entries, around),
         entries=_list(gary, "entries", parsed(values.constraint), problems),
         expose=_expose(entries, problems),
         mounts=mounts,
         cap_add=_list(entries, "cap_add", parsed(values.capability), problems),
         cap_drop=_list(entries, "cap_drop", parsed(values.capability), problems),
         healthcheck=_healthcheck(entries, problems),
-        restart=_restart(entries, deploy, problems),
+        restart=_restart(entries, deploy, around),
         resources=_resources(entries, resources, reservations, problems),
         device_requests=device_requests(entries, reservations, problems),
         **_placement(entries, deploy, around),
         same_everywhere=tuple(sorted({source_of(mount) for mount in mounts if _is_everywhere(mount, around)})),
     )
-    service = replace(_on_network(service, entries, problems), partition=_partition(gary, service, problems))
+    service = replace(_on_network(service, entries, around), partition=_partition(gary, service, problems))
     if service.is_job and service.restart.condition is RestartCondition.ANY:  # as in Swarm
         service = replace(service, restart=replace(service.restart, condition=RestartCondition.ON_FAILURE))
+    _check_mac_address(service, entries, problems)
     check_network(service, entries, deploy, problems)
     check_runtime(service, entry.place, entries, problems)
     return service
 
 
+def _connections(name: str, entries: Entries, around: Surroundings) -> dict[str, Any]:
+    """A host name with a template differs from container to container, so it is no name of the service."""
+    node = entries["hostname"].value if "hostname" in entries else None
+    if not isinstance(node, Text) or "{{" not in node.text:
+        return connections(name, entries, around.names, around.problems)
+    others = {key: entry for key, entry in entries.items() if key != "hostname"}
+    hostname = around.problems.read(parsed(templates.host_name), node, "")
+    return {**_connections(name, others, around), "hostname": hostname}
+
+
+def _check_mac_address(service: Service, entries: Entries, problems: Problems) -> None:
+    if not service.mac_address:
+        return
+    place = entries["mac_address"].place
+    if service.network_mode != "bridge":
+        problems.add(
+            place, "does not go with this network_mode: the container has no interface of its own", "Remove it"
+        )
+    elif service.replicas > 1 and service.replicas_per_node_max != 1:
+        problems.add(
+            place, "would be that of several replicas on one node", "Set deploy.placement.max_replicas_per_node: 1"
+        )
+
+
+def _hook(node: Node, around: Surroundings) -> Hook:
+    entries = keys.honoured(table(node), keys.HOOK, around.problems)
+    if "command" not in entries or not arguments(entries["command"].value):
+        raise Wrong(node.place, "has no command")
+    readers = {**_SIMPLE, "privileged": ("privileged", parsed(values.flag))}
+    return Hook(**_simple(entries, readers, around.problems), environment=_environment(entries, around))
+
+
 def _is_everywhere(mount: Mount, around: Surroundings) -> bool:
-    return any(PurePath(source_of(mount)).is_relative_to(source) for source in around.same_everywhere)
+    return is_on_network(mount) or any(
+        PurePath(source_of(mount)).is_relative_to(source) for source in around.same_everywhere
+    )
 
 
 def _runtime(written: str) -> RuntimeName:
@@ -107,18 +165,10 @@ def _runtime(written: str) -> RuntimeName:
     return RuntimeName(written)
 
 
-def _arguments(node: Node) -> tuple[str, ...] | None:
-    if isinstance(node, Items):
-        return tuple(text(item) for item in node.items)
-    if isinstance(node, Text) and node.null:
-        return None
-    return parsed(values.arguments)(node)
-
-
 _SIMPLE: Final[Mapping[str, tuple[str, Reader]]] = {
     "image": ("image", parsed(values.image)),
-    "command": ("command", _arguments),
-    "entrypoint": ("entrypoint", _arguments),
+    "command": ("command", arguments),
+    "entrypoint": ("entrypoint", arguments),
     "user": ("user", text),
     "working_dir": ("working_dir", absolute_path),
     "stop_grace_period": ("stop_grace_period_s", parsed(values.duration_s)),
@@ -170,6 +220,8 @@ def _environment(entries: Entries, around: Surroundings) -> tuple[tuple[str, str
             around.problems.add(place, "has a variable without a name" if not name else "has a name with '=' in it")
         else:
             written[name] = around.lookup(name) if value is None else value
+        if value and templates.TEMPLATE.search(value):
+            around.warn(place, "has a template of Swarm, which stays as it is: Gary fills in those of hostname only")
     read: dict[str, str] = {}
 
     def lookup(name: str) -> str | None:
@@ -177,36 +229,52 @@ def _environment(entries: Entries, around: Surroundings) -> tuple[tuple[str, str
 
     if "env_file" in entries:
         node, inside = entries["env_file"].value, replace(around, lookup=lookup)
-        for item in node.items if isinstance(node, Items) else (node,):
+        for item in one_or_more(node):
             read.update(around.problems.read(lambda one: _env_file(one, inside, read), item, {}))
     return tuple(sorted((name, value) for name, value in {**read, **written}.items() if value is not None))
 
 
 def _env_file(node: Node, around: Surroundings, earlier: Mapping[str, str]) -> dict[str, str]:
-    required = True
+    required, is_raw = True, False
     if isinstance(node, Table):
         entries = keys.honoured(node, keys.ENV_FILE, around.problems)
         if "path" not in entries:
             raise Wrong(node.place, "has no path")
         if "required" in entries:
             required = parsed(values.flag)(entries["required"].value)
+        is_raw = "format" in entries and one_of("raw")(entries["format"].value) == "raw"
         node = entries["path"].value
     path = Path(host_path(text(node), around.directory, node.place))
     if not required and not path.exists():
         return {}
+    if is_raw:
+        return _raw_variables(file_text(path, node.place), around.lookup)
     return read_dotenv(path, around.lookup, around.problems, node.place, earlier)
 
 
-def _labels(entries: Entries, problems: Problems) -> tuple[tuple[str, str], ...]:
-    found = {}
+def _raw_variables(written: str, lookup: Lookup) -> dict[str, str]:
+    """As ``docker run --env-file`` reads them: all behind the first ``=`` is the value."""
+    lines = (line.lstrip().removesuffix("\r").partition("=") for line in written.split("\n"))
+    found = {name: value if sign else lookup(name) for name, sign, value in lines if name and name[0] != "#"}
+    return {name: value for name, value in found.items() if value is not None}
+
+
+def _labels(entries: Entries, around: Surroundings) -> tuple[tuple[str, str], ...]:
+    problems = around.problems
+    written: list[tuple[str, str | None, Place]] = []
+    for item in one_or_more(entries["label_file"].value) if "label_file" in entries else ():
+        read: dict[str, str] = problems.read(lambda one: _env_file(one, around, {}), item, {})
+        written += [(name, value, item.place) for name, value in read.items()]
     if "labels" in entries:
-        for name, value, place in pairs(entries["labels"].value, problems):
-            if not name:
-                problems.add(place, "has a label without a name")
-            elif name.startswith("gary."):
-                problems.add(place, f"sets {name[:64]!r}; labels that begin with gary. are Gary's own", "Rename it")
-            else:
-                found[name] = value or ""
+        written += pairs(entries["labels"].value, problems)
+    found = {}
+    for name, value, place in written:
+        if not name:
+            problems.add(place, "has a label without a name")
+        elif name.startswith("gary."):
+            problems.add(place, f"sets {name[:64]!r}; labels that begin with gary. are Gary's own", "Rename it")
+        else:
+            found[name] = value or ""
     return tuple(sorted(found.items()))
 
 
@@ -220,11 +288,14 @@ def _ports(entries: Entries, problems: Problems) -> dict[str, Any]:
     node = entries["ports"].value if "ports" in entries else None
     for item in problems.read(items, node, ()) if node is not None else ():
         for port in problems.read(lambda one: _port(one, problems), item, ()):
+            own = found["ingress" if _is_ingress(item) else "ports"]
+            if port.host is not None and port in own:
+                continue
             if port.host is not None and (port.host, port.protocol, port.host_ip) in taken:
                 problems.add(item.place, f"publishes the host's port {port.host}/{port.protocol} a second time")
             elif port.host is not None:
                 taken.add((port.host, port.protocol, port.host_ip))
-            found["ingress" if _is_ingress(item) else "ports"].append(port)
+            own.append(port)
     return {field: tuple(ports) for field, ports in found.items()}
 
 
@@ -248,11 +319,14 @@ def _port(node: Node, problems: Problems) -> tuple[Port, ...]:
             raise Wrong(entries["host_ip"].place, "does not go with mode: ingress: every node answers", "Remove it")
     parts = {key: text(entries[key].value) for key in ("target", "published", "host_ip", "protocol") if key in entries}
     try:
-        return values.published(
+        ports = values.published(
             parts["target"], parts.get("published", ""), parts.get("host_ip", ""), parts.get("protocol", "tcp")
         )
     except ValueError as error:
         raise Wrong(node.place, str(error)) from error
+    if _is_ingress(node) and ports[0].host is None:
+        raise Wrong(node.place, "leaves the port open at which every node answers", "Publish one port")
+    return ports
 
 
 def _expose(entries: Entries, problems: Problems) -> tuple[Port, ...]:
@@ -272,15 +346,18 @@ def _mounts(entries: Entries, around: Surroundings) -> tuple[Mount, ...]:
         written += [(item, mounted) for item in around.problems.read(items, entries["volumes"].value, ())]
     if "tmpfs" in entries:
         node = entries["tmpfs"].value
-        written += [(item, read_tmpfs) for item in (node.items if isinstance(node, Items) else (node,))]
-    found: dict[str, Mount] = {}
+        written += [(item, read_tmpfs) for item in one_or_more(node)]
+
+    def of_another(node: Node) -> Mount | None:
+        told_there = Problems()
+        return told_there.read(lambda one: read_mount(one, around.directory, around.volumes, told_there), node, None)
+
+    borrow = partial(borrowed_mounts, services=around.services, read=of_another)
+    found = {one.target: one for some in _list(entries, "volumes_from", borrow, around.problems) for one in some}
     for item, read in written:
         mount = around.problems.read(read, item, None)
-        if mount is None:
-            continue
-        if mount.target in found:
-            around.problems.add(item.place, f"mounts something at {mount.target[:64]} a second time")
-        found[mount.target] = mount
+        if mount is not None:
+            found[mount.target] = mount  # As in Compose, the last one counts.
     return tuple(found.values())
 
 
@@ -290,19 +367,20 @@ def _partition(gary: Entries, service: Service, problems: Problems) -> Partition
     return Partition.HOLD if sources(service) else Partition.HEAL
 
 
-def _on_network(service: Service, entries: Entries, problems: Problems) -> Service:
+def _on_network(service: Service, entries: Entries, around: Surroundings) -> Service:
     """On the host's network a port is the host's own, and on none there is no port to publish."""
     if service.network_mode == "bridge" or service.network_of or not service.ports:
         return service
     place = entries["ports"].place
     if service.network_mode == "none":
-        problems.add(place, "cannot be published with network_mode: none", "Remove ports, or use bridge")
+        around.problems.add(place, "cannot be published with network_mode: none", "Remove ports, or use bridge")
         return service
-    if any(port.host not in (None, port.container) or port.host_ip for port in service.ports):
-        problems.add(
-            place, "cannot be mapped with network_mode: host", "Name the container's ports alone, or use bridge"
-        )
-    return replace(service, ports=tuple(replace(port, host=port.container) for port in service.ports))
+    if any(port.host not in (None, port.container) or port.host_range for port in service.ports):
+        around.warn(place, "are not mapped with network_mode: host: the node answers at the container's own ports")
+    if any(port.host_ip not in ("", "0.0.0.0") for port in service.ports):
+        reason = "cannot be kept to one address with network_mode: host"
+        around.problems.add(place, reason, "Name the container's ports alone, or use bridge")
+    return replace(service, ports=tuple(Port(port.container, port.protocol, port.container) for port in service.ports))
 
 
 # Health, restart, resources, placement
@@ -313,14 +391,12 @@ def _healthcheck(entries: Entries, problems: Problems) -> Healthcheck | None:
         return None
     own = _section(entries, "healthcheck", keys.HEALTHCHECK, problems)
     if "disable" in own and problems.read(parsed(values.flag), own["disable"].value, False):
-        if "test" in own:
-            problems.add(own["disable"].place, "does not go with a test", "Remove one of the two")
         return Healthcheck(test=("NONE",))
     readers: dict[str, tuple[str, Reader]] = {
         "test": ("test", _test),
         "interval": ("interval_s", parsed(values.duration_s)),
         "timeout": ("timeout_s", parsed(values.duration_s)),
-        "retries": ("retries", _integer(1, COUNT_MAX)),
+        "retries": ("retries", _integer(0, COUNT_MAX)),
         "start_period": ("start_period_s", parsed(values.duration_s)),
         "start_interval": ("start_interval_s", parsed(values.duration_s)),
     }
@@ -334,7 +410,7 @@ def _test(node: Node) -> tuple[str, ...]:
     test = tuple(text(item) for item in node.items)
     if test and test[0] not in ("CMD", "CMD-SHELL", "NONE"):
         raise Wrong(node.place, f"begins with {test[0][:64]!r}; it must begin with CMD, CMD-SHELL or NONE")
-    if test and ((test[0] == "CMD-SHELL" and len(test) != 2) or (test[0] == "CMD" and len(test) < 2)):
+    if test and test[0] != "NONE" and len(test) < 2:
         raise Wrong(node.place, f"has {len(test) - 1} words after {test[0]}", "CMD takes some, CMD-SHELL one line")
     return test
 
@@ -345,13 +421,14 @@ _RESTART: Final = {
     "unless-stopped": RestartCondition.ANY,
     "on-failure": RestartCondition.ON_FAILURE,
 }
+_CONDITIONS: Final = {str(condition): condition for condition in RestartCondition} | _RESTART
 
 
-def _restart(entries: Entries, deploy: Entries, problems: Problems) -> RestartPolicy:
-    policy = RestartPolicy()
+def _restart(entries: Entries, deploy: Entries, around: Surroundings) -> RestartPolicy:
+    policy, problems = RestartPolicy(), around.problems
     if "restart_policy" in deploy:
         readers: dict[str, tuple[str, Reader]] = {
-            "condition": ("condition", lambda node: RestartCondition(one_of(*RestartCondition)(node))),
+            "condition": ("condition", lambda node: _CONDITIONS[one_of(*_CONDITIONS)(node)]),
             "delay": ("delay_s", parsed(values.duration_s)),
             "max_attempts": ("attempts_max", _integer(0, COUNT_MAX)),
             "window": ("window_s", parsed(values.duration_s)),
@@ -364,7 +441,7 @@ def _restart(entries: Entries, deploy: Entries, problems: Problems) -> RestartPo
     if "restart_policy" not in deploy:
         return restart
     if (restart.condition, restart.attempts_max or policy.attempts_max) != (policy.condition, policy.attempts_max):
-        problems.add(entries["restart"].place, "differs from deploy.restart_policy", "Remove one of the two")
+        around.warn(entries["restart"].place, "differs from deploy.restart_policy, which counts")
     return policy
 
 

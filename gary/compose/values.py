@@ -19,10 +19,11 @@ from gary.spec.limits import (
     CONSTRAINT_ATTRIBUTE_RULE,
     CPUS_MAX,
     ITEMS_MAX,
+    MAC_ADDRESS,
     PROTOCOLS,
     SECONDS_MAX,
 )
-from gary.spec.model import Constraint, Port
+from gary.spec.model import Constraint, Port, PullPolicy
 
 _TRUE: Final = frozenset({"true", "yes", "y", "on"})
 _FALSE: Final = frozenset({"false", "no", "n", "off"})
@@ -145,6 +146,32 @@ def signal(text: str) -> str:
     return name
 
 
+def mac_address(text: str) -> str:
+    """Six bytes, with colons and in lower case."""
+    address = text.lower().replace("-", ":")
+    if not MAC_ADDRESS.fullmatch(address):
+        raise ValueError(f"is {_shown(text)}; it must be an address such as 02:42:ac:11:00:02")
+    return address
+
+
+def file_mode(text: str) -> int:
+    """Permissions as YAML reads a number: octal if it begins with 0."""
+    if re.fullmatch(r"0o?[0-7]{1,4}", text):
+        return int(text, 8)
+    return integer(text, 0, 0o7777)
+
+
+def pull_policy(text: str) -> PullPolicy:
+    """Those that name a period count as ``always``."""
+    if re.fullmatch(r"always|refresh|daily|weekly|every_(?:[0-9]+[wdhms])+", text):
+        return PullPolicy.ALWAYS
+    if text in ("missing", "if_not_present"):
+        return PullPolicy.MISSING
+    if text == "never":
+        return PullPolicy.NEVER
+    raise ValueError(f"is {_shown(text)}; it must be always, never, missing, daily, weekly or every_DURATION")
+
+
 def is_about_role(text: str) -> bool:
     """Whether a constraint tells Swarm's managers from its workers."""
     match = _CONSTRAINT.fullmatch(text)
@@ -174,7 +201,7 @@ def ratio(text: str) -> float:
 
 
 def ports(text: str) -> tuple[Port, ...]:
-    """The short syntax: ``[[ip:]host:]container[/protocol]``; host and container may be ranges of equal length."""
+    """The short syntax: ``[[ip:]host:]container[/protocol]``; host and container may be ranges."""
     rest, _, protocol = text.partition("/")
     outside, _, container = rest.rpartition(":")
     if outside.startswith("["):
@@ -199,13 +226,15 @@ def published(container: str, host: str, host_ip: str, protocol: str) -> tuple[P
         except ValueError as error:
             raise ValueError(f"has {_shown(host_ip)} where the address of the host should stand") from error
     inside = port_range(container)
-    if not host:
+    if host in ("", "0"):
         return tuple(Port(number, protocol.lower(), None, host_ip) for number in inside)
     outside = port_range(host)
+    if len(inside) == 1 < len(outside):
+        return (Port(inside[0], protocol.lower(), None, host_ip, f"{outside[0]}-{outside[-1]}"),)
     if len(outside) != len(inside):
         raise ValueError(
             f"has {len(outside)} ports of the host for {len(inside)} of the container; "
-            "Gary does not choose from a range, so both must be of equal length"
+            "two ranges must be of equal length"
         )
     return tuple(Port(number, protocol.lower(), own, host_ip) for number, own in zip(inside, outside, strict=True))
 

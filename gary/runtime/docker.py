@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import math
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterator, Mapping, Sequence
@@ -31,7 +32,7 @@ from aiodocker.exceptions import DockerError
 
 from gary.network.base import bridge
 from gary.runtime import docker_api as api
-from gary.runtime import docker_networks, docker_volumes
+from gary.runtime import docker_hooks, docker_mounts, docker_networks, docker_volumes
 from gary.runtime.base import (
     Attachment,
     Capacity,
@@ -56,7 +57,7 @@ from gary.runtime.errors import (
     VolumeKept,
 )
 from gary.runtime.host import is_in_container, listening_ports, search_domains
-from gary.spec import Mount, MountType, Service
+from gary.spec import Mount, MountType, PullPolicy, Service
 
 CONNECT_S_MAX: Final = 5.0
 REQUEST_S_MAX: Final = 30.0
@@ -83,6 +84,8 @@ START_ATTEMPTS: Final = 5
 _NO_CONNECTION: Final = 900
 """The status that aiodocker gives an error when there was no answer to have a status."""
 
+logger = logging.getLogger(__name__)
+
 K = TypeVar("K")
 V = TypeVar("V")
 
@@ -101,7 +104,7 @@ class DockerRuntime:
         self._docker: aiodocker.Docker | None = None
         self._greeting = asyncio.Lock()
         self._details: dict[str, api.Detail] = {}
-        self._pulls: dict[str, asyncio.Task[None]] = {}
+        self._pulls: dict[tuple[str, str], asyncio.Task[None]] = {}
         self._reading = asyncio.Semaphore(LOGS_MAX)
         self._is_podman = False
         # Where a slot's last container had which anonymous volumes. Those that Gary 0.1 made have no labels to tell it.
@@ -191,7 +194,10 @@ class DockerRuntime:
             self._making.remove(request)
 
     async def _attempt(self, request: StartRequest, *, runs: bool) -> Container:
-        pulled = False
+        service = request.service
+        pulled = service.pull_policy is PullPolicy.ALWAYS and not await self._has(request.name)
+        if pulled:
+            await self._pull(service.image, service.platform)
         for attempt in range(START_ATTEMPTS):
             try:
                 container_id = await self._create(request)
@@ -204,27 +210,44 @@ class DockerRuntime:
                     await asyncio.sleep(attempt * REMOVAL_PAUSE_S)
                 elif not api.says_image_missing(error.message):
                     raise StartRefused(in_short(error.message)) from error
+                elif service.pull_policy is PullPolicy.NEVER:
+                    raise ImageMissing(service.image, "pull_policy is never; load it on this node") from error
                 elif pulled:
                     raise ImageMissing(request.service.image, in_short(error.message)) from error
                 else:
-                    await self._pull(request.service.image)
+                    await self._pull(service.image, service.platform)
                     pulled = True
             else:
                 return await (self._run(container_id, request) if runs else self._look_at(container_id))
         raise StartRefused(f"the engine is still making or removing another container called {request.name!r}")
 
+    async def _has(self, name: str) -> bool:
+        try:
+            await self._inspect(name)
+        except ContainerMissing:
+            return False
+        return True
+
     async def _create(self, request: StartRequest) -> str:
         async with self._engine(START_S_MAX) as docker:
-            body = api.configuration(request, api.version_of(docker.api_version))  # refuses before volumes are made
+            service, version = request.service, api.version_of(docker.api_version)
+            body = api.configuration(request, version)  # refuses before volumes are made
             if self._is_podman:
-                await self._check_paths(docker, request.service)
+                await self._check_paths(docker, service)
             mounts = await self._provide(docker, request)
-            body["HostConfig"]["Mounts"] = [api.mount_entry(mount, request.application) for mount in mounts]
+            if not self._is_podman:
+                await self._check_binds(docker, service)
+            body["HostConfig"] |= docker_mounts.configuration(mounts, request.application)
             # Podman makes the bridge only with the first container, and gives away the router's address.
             for attachment in () if self._is_podman else request.attachments[:1]:
                 await self._provide_network(docker, attachment)
                 docker_networks.attach(body, attachment, search_domains())
-            created = await docker._query_json("containers/create", "POST", params={"name": request.name}, data=body)
+            if service.mac_address:
+                docker_networks.give_mac_address(body, service.mac_address, version)
+            if service.pre_stop:
+                body["Labels"][api.pre_stop_label(request.name)] = json.dumps(docker_hooks.executions(service.pre_stop))
+            parameters = {"name": request.name} | ({"platform": service.platform} if service.platform else {})
+            created = await docker._query_json("containers/create", "POST", params=parameters, data=body)
             container_id = str(created["Id"])
             if warning := api.warning_in(created):
                 _remember(self._warnings, container_id, warning)
@@ -302,7 +325,7 @@ class DockerRuntime:
         The engine itself is asked, because the agent may not see its host's files. It has no question for that, but it
         makes a volume of a path only if that is there. Nobody mounts this volume, and it goes at once.
         """
-        for path in sorted({mount.source for mount in service.mounts if mount.type is MountType.BIND}):
+        for path in sorted({mount.source for mount in service.mounts if docker_mounts.needs_path(mount)}):
             probe = {"Driver": "local", "DriverOpts": {"type": "bind", "device": path}}
             try:
                 made = await docker._query_json("volumes/create", "POST", data=probe)
@@ -311,6 +334,17 @@ class DockerRuntime:
                     raise StartRefused(f"bind source path does not exist: {path}") from error
             else:
                 await self._delete_volume(docker, made["Name"])
+
+    async def _check_binds(self, docker: aiodocker.Docker, service: Service) -> None:
+        """Refuse a path that is missing where Docker, too, would make it."""
+        for mount in service.mounts:
+            if docker_mounts.is_in_binds(mount) and docker_mounts.needs_path(mount):
+                probe = docker_mounts.probe(service.image, mount.source)
+                try:
+                    await docker._query_json("containers/create", "POST", data=probe)
+                except DockerError as error:
+                    if error.status != 400 or "does not exist" in error.message:
+                        raise
 
     async def _delete_volume(self, docker: aiodocker.Docker, name: str) -> None:
         async with docker._query(f"volumes/{name}", "DELETE"):
@@ -365,9 +399,30 @@ class DockerRuntime:
             await self.stop(container_id, 0)
             refusal = PortTaken if api.says_port_taken(error.message) else StartRefused
             raise refusal(in_short(error.message)) from error
+        if request.service.post_start:
+            await self._after_start(container_id, request.service)
         container = await self._look_at(container_id)
         _remember(self._runs, container_id, (after_s, container.started_at_s))
         return container
+
+    async def _after_start(self, container_id: str, service: Service) -> None:
+        hooks = docker_hooks.executions(service.post_start)
+        async with self._engine(START_S_MAX + REQUEST_S_MAX) as docker:
+            failure = await docker_hooks.run(docker, container_id, hooks, START_S_MAX)
+        if failure:
+            await self.stop(container_id, 0)
+            raise StartRefused(f"post_start failed: {failure}")
+
+    async def _before_stop(self, container: Container, grace: int) -> int:
+        """Run its ``pre_stop``, and give the seconds that are left of ``grace``: at least one, for the signal."""
+        hooks, loop = self._details[container.id].pre_stop, asyncio.get_running_loop()
+        if not hooks or not grace or container.state is not ContainerState.RUNNING:
+            return grace
+        until_s = loop.time() + grace
+        async with self._engine(grace + REQUEST_S_MAX) as docker:
+            if failure := await docker_hooks.run(docker, container.id, json.loads(hooks), grace):
+                logger.warning("pre_stop of %s failed: %s", container.name, failure)
+        return max(1, math.ceil(until_s - loop.time()))
 
     async def _look_at(self, container_id: str) -> Container:
         """The container that was just created or started."""
@@ -379,29 +434,29 @@ class DockerRuntime:
             raise EngineUnavailable(self.name, "what it started has not the labels that it was created with")
         return container
 
-    async def _pull(self, image: str) -> None:
+    async def _pull(self, image: str, platform: str) -> None:
         """Pull it, or wait for the pull of it that is under way. Raises ``ImageMissing``."""
-        pull = self._pulls.get(image)
+        pull = self._pulls.get((image, platform))
         if pull is None:
-            pull = asyncio.create_task(self._pull_now(image))
-            self._pulls[image] = pull
-            pull.add_done_callback(lambda done: self._pulled(image, done))
+            pull = asyncio.create_task(self._pull_now(image, platform))
+            self._pulls[image, platform] = pull
+            pull.add_done_callback(lambda done: self._pulled(image, platform, done))
         await asyncio.wait([pull])
         if pull.cancelled():
             raise EngineUnavailable(self.name, "the runtime was closed")
         pull.result()
 
-    def _pulled(self, image: str, pull: asyncio.Task[None]) -> None:
-        self._pulls.pop(image, None)
+    def _pulled(self, image: str, platform: str, pull: asyncio.Task[None]) -> None:
+        self._pulls.pop((image, platform), None)
         if not pull.cancelled():
             pull.exception()  # taken note of, even if nobody waits for it any more
 
-    async def _pull_now(self, image: str) -> None:
+    async def _pull_now(self, image: str, platform: str) -> None:
         progress = PullProgress(self._pull_silence_s_max)
         try:
             async with asyncio.timeout(progress.silence_s_max) as silence:
                 loop = asyncio.get_running_loop()
-                parameters = {"fromImage": api.tagged(image)}
+                parameters = {"fromImage": api.tagged(image)} | ({"platform": platform} if platform else {})
                 async with self._stream("images/create", parameters, "POST", math.inf) as content:
                     async for line in self._lines(content):
                         progress.hear(line)
@@ -423,6 +478,7 @@ class DockerRuntime:
         if container is None:
             return  # somebody has renamed it since it was listed, to keep it
         self._note_left(container)
+        grace = await self._before_stop(container, grace)
         try:
             async with self._engine(grace + START_S_MAX) as docker:
                 handle = docker.containers.container(container_id)

@@ -9,12 +9,13 @@ from __future__ import annotations
 import json
 import math
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from posixpath import normpath
 from typing import Any, Final
 
+from gary.runtime import docker_mounts
 from gary.runtime.base import (
     Container,
     ContainerState,
@@ -24,11 +25,12 @@ from gary.runtime.base import (
     PublishedPort,
     StartRequest,
     unread_reason,
-    volume_name,
 )
 from gary.runtime.docker_errors import in_short
 from gary.runtime.errors import StartRefused
-from gary.spec import Device, Healthcheck, Mount, MountType, Port, Service
+from gary.spec import Device, DeviceRequest, Healthcheck, Port, Service
+from gary.spec.model import SettingValue
+from gary.spec.settings import SETTINGS, Kind
 
 LABEL_NAME: Final = "gary.name"
 """The container's own name. An image that was made of it (``docker commit``) hands on its labels, but not its name."""
@@ -62,6 +64,10 @@ STARTING_S: Final = 0.1
 _ANONYMOUS_VOLUME: Final = re.compile(r"[0-9a-f]{64}")
 _LIMITS: Final = {"memory": "Memory", "pids": "PidsLimit"}
 """Those that an engine may discard. It refuses one of CPUs that it cannot keep."""
+_UNMASKED: Final = frozenset({"systempaths=unconfined", "systempaths:unconfined"})
+"""A security option that clients carry out; engines do not know it."""
+_RESERVATION_BYTES_MIN: Final = 6 << 20
+"""Docker refuses a smaller one."""
 _STREAMS: Final = {1: "stdout", 2: "stderr"}
 _FRAME_HEADER_BYTES: Final = 8
 _PORT_TAKEN: Final = re.compile(r"port is already allocated|address already in use|proxy already running")
@@ -148,9 +154,24 @@ def _unhonourable(service: Service, api_version: tuple[int, int]) -> str:
         moved = [port for port in service.ports if port.host not in (None, port.container) or port.host_ip]
         if moved:
             return f"port {moved[0].container} cannot be published elsewhere with network_mode: host"
-    if service.healthcheck and service.healthcheck.start_interval_s and api_version < START_INTERVAL_API:
-        return f"healthcheck.start_interval needs engine API 1.44; this engine speaks {api_version[0]}.{api_version[1]}"
+    for key, needed in _needed_apis(service):
+        if api_version < needed:
+            return (
+                f"{key} needs engine API {needed[0]}.{needed[1]}; this engine speaks {api_version[0]}.{api_version[1]}"
+            )
     return ""
+
+
+def _needed_apis(service: Service) -> Iterator[tuple[str, tuple[int, int]]]:
+    if service.healthcheck and service.healthcheck.start_interval_s:
+        yield "healthcheck.start_interval", START_INTERVAL_API
+    yield from ((key, SETTINGS[key].api) for key, _ in service.settings)
+    yield from docker_mounts.needed_apis(service.mounts)
+
+
+def pre_stop_label(name: str) -> str:
+    """Where the container ``name`` carries its ``pre_stop``. Under a key that all had, an image could bring one."""
+    return f"gary.pre_stop.{name}"
 
 
 def _host_configuration(request: StartRequest) -> dict[str, Any]:
@@ -158,9 +179,9 @@ def _host_configuration(request: StartRequest) -> dict[str, Any]:
     body: dict[str, Any] = {
         "NetworkMode": service.network_mode,
         "RestartPolicy": {"Name": "no"},
-        "Init": service.init,
         "ReadonlyRootfs": service.read_only,
-        "Mounts": [mount_entry(mount, request.application) for mount in service.mounts],
+        **docker_mounts.configuration(service.mounts, request.application),
+        **{SETTINGS[key].field: _setting(SETTINGS[key].kind, value) for key, value in service.settings},
     }
     optional = {
         "PortBindings": {} if service.network_mode == "host" else _bindings(service.ports),
@@ -176,7 +197,7 @@ def _host_configuration(request: StartRequest) -> dict[str, Any]:
         "DnsOptions": list(service.dns_options),
         "LogConfig": _log_configuration(service),
         "Ulimits": [{"Name": limit.name, "Soft": limit.soft, "Hard": limit.hard} for limit in service.ulimits],
-        "SecurityOpt": list(service.security_opt),
+        "SecurityOpt": [option for option in service.security_opt if option not in _UNMASKED],
         "Sysctls": dict(service.sysctls),
         "Devices": [_device(device) for device in service.devices],
         "GroupAdd": list(service.group_add),
@@ -184,9 +205,37 @@ def _host_configuration(request: StartRequest) -> dict[str, Any]:
         "Runtime": service.engine_runtime,
         "PidMode": service.pid_mode,
         "IpcMode": service.ipc_mode,
+        "Init": service.init,
+        "UTSMode": service.uts_mode,
+        "UsernsMode": service.userns_mode,
+        "CgroupnsMode": service.cgroup_mode,
+        "DeviceCgroupRules": list(service.device_cgroup_rules),
+        "DeviceRequests": [_device_request(one) for one in service.device_requests],
     }
+    if _UNMASKED.intersection(service.security_opt):
+        body |= {"MaskedPaths": [], "ReadonlyPaths": []}
+    if _RESERVATION_BYTES_MIN <= limits.reserve_memory_bytes <= (limits.limit_memory_bytes or math.inf):
+        body["MemoryReservation"] = limits.reserve_memory_bytes
     body.update({key: value for key, value in optional.items() if value})
     return body
+
+
+def _setting(kind: Kind, value: SettingValue) -> object:
+    if not isinstance(value, tuple):
+        return value
+    if kind is Kind.MAP:
+        return dict(value)
+    return [{"Path": path, "Rate" if kind is Kind.RATES else "Weight": number} for path, number in value]
+
+
+def _device_request(request: DeviceRequest) -> dict[str, Any]:
+    return {
+        "Driver": request.driver,
+        "Count": request.count,
+        "DeviceIDs": list(request.ids),
+        "Capabilities": [list(request.capabilities)] if request.capabilities else [],
+        "Options": dict(request.options),
+    }
 
 
 def _log_configuration(service: Service) -> dict[str, Any]:
@@ -206,22 +255,9 @@ def _device(device: Device) -> dict[str, str]:
 def _bindings(ports: Sequence[Port]) -> dict[str, list[dict[str, str]]]:
     bindings: dict[str, list[dict[str, str]]] = {}
     for port in ports:
-        host = {"HostIp": port.host_ip, "HostPort": "" if port.host is None else str(port.host)}
+        host = {"HostIp": port.host_ip, "HostPort": port.host_range if port.host is None else str(port.host)}
         bindings.setdefault(f"{port.container}/{port.protocol}", []).append(host)
     return bindings
-
-
-def mount_entry(mount: Mount, application: str) -> dict[str, Any]:
-    body: dict[str, Any] = {"Type": str(mount.type), "Target": mount.target, "ReadOnly": mount.read_only}
-    if mount.type is MountType.BIND:
-        body["Source"] = mount.source
-    elif mount.type is MountType.VOLUME:
-        name = volume_name(application, mount)
-        if name:
-            body["Source"] = name
-    elif mount.size_bytes:
-        body["TmpfsOptions"] = {"SizeBytes": mount.size_bytes}
-    return body
 
 
 def _healthcheck(check: Healthcheck) -> dict[str, Any]:
@@ -236,8 +272,10 @@ def _healthcheck(check: Healthcheck) -> dict[str, Any]:
     body: dict[str, Any] = {"Retries": check.retries}
     body.update({key: round(seconds * 1e9) for key, seconds in durations.items() if seconds})
     if check.test:
-        body["Test"] = list(check.test)
-    return body
+        return {**body, "Test": list(check.test)}
+    # The image's check, changed in part. A spec does not tell a default that was written from one that was not.
+    defaults = _healthcheck(Healthcheck(test=("CMD",)))
+    return {key: value for key, value in body.items() if value != defaults.get(key)}
 
 
 def says_path_missing(words: str) -> bool:
@@ -249,7 +287,7 @@ def says_name_taken(words: str) -> bool:
 
 
 def says_image_missing(words: str) -> bool:
-    return "no such image" in words.lower() or "image not known" in words
+    return any(part in words.lower() for part in ("no such image", "image not known", "the specified platform"))
 
 
 def tagged(image: str) -> str:
@@ -360,6 +398,8 @@ class Detail:
     ended_before_s: float = 0.0
     """When the run before this one ended; 0 if that is not known. The engine forgets it when this one ends."""
     warning: str = ""
+    pre_stop: str = ""
+    """What its label of that name says."""
 
     def following(self, before: Detail | None) -> Detail:
         """With what was known ``before`` of the same run."""
@@ -471,6 +511,7 @@ def inspected(body: Mapping[str, Any]) -> tuple[Summary, Detail] | None:
         pid=int(told.get("Pid") or 0),
         ended_before_s=finished_at_s if finished_at_s < started_at_s else 0.0,
         warning=_discarded(body),
+        pre_stop=str(body["Config"]["Labels"].get(pre_stop_label(summary.name)) or ""),
     )
     return summary, detail
 

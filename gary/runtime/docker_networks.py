@@ -10,6 +10,7 @@ from gary.network.base import bridge, gateway_of, router_of
 from gary.runtime.base import Attachment
 
 LABEL_NETWORK: Final = "gary.network"
+_ENDPOINT_MAC_API: Final = (1, 44)
 
 
 def creation(attachment: Attachment) -> dict[str, Any]:
@@ -53,6 +54,15 @@ def attach(body: dict[str, Any], attachment: Attachment, host_domains: Sequence[
     domains = [attachment.search, *(one for one in body["HostConfig"].get("DnsSearch", host_domains) if one != ".")]
     body["HostConfig"] |= {"NetworkMode": name, "Dns": [router_of(attachment.subnet)], "DnsSearch": domains}
     body["NetworkingConfig"] = {"EndpointsConfig": {name: endpoint(attachment)}}
+
+
+def give_mac_address(body: dict[str, Any], address: str, api_version: tuple[int, int]) -> None:
+    """Have the container made with this address in its first network."""
+    if api_version < _ENDPOINT_MAC_API:
+        body["MacAddress"] = address
+    else:
+        endpoints = body.setdefault("NetworkingConfig", {}).setdefault("EndpointsConfig", {})
+        endpoints.setdefault(body["HostConfig"]["NetworkMode"], {})["MacAddress"] = address
 
 
 def is_as_wanted(present: Mapping[str, Any], attachment: Attachment) -> bool:

@@ -23,7 +23,7 @@ from gary.runtime.docker_api import (
     labels_of,
     summary_of,
 )
-from gary.runtime.errors import VolumeMissing
+from gary.runtime.errors import StartRefused, VolumeMissing
 from gary.spec import Mount, MountType
 
 LABEL_APPLICATION: Final = "gary.application"
@@ -73,7 +73,7 @@ def provide(
     """Which volumes the container gets. ``volumes``: all of the engine; ``containers``: those of the same slot here;
     ``left``: the anonymous volumes that the slot's last container left, by where they were mounted.
 
-    Raises ``VolumeMissing`` for an external one.
+    Raises ``VolumeMissing`` for an external one, and ``StartRefused`` for one that was made otherwise.
     """
     present = {str(volume["Name"]) for volume in volumes}
     kept = _kept(request.labels, volumes, containers, left)
@@ -83,17 +83,28 @@ def provide(
             provided.append(mount)
             continue
         name = volume_name(request.application, mount) or kept.get(normpath(mount.target)) or new_name()
+        has_driver = bool(mount.driver or mount.options)
         if name not in present:
             if mount.is_external:
                 raise VolumeMissing(name)
-            missing.append({"Name": name, "Labels": _labels(request, mount)})
+            driver = {"Driver": mount.driver or "local", "DriverOpts": dict(mount.options)} if has_driver else {}
+            missing.append({"Name": name, "Labels": _labels(request, mount), **driver})
             present.add(name)
+        elif has_driver and any(one["Name"] == name and not _is_made_as(one, mount) for one in volumes):
+            raise StartRefused(f"the volume {name} is there with another driver or options; remove it, or rename it")
         provided.append(replace(mount, external_name=name))
     return Provision(tuple(provided), tuple(missing))
 
 
+def _is_made_as(volume: Entry, mount: Mount) -> bool:
+    if mount.driver:  # The engine does not know the options of a plug-in's volume that another host has made.
+        return volume.get("Driver") != "local"
+    return set(mount.options) <= set((volume.get("Options") or {}).items())
+
+
 def _labels(request: StartRequest, mount: Mount) -> dict[str, str]:
     return {
+        **dict(mount.labels),
         LABEL_DEPLOYMENT: request.labels.deployment,
         LABEL_SLOT: request.labels.slot,
         LABEL_NODE: request.labels.node,

@@ -35,7 +35,7 @@ def after(findings: Findings, check: Healthcheck, passed: bool, age_s: float) ->
     return replace(
         findings,
         failures=failures,
-        health=Health.UNHEALTHY if failures >= max(1, check.retries) else findings.health,
+        health=Health.UNHEALTHY if failures >= (check.retries or Healthcheck().retries) else findings.health,
     )
 
 

@@ -13,7 +13,7 @@ each with a default that means what was before. What an older Gary cannot read i
 from gary.spec.changes import Action, Change, changes, scaled
 from gary.spec.codec import decode, encode, fingerprint, from_json, from_stored_json, to_json
 from gary.spec.data import has_home, is_choosy, sharing, sources
-from gary.spec.formats import needed_format, needs
+from gary.spec.formats import needed_format, needs, within
 from gary.spec.limits import DEFAULT_NETWORK, REPLICAS_MAX, RESILIENCE_MAX, SERVICES_MAX, SIZE_BYTES_MAX
 from gary.spec.model import (
     Alias,
@@ -25,6 +25,7 @@ from gary.spec.model import (
     EndpointMode,
     FailureAction,
     Healthcheck,
+    Hook,
     Mode,
     Mount,
     MountType,
@@ -32,6 +33,7 @@ from gary.spec.model import (
     Order,
     Partition,
     Port,
+    PullPolicy,
     Resources,
     RestartCondition,
     RestartPolicy,
@@ -44,6 +46,7 @@ from gary.spec.model import (
 )
 from gary.spec.networks import needs_network, shared_network
 from gary.spec.restarts import restarted, with_restarts_of
+from gary.spec.templates import on_host
 
 __all__ = [
     "DEFAULT_NETWORK",
@@ -62,6 +65,7 @@ __all__ = [
     "EndpointMode",
     "FailureAction",
     "Healthcheck",
+    "Hook",
     "Mode",
     "Mount",
     "MountType",
@@ -69,6 +73,7 @@ __all__ = [
     "Order",
     "Partition",
     "Port",
+    "PullPolicy",
     "Resources",
     "RestartCondition",
     "RestartPolicy",
@@ -89,6 +94,7 @@ __all__ = [
     "needed_format",
     "needs",
     "needs_network",
+    "on_host",
     "restarted",
     "scaled",
     "shared_network",
@@ -96,4 +102,5 @@ __all__ = [
     "sources",
     "to_json",
     "with_restarts_of",
+    "within",
 ]

@@ -162,9 +162,23 @@ _TITLES: Final[Mapping[str, str]] = {
     "uts_mode": "UTS namespace",
     "userns_mode": "user namespace",
     "cgroup_mode": "cgroup namespace",
+    "settings": "for the engine",
+    "mac_address": "MAC address",
+    "pull_policy": "pull policy",
 }
 _UNQUOTED: Final = frozenset(
-    {"command", "entrypoint", "healthcheck", "replaced_with", "restart", "update", "rollback", "device_requests"}
+    {
+        "command",
+        "entrypoint",
+        "healthcheck",
+        "replaced_with",
+        "restart",
+        "update",
+        "rollback",
+        "device_requests",
+        "post_start",
+        "pre_stop",
+    }
 )
 """Too long for a line, or (arguments) where people put secrets: told as changed, not how."""
 
@@ -173,7 +187,7 @@ def _difference(field: str, old: Any, new: Any) -> str:
     title = _TITLES.get(field, field)
     if field in _UNQUOTED or isinstance(old, bytes) or isinstance(new, bytes):
         return f"{title} {'added' if old is None else 'removed' if new is None else 'changed'}"
-    if field in ("environment", "labels", "log_options", "service_labels", "sysctls"):
+    if field in ("environment", "labels", "log_options", "service_labels", "sysctls", "settings"):
         return f"{title} {_names_difference(dict(old), dict(new))}"
     if field == "resources":
         return _resources_difference(old, new)
@@ -189,7 +203,9 @@ def _names_difference(old: Mapping[str, str], new: Mapping[str, str]) -> str:
 
 def _items_difference(old: tuple[Any, ...], new: tuple[Any, ...]) -> str:
     before, after = {_word(item) for item in old}, {_word(item) for item in new}
-    return "in another order" if before == after else _marked(added=after - before, removed=before - after)
+    if before == after:
+        return "in another order" if set(old) == set(new) else "with other options"
+    return _marked(added=after - before, removed=before - after)
 
 
 def _marked(*, added: Iterable[str], removed: Iterable[str], changed: Iterable[str] = ()) -> str:
@@ -208,7 +224,7 @@ def _resources_difference(old: Resources, new: Resources) -> str:
 def _word(value: object) -> str:
     match value:
         case Port(container, protocol, host, host_ip):
-            outside = ":".join(part for part in (host_ip, str(host or "")) if part)
+            outside = ":".join(part for part in (host_ip, str(host or value.host_range)) if part)
             return f"{outside}:{container}/{protocol}" if outside else f"{container}/{protocol}"
         case Mount(type=type_, source=source, target=target, read_only=read_only):
             source = f"external {value.external_name}" if value.is_external else source or type_
@@ -233,6 +249,8 @@ def _word(value: object) -> str:
             return "yes" if value else "no"
         case float():
             return f"{value:g}"
+        case str() if value.startswith("seccomp={"):
+            return "seccomp profile"
         case "":
             return "none"
     return str(value)

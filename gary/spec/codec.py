@@ -31,6 +31,7 @@ from gary.spec.model import (
     EndpointMode,
     FailureAction,
     Healthcheck,
+    Hook,
     Mode,
     Mount,
     MountType,
@@ -38,6 +39,7 @@ from gary.spec.model import (
     Order,
     Partition,
     Port,
+    PullPolicy,
     Resources,
     RestartCondition,
     RestartPolicy,
@@ -69,13 +71,15 @@ from gary.spec.readers import (
     text,
     word_of,
 )
+from gary.spec.settings import SETTINGS, Kind, Setting
+from gary.spec.templates import host_name
 
 NOT_IN_CONTAINER: Final = frozenset(
     {
         *("mode", "replicas", "constraints", "replicas_per_node_max", "update_parallelism", "partition", "restart"),
         *("share_data", "same_everywhere", "aliases", "links", "endpoint_mode", "ingress"),
         *("entries", "addresses", "service_labels", "depends_on"),
-        *("update", "rollback", "rollback_parallelism", "is_job", "spread"),
+        *("update", "rollback", "rollback_parallelism", "is_job", "spread", "pull_policy"),
     }
 )
 """Fields of a service that a container does not depend on: they say where, how many, and what Gary does about it."""
@@ -203,6 +207,8 @@ def _spec_out(spec: Spec) -> dict[str, Any]:
 
 def _service_out(service: Service) -> dict[str, Any]:
     plain = _without_defaults(service, Service(name=service.name), {"unread"})
+    if service.settings:
+        plain["settings"] = {key: dict(value) if isinstance(value, tuple) else value for key, value in service.settings}
     for key in ("ports", "expose", "constraints", "aliases", "ingress", "entries", "ulimits", "devices", "depends_on"):
         if key in plain:
             plain[key] = sorted(plain[key], key=lambda item: json.dumps(item, sort_keys=True))
@@ -239,6 +245,7 @@ _PROTOTYPES: Final[Mapping[type, Any]] = {
     RestartPolicy: RestartPolicy(),
     Resources: Resources(),
     Update: Update(),
+    Hook: Hook(()),
     DeviceRequest: DeviceRequest(),
 }
 
@@ -294,7 +301,8 @@ _PORT_KEYS: Final[Mapping[str, Read]] = {
     "host": _PORT_NUMBER,
     "host_ip": _WORD,
 }
-_PORT = instance_of(Port, Record(_PORT_KEYS, required=("container",)))
+_PORT_RANGE = matching(limits.PORT_RANGE, "a range of ports, such as 9090-9095")
+_PORT = instance_of(Port, Record({**_PORT_KEYS, "host_range": _PORT_RANGE}, required=("container",)))
 _INGRESS = instance_of(Port, Record(_PORT_KEYS, required=("container", "host")))
 
 _ALIAS = instance_of(Alias, Record({"name": _HOST_NAME, "network": _NAME}, required=("name",)))
@@ -320,6 +328,11 @@ _MOUNT_KEYS = Record(
         "read_only": flag,
         "external_name": _WORD,
         "size_bytes": _BYTES,
+        "flags": list_of(matching(limits.MOUNT_FLAG, "an option of a mount")),
+        "subpath": _WORD,
+        "driver": _WORD,
+        "options": pairs(_FILLED, _WORD),
+        "labels": pairs(_FILLED, _LONG),
     },
     required=("type", "target"),
 )
@@ -403,6 +416,41 @@ _DEVICE_REQUEST = instance_of(
         }
     ),
 )
+_HOOK = instance_of(
+    Hook,
+    Record(
+        {
+            "command": list_of(_LONG),
+            "user": _WORD,
+            "privileged": flag,
+            "working_dir": _WORD,
+            "environment": pairs(_VARIABLE, _LONG),
+        },
+        required=("command",),
+    ),
+)
+
+
+def _hook(value: object, path: str) -> Hook:
+    hook = _HOOK(value, path)
+    if not hook.command:
+        raise SpecError(f"{path}.command", "is empty")
+    return hook
+
+
+def _setting(setting: Setting) -> Read:
+    whole = integer(setting.low, setting.high)
+    others: dict[Kind, Read] = {
+        Kind.FLAG: flag,
+        Kind.WORD: _WORD,
+        Kind.MAP: pairs(_FILLED, _LONG),
+        Kind.WEIGHTS: pairs(_FILLED, whole),
+        Kind.RATES: pairs(_FILLED, whole),
+    }
+    return others.get(setting.kind, whole)
+
+
+_SETTINGS = Record({key: _setting(setting) for key, setting in SETTINGS.items()})
 _SERVICE = Record(
     {
         "image": _WORD,
@@ -443,7 +491,7 @@ _SERVICE = Record(
         "entries": set_of(_CONSTRAINT),
         "addresses": pairs(_NAME, _parsed(IPv4Address)),
         "network_of": _NAME,
-        "hostname": _HOST_NAME,
+        "hostname": _parsed(host_name),
         "domainname": _HOST_NAME,
         "extra_hosts": set_of(_WORD),
         "dns": list_of(_WORD),
@@ -476,6 +524,11 @@ _SERVICE = Record(
         "uts_mode": _WORD,
         "userns_mode": _WORD,
         "cgroup_mode": _WORD,
+        "settings": lambda value, path: tuple(sorted(_SETTINGS(value, path).items())),
+        "mac_address": matching(limits.MAC_ADDRESS, "an address such as 02:42:ac:11:00:02"),
+        "pull_policy": one_of(PullPolicy),
+        "post_start": list_of(_hook),
+        "pre_stop": list_of(_hook),
     }
 )
 

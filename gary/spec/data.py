@@ -30,8 +30,16 @@ def has_home(service: Service) -> bool:
 
 
 def is_choosy(service: Service) -> bool:
-    """Whether it mounts what has to be on its host already: an external volume, or files of the user's."""
-    return any(mount.is_external or (mount.type is MountType.BIND and _is_data(mount)) for mount in service.mounts)
+    """Whether it mounts what has to be on its host already: an external volume, a driver's, or files of the user's."""
+    return any(
+        mount.is_external or mount.driver or mount.options or (mount.type is MountType.BIND and _is_data(mount))
+        for mount in service.mounts
+    )
+
+
+def is_on_network(mount: Mount) -> bool:
+    """Whether it is a volume that the engine mounts from a file server, and so is the same on every host."""
+    return not mount.driver and dict(mount.options).get("type") in ("nfs", "nfs4", "cifs", "smb3")
 
 
 def source_of(mount: Mount) -> str:

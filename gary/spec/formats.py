@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from typing import Final
 
 from gary.formats import FIRST
-from gary.spec.model import Service, Spec
+from gary.spec.model import PullPolicy, Service, Spec
 from gary.spec.readers import join
 
 _SINCE: Final[Mapping[str, tuple[int, str]]] = {
@@ -54,10 +55,14 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "uts_mode": (2, "uts"),
     "userns_mode": (2, "userns_mode"),
     "cgroup_mode": (2, "cgroup"),
+    "mac_address": (2, "mac_address"),
+    "pull_policy": (2, "pull_policy"),
+    "post_start": (2, "post_start"),
+    "pre_stop": (2, "pre_stop"),
 }
 """The format since which a service has a field, and the field's name in Compose files; all others are of the first."""
 _NETWORKS_SINCE: Final = 2
-_ENGINE_ATTRIBUTES_SINCE: Final = 2
+_PARTS_SINCE: Final = 2
 _UNREAD_IS_KEPT_SINCE: Final = 2
 """From this format on readers keep what they cannot read. Of which format it is only a later Gary can say."""
 
@@ -72,14 +77,35 @@ def needs(spec: Spec) -> tuple[str, ...]:
     return tuple(name for _, name in _later(spec))
 
 
+def within(spec: Spec, format: int) -> Spec:
+    """``spec`` without what ``format`` cannot say and its readers do anyway: ``pull_policy: missing``."""
+    if format >= _SINCE["pull_policy"][0]:
+        return spec
+    services = (
+        replace(one, pull_policy=PullPolicy.UNSAID) if one.pull_policy is PullPolicy.MISSING else one
+        for one in spec.services
+    )
+    return replace(spec, services=tuple(services))
+
+
+def _later_parts(service: Service) -> Iterator[str]:
+    """What is new inside of fields, by its name in Compose files."""
+    yield from (key for key, _ in service.settings)
+    if any(one.attribute.startswith(("node.platform.", "engine.")) for one in service.constraints):
+        yield "deploy.placement.constraints"
+    if any(port.host_range for port in (*service.ports, *service.expose)):
+        yield "ports"
+    if any(one.flags or one.subpath or one.driver or one.options or one.labels for one in service.mounts):
+        yield "volumes"
+
+
 def _later(spec: Spec) -> Iterator[tuple[int, str]]:
     for service in spec.services:
         path, plain = f"services.{service.name}", Service(service.name)
         for field, (since, key) in _SINCE.items():
             if getattr(service, field) != getattr(plain, field):
                 yield since, join(path, key)
-        if any(one.attribute.startswith(("node.platform.", "engine.")) for one in service.constraints):
-            yield _ENGINE_ATTRIBUTES_SINCE, join(path, "deploy.placement.constraints")
+        yield from ((_PARTS_SINCE, join(path, key)) for key in _later_parts(service))
         yield from ((_UNREAD_IS_KEPT_SINCE, join(path, key)) for key, _ in service.unread)
     if spec.networks:
         yield _NETWORKS_SINCE, "networks"

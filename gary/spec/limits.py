@@ -39,6 +39,12 @@ HOST_NAME: Final = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9_])?
 HOST_NAME_RULE: Final = "a name of a host: 1 to 253 letters, digits, '_', '-' and '.', no '-' or '.' at either end"
 PROTOCOLS: Final = ("tcp", "udp", "sctp")
 NETWORK_MODES: Final = ("bridge", "host", "none")
+PORT_RANGE: Final = re.compile(r"[0-9]{1,5}-[0-9]{1,5}")
+MAC_ADDRESS: Final = re.compile(r"[0-9a-f]{2}(?::[0-9a-f]{2}){5}")
+PROPAGATIONS: Final = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
+SELINUX_MODES: Final = ("z", "Z")
+CREATE_HOST_PATH: Final = "create_host_path"
+MOUNT_FLAG: Final = re.compile(r"[A-Za-z0-9_]{1,32}(?:=[^,\s]{1,255})?")
 CAPABILITY: Final = re.compile(r"[A-Z0-9_]{1,64}")
 VARIABLE: Final = re.compile(r"[^=\x00]{1,4096}")
 CONSTRAINT_ATTRIBUTE: Final = re.compile(

@@ -12,6 +12,7 @@ Unread = tuple[tuple[str, bytes], ...]
 
 A field whose entry is among them has its default, which says nothing of what was meant.
 """
+SettingValue = bool | int | str | tuple[tuple[str, str | int], ...]
 
 
 class SpecError(Exception):
@@ -47,12 +48,13 @@ class Partition(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Port:
-    """``host`` None: the engine chooses a port."""
+    """``host`` None: the engine chooses a port, from ``host_range`` (``9090-9095``) if there is one."""
 
     container: int
     protocol: str = "tcp"
     host: int | None = None
     host_ip: str = ""
+    host_range: str = ""
 
 
 class EndpointMode(StrEnum):
@@ -84,6 +86,9 @@ class Mount:
 
     ``external_name``: the engine's name of a volume that has one of its own. Without a ``source`` it is an external
     volume, which nobody makes: it has to be there. ``size_bytes``: of a tmpfs; 0: no limit.
+    ``flags``: of a bind mount its propagation, ``z``, ``Z``, ``create_host_path``, ``recursive=HOW``; of a volume
+    ``nocopy``; of a tmpfs its options. ``subpath``: the part of a volume that is mounted. ``driver``, its ``options``
+    and ``labels``: what a volume is made with.
     """
 
     type: MountType
@@ -92,6 +97,11 @@ class Mount:
     read_only: bool = False
     external_name: str = ""
     size_bytes: int = 0
+    flags: tuple[str, ...] = ()
+    subpath: str = ""
+    driver: str = ""
+    options: tuple[tuple[str, str], ...] = ()
+    labels: tuple[tuple[str, str], ...] = ()
 
     @property
     def is_external(self) -> bool:
@@ -137,6 +147,26 @@ class DeviceRequest:
     ids: tuple[str, ...] = ()
     capabilities: tuple[str, ...] = ()
     options: tuple[tuple[str, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Hook:
+    """A command that runs in a container beside its program."""
+
+    command: tuple[str, ...]
+    user: str = ""
+    privileged: bool = False
+    working_dir: str = ""
+    environment: tuple[tuple[str, str], ...] = ()
+
+
+class PullPolicy(StrEnum):
+    """When the image of a new container is pulled. Unsaid, it is when it is missing."""
+
+    UNSAID = "unsaid"
+    MISSING = "missing"
+    NEVER = "never"
+    ALWAYS = "always"
 
 
 class Order(StrEnum):
@@ -245,6 +275,7 @@ class Service:
     so run on one node. ``same_everywhere``: the sources of mounts that every node has alike, such as network storage.
     ``rollback``: how an update is taken back; None: not said. ``is_job``: its containers run to their end.
     ``platform``: as ``linux/arm64``. ``spread``: attributes of nodes over whose values its replicas are spread.
+    ``settings``: those of ``gary.spec.settings``, sorted. ``hostname`` may hold ``gary.spec.templates``.
     """
 
     name: str
@@ -319,6 +350,11 @@ class Service:
     uts_mode: str = ""
     userns_mode: str = ""
     cgroup_mode: str = ""
+    settings: tuple[tuple[str, SettingValue], ...] = ()
+    mac_address: str = ""
+    pull_policy: PullPolicy = PullPolicy.UNSAID
+    post_start: tuple[Hook, ...] = ()
+    pre_stop: tuple[Hook, ...] = ()
     unread: Unread = ()
 
     @property

@@ -22,6 +22,7 @@ from gary.spec import (
     EndpointMode,
     FailureAction,
     Healthcheck,
+    Hook,
     Mode,
     Mount,
     MountType,
@@ -29,6 +30,7 @@ from gary.spec import (
     Order,
     Partition,
     Port,
+    PullPolicy,
     Resources,
     RestartCondition,
     RestartPolicy,
@@ -126,6 +128,11 @@ EVERYTHING = replace(
     uts_mode="host",
     userns_mode="host",
     cgroup_mode="host",
+    settings=(("blkio_config.device_read_bps", (("/dev/sda", 1024),)),),
+    mac_address="02:00:00:00:00:01",
+    pull_policy=PullPolicy.NEVER,
+    post_start=(Hook(("warm",), "root", True, "/srv", (("A", "1"),)),),
+    pre_stop=(Hook(("drain",)),),
 )
 
 names = st.from_regex(r"[a-z0-9][a-z0-9_-]{0,20}", fullmatch=True).filter(lambda name: name != "witness")

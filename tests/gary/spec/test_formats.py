@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import fields, replace
+from typing import Any
 
 import pytest
 
@@ -11,17 +12,26 @@ from gary.spec import (
     Constraint,
     Healthcheck,
     Mount,
+    MountType,
     Port,
+    PullPolicy,
     Resources,
     RestartPolicy,
     Service,
     Spec,
+    decode,
+    encode,
     needed_format,
     needs,
+    within,
 )
 from tests.gary.spec.test_codec import ALL_OF_0_1, EVERYTHING
 
 PLAIN = Service("db", image="postgres:16")
+LATER: dict[type, dict[str, Any]] = {
+    Port: {"host_range": "9090-9095"},
+    Mount: {"flags": ("nocopy",), "subpath": "a", "driver": "b", "options": (("c", ""),), "labels": (("d", ""),)},
+}
 READ_BY_0_1 = {
     Port: "container protocol host host_ip",
     Mount: "type source target read_only external_name size_bytes",
@@ -51,7 +61,22 @@ def test_each_field_that_0_1_0_cannot_read_needs_a_later_format(field: str) -> N
 @pytest.mark.parametrize("part", [part for part in READ_BY_0_1 if part is not Service])
 def test_parts_of_a_service_have_no_fields_that_the_table_cannot_name(part: type) -> None:
     """What is new in a port or a mount needs a later format as well; the table would have to grow for it."""
-    assert [field.name for field in fields(part)] == READ_BY_0_1[part].split()
+    assert [field.name for field in fields(part)] == [*READ_BY_0_1[part].split(), *LATER.get(part, ())]
+
+
+def test_each_later_field_of_a_port_or_a_mount_survives_and_needs_a_later_format() -> None:
+    mount = Mount(MountType.VOLUME, "data", "/data")
+    services = [replace(PLAIN, mounts=(replace(mount, **{field: value}),)) for field, value in LATER[Mount].items()]
+    services.append(replace(PLAIN, ports=(Port(80, **LATER[Port]),)))
+    services.append(replace(PLAIN, constraints=(Constraint("node.platform.os", True, "linux"),)))
+    for spec in (Spec("app", (service,)) for service in services):
+        assert (decode(encode(spec)), needed_format(spec)) == (spec, 2)
+
+
+def test_the_first_format_does_without_pull_policy_missing_and_not_without_another() -> None:
+    missing, never = (Spec("app", (replace(PLAIN, pull_policy=PullPolicy(one)),)) for one in ("missing", "never"))
+    assert within(missing, FIRST) == Spec("app", (PLAIN,))
+    assert (within(missing, 2), within(never, FIRST)) == (missing, never)
 
 
 def test_what_needs_a_later_format_has_the_name_that_people_know() -> None:

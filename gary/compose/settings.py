@@ -1,0 +1,54 @@
+"""The keys of ``gary.spec.settings`` as Compose files write them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+
+from gary.compose import keys, values
+from gary.compose.errors import Problems, Wrong
+from gary.compose.mounts import table_of
+from gary.compose.readers import absolute_path, named_texts, parsed, table, text, texts
+from gary.compose.tree import Entry, Node
+from gary.spec.model import SettingValue
+from gary.spec.settings import SETTINGS, Kind, Setting
+
+
+def read_settings(entries: Mapping[str, Entry], problems: Problems) -> tuple[tuple[str, SettingValue], ...]:
+    """``Service.settings`` of a service's entries."""
+    blkio = table_of(entries["blkio_config"].value, keys.BLKIO, problems) if "blkio_config" in entries else {}
+    written = {**entries, **{f"blkio_config.{key}": entry for key, entry in blkio.items()}}
+    found = (
+        (key, problems.read(partial(_value, SETTINGS[key], problems), written[key].value, ""))
+        for key in sorted(written.keys() & SETTINGS.keys())
+    )
+    return tuple((key, value) for key, value in found if value not in ("", ()))
+
+
+def _value(setting: Setting, problems: Problems, node: Node) -> SettingValue:
+    match setting.kind:
+        case Kind.FLAG:
+            return parsed(values.flag)(node)
+        case Kind.WORD:
+            return text(node)
+        case Kind.MAP:
+            return named_texts(node, problems)
+        case Kind.WEIGHTS | Kind.RATES:
+            return texts(node, problems, partial(_of_device, setting))
+    return parsed(partial(_number, setting))(node)
+
+
+def _number(setting: Setting, written: str) -> int:
+    if written[-1:].isalpha():
+        if setting.kind in (Kind.BYTES, Kind.RATES):
+            return values.size_bytes(written)
+        if setting.kind is Kind.MICROSECONDS:
+            return round(values.duration_s(written) * 1e6)
+    return values.integer(written, setting.low, setting.high)
+
+
+def _of_device(setting: Setting, node: Node) -> tuple[str, int]:
+    key, entries = "rate" if setting.kind is Kind.RATES else "weight", table(node).entries
+    if entries.keys() != {"path", key}:
+        raise Wrong(node.place, f"must have path and {key}, and nothing else")
+    return absolute_path(entries["path"].value), parsed(partial(_number, setting))(entries[key].value)

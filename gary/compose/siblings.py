@@ -1,0 +1,68 @@
+"""What a service takes from another one of its file: the network by ``container:NAME``, mounts by ``volumes_from``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+
+from gary.compose.errors import Wrong
+from gary.compose.readers import text
+from gary.compose.tree import Entry, Items, Node, Table, Text
+from gary.spec.data import source_of
+from gary.spec.model import Mount, MountType
+
+Entries = Mapping[str, Entry]
+
+
+def with_network_of_service(entries: Entries, services: Entries) -> Entries:
+    """``entries``, with ``network_mode: service:`` in place of a container that one of ``services`` names."""
+    mode = entries.get("network_mode")
+    if mode is None or not isinstance(mode.value, Text):
+        return entries
+    kind, _, container = mode.value.text.partition(":")
+    if kind != "container" or not (owner := _service_of(container, services)):
+        return entries
+    return {**entries, "network_mode": replace(mode, value=replace(mode.value, text=f"service:{owner}"))}
+
+
+def borrowed_mounts(node: Node, services: Entries, read: Callable[[Node], Mount | None]) -> tuple[Mount, ...]:
+    """What one item of ``volumes_from`` stands for. ``read``: reads an item of ``volumes``. Raises ``Wrong``."""
+    found = tuple(_borrowed(node, services, read, set()))
+    if not found or not all(map(source_of, found)):
+        reason = "names a service whose volumes have no names, and those belong to one container"
+        raise Wrong(node.place, reason, "Mount named volumes there")
+    return found
+
+
+def _borrowed(node: Node, services: Entries, read: Callable[[Node], Mount | None], seen: set[str]) -> Iterator[Mount]:
+    written = text(node)
+    name, _, mode = written.removeprefix("container:").partition(":")
+    if written.startswith("container:"):
+        name = _service_of(name, services)
+    if name not in services:
+        reason = f"is {written[:64]!r}, which is no service of this file and may run on another node"
+        raise Wrong(node.place, reason, "Mount the same named volume in both")
+    if mode not in ("", "ro", "rw"):
+        raise Wrong(node.place, f"has the mode {mode[:64]!r}; it must be ro or rw")
+    if name in seen:
+        return
+    seen.add(name)
+    further = [one for item in _items(services[name], "volumes_from") for one in _borrowed(item, services, read, seen)]
+    for mount in (*further, *map(read, _items(services[name], "volumes"))):
+        if mount is not None and mount.type is not MountType.TMPFS:
+            yield replace(mount, read_only=mount.read_only or mode == "ro")
+
+
+def _service_of(container: str, services: Entries) -> str:
+    names = ((name, _under(entry, "container_name")) for name, entry in services.items())
+    return next((name for name, own in names if isinstance(own, Text) and own.text == container), "")
+
+
+def _items(service: Entry, key: str) -> tuple[Node, ...]:
+    node = _under(service, key)
+    return node.items if isinstance(node, Items) else ()
+
+
+def _under(service: Entry, key: str) -> Node | None:
+    entry = service.value.entries.get(key) if isinstance(service.value, Table) else None
+    return entry.value if entry else None

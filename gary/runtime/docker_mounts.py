@@ -1,0 +1,77 @@
+"""Mounts in the words of the Docker engine's HTTP API. Pure functions, as in ``docker_api``.
+
+``Mounts`` takes most of them. Only the older ``Binds`` labels files for SELinux, and only ``Tmpfs`` takes all options.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+from gary.runtime.base import volume_name
+from gary.spec import Mount, MountType
+from gary.spec.limits import CREATE_HOST_PATH, PROPAGATIONS, SELINUX_MODES
+
+_RECURSIONS: Final = {
+    "recursive=disabled": ("NonRecursive", (1, 40)),
+    "recursive=writable": ("ReadOnlyNonRecursive", (0, 0)),  # what engines do that do not know it
+    "recursive=readonly": ("ReadOnlyForceRecursive", (1, 44)),
+}
+_SUBPATH_API: Final = (1, 45)
+
+
+def configuration(mounts: Sequence[Mount], application: str) -> dict[str, Any]:
+    """Their part of ``HostConfig``."""
+    body: dict[str, Any] = {"Mounts": []}
+    for mount in mounts:
+        options = [flag for flag in mount.flags if flag != CREATE_HOST_PATH] + ["ro"] * mount.read_only
+        if mount.type is MountType.TMPFS and mount.flags:
+            size = [f"size={mount.size_bytes}"] if mount.size_bytes else []
+            body.setdefault("Tmpfs", {})[mount.target] = ",".join(options + size)
+        elif is_in_binds(mount):
+            body.setdefault("Binds", []).append(f"{mount.source}:{mount.target}:{','.join(options) or 'rw'}")
+        else:
+            body["Mounts"].append(_entry(mount, application))
+    return body
+
+
+def is_in_binds(mount: Mount) -> bool:
+    """Whether it goes by ``Binds``, where Docker makes a path that is missing."""
+    return mount.type is MountType.BIND and not {*SELINUX_MODES, CREATE_HOST_PATH}.isdisjoint(mount.flags)
+
+
+def needs_path(mount: Mount) -> bool:
+    """Whether it is of a path that has to be on the host."""
+    return mount.type is MountType.BIND and CREATE_HOST_PATH not in mount.flags
+
+
+def probe(image: str, path: str) -> dict[str, Any]:
+    """A container that Docker always refuses: for ``path`` if that is missing, else for the mount behind it."""
+    mounts = [{"Type": "bind", "Source": path, "Target": "/probe"}, {"Type": "bind"}]
+    return {"Image": image, "HostConfig": {"Mounts": mounts}}
+
+
+def needed_apis(mounts: Sequence[Mount]) -> Iterator[tuple[str, tuple[int, int]]]:
+    """What an older engine would pass over, and the version of the API that has it."""
+    for mount in mounts:
+        if mount.subpath:
+            yield "volume.subpath", _SUBPATH_API
+        yield from (("bind.recursive", _RECURSIONS[flag][1]) for flag in mount.flags if flag in _RECURSIONS)
+
+
+def _entry(mount: Mount, application: str) -> dict[str, Any]:
+    bind: dict[str, Any] = _said(Propagation=next((flag for flag in mount.flags if flag in PROPAGATIONS), ""))
+    bind |= {_RECURSIONS[flag][0]: True for flag in mount.flags if flag in _RECURSIONS}
+    own = {
+        MountType.BIND: _said(Source=mount.source, BindOptions=bind),
+        MountType.VOLUME: _said(
+            Source=volume_name(application, mount),
+            VolumeOptions=_said(NoCopy="nocopy" in mount.flags, Subpath=mount.subpath),
+        ),
+        MountType.TMPFS: _said(TmpfsOptions=_said(SizeBytes=mount.size_bytes)),
+    }
+    return {"Type": str(mount.type), "Target": mount.target, "ReadOnly": mount.read_only, **own[mount.type]}
+
+
+def _said(**fields: object) -> dict[str, object]:
+    return {name: value for name, value in fields.items() if value}
