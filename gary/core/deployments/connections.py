@@ -17,6 +17,7 @@ from gary.core.deployments.networks import (
     ingress_network,
     is_internal,
 )
+from gary.core.deployments.seats import seat, seats, slot_at
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.identity import DeploymentId, NodeId, Slot, index_of, service_of, slot_order
 from gary.network.base import SEARCH_DOMAIN, Client, Ingress, PrivateNetwork, VirtualAddress
@@ -79,9 +80,9 @@ def _sites(id: DeploymentId, state: State, slot: Slot, service: Service, shared:
     for network in in_order(state, service):
         if network in shared:
             there = shared[network]
-            found.append(_Site(there.id, there.state, DEFAULT_NETWORK, guest_slot(id, slot)))
+            found.append(_Site(there.id, there.state, DEFAULT_NETWORK, guest_slot(id, seat(slot, service))))
         elif network in state.networks:
-            found.append(_Site(id, state, network, slot))
+            found.append(_Site(id, state, network, seat(slot, service)))
     return sorted(found, key=lambda site: is_internal(site.state, site.name))
 
 
@@ -118,11 +119,9 @@ def guests(
             is_second = state.has_data(slot) and _reachable(state, view, slot) is not promise
             aliases = tuple(alias.name for alias in service.aliases if alias.network in ("", network.name))
             has_virtual = service.endpoint_mode is EndpointMode.VIP
-            name = guest_slot(id, slot)
-            yield (
-                network,
-                Guest(view.node, name, service.name, aliases, is_there and not is_second, has_virtual),
-            )
+            for one in seats(state, view.node, slot):
+                serves = is_there and not is_second and one == seat(slot, present)
+                yield network, Guest(view.node, guest_slot(id, one), service.name, aliases, serves, has_virtual)
 
 
 # What the host is to have
@@ -219,11 +218,12 @@ def clients(id: DeploymentId, state: State, view: ClusterView, shared: Shared) -
     """The deployment's containers of this node that are in several networks, have names of their own for others, or ask
     other name servers than the host does; each once for each of its networks, whose id comes with it.
     """
-    for promise in state.promises_of(view.node):
-        service = state.promised(promise)
+    kept = (promise.slot for promise in state.promises_of(view.node))
+    versions = [(slot, one) for slot in kept for one in seats(state, view.node, slot).values()]
+    for slot, service in versions:
         if service is None:
             continue
-        sites = [site for site in _sites(id, state, promise.slot, service, shared) if site.address(view.node)]
+        sites = [site for site in _sites(id, state, slot, service, shared) if site.address(view.node)]
         links = tuple(_links(service, [site.services(view) for site in sites])) if service.links else ()
         for site in sites:
             others = tuple(other.network for other in sites if other is not site)
@@ -255,8 +255,9 @@ def _replicas(state: State, view: ClusterView, network: str) -> Mapping[str, lis
     for slot in slots_at_hand(state, view):
         promise = _reachable(state, view, slot)
         # A container of an earlier spec may be in other networks than the one that is to replace it.
-        is_there = promise is not None and network in networks_of(state.promised(promise))
-        address = addresses.get((promise.node, slot), "") if promise is not None and is_there else ""
+        service = None if promise is None else state.promised(promise)
+        is_there = network in networks_of(service)
+        address = addresses.get((promise.node, seat(slot, service)), "") if promise is not None and is_there else ""
         is_healthy = promise is not None and _serves(promise)
         found.setdefault(service_of(slot), []).append(_Replica(slot, address, is_healthy))
     return found
@@ -275,9 +276,11 @@ def _guest_services(state: State) -> Mapping[str, Service]:
 def _guest_replicas(state: State, view: ClusterView) -> Mapping[str, list[_Replica]]:
     addresses = state.allocation.addresses(DEFAULT_NETWORK)
     found: dict[str, list[_Replica]] = {}
-    for guest in sorted(state.guests, key=lambda guest: (slot_order(guest.slot), guest.node)):
+    # Of the seats of one slot the healthy one counts.
+    seated = {(slot_at(one.slot), one.node): one for one in sorted(state.guests, key=lambda one: one.is_healthy)}
+    for guest in sorted(seated.values(), key=lambda guest: (slot_order(slot_at(guest.slot)), guest.node)):
         if _is_there(state, view, guest.node):
-            replica = _Replica(guest.slot, addresses.get((guest.node, guest.slot), ""), guest.is_healthy)
+            replica = _Replica(slot_at(guest.slot), addresses.get((guest.node, guest.slot), ""), guest.is_healthy)
             found.setdefault(service_of(guest.slot), []).append(replica)
     return found
 

@@ -15,9 +15,9 @@ _AIMS = {Condition.STARTED: "to start", Condition.HEALTHY: "to be healthy", Cond
 
 
 def awaited(state: State, view: ClusterView, slot: Slot) -> str:
-    """What the effective spec has ``slot`` wait for, in words; empty: nothing."""
+    """What the effective spec has ``slot`` wait for, in words; empty: nothing. What goes back waits for nobody."""
     service = state.service(slot)
-    for dependency in () if service is None else service.depends_on:
+    for dependency in () if service is None or service.name in state.gone_back else service.depends_on:
         for other in slots_at_hand(state, view):
             if service_of(other) == dependency.service and (reason := _unmet(state, view, dependency, other)):
                 return reason

@@ -11,7 +11,7 @@ can be called at any time. Calling it twice does what calling it once does.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from gary import spec as specs
@@ -40,6 +40,7 @@ from gary.core.deployments.proofs import digest, is_proven, proof_of_instance, p
 from gary.core.deployments.reconciler import Containers
 from gary.core.deployments.recruitment import Placement, Recruitment
 from gary.core.deployments.replication import Replication
+from gary.core.deployments.rollbacks import way_back
 from gary.core.deployments.state import GONE, Move, Role, State
 from gary.core.deployments.wake_up import WakeUp
 from gary.core.effects import Alarm, SetAlarm
@@ -78,7 +79,7 @@ class Deployment:
         self.id = id
         self.pending_deploy = pending_deploy
         self.recruitment = Recruitment(id, here)
-        self.keeper = Keeper(id, here, lambda: self.replication.is_synced_with_all)
+        self.keeper = Keeper(id, here, lambda: self.replication.is_synced_with_all, self._when_heard)
         self.replication = Replication(
             id, document, here, lambda: self.keeper.slots_here(self.state), now, is_restored=is_restored
         )
@@ -337,7 +338,10 @@ class Deployment:
         elif state.spec is not None:
             self._hand_over_retained_data(now)
             self._deploy_what_waited(now)
+            self._go_back(now)
             self._keep_house(self.state, now, wake_up)
+            if self._go_back(now):
+                wake_up.by(now)
             self.replication.consider_next_epoch(live_members(state, self.view()), now)
         self.replication.check_waiting()
         self._look_at = wake_up.at
@@ -366,7 +370,7 @@ class Deployment:
             self.keeper.claim(draft, state, view, slot)
         self._claim_addresses(state, view, placement.own, draft)
         self._write_and_invite(draft, placement, now)
-        self._operate(containers, now)
+        self._operate(containers, now, wake_up)
         self._consider_leaving(view, containers, now, wake_up)
 
     def _state_membership(self, state: State, draft: Draft) -> None:
@@ -452,13 +456,13 @@ class Deployment:
         epoch = self.document.epoch
         self._node.advertising.publish_soon()
 
-    def _operate(self, containers: Containers, now: float) -> None:
+    def _operate(self, containers: Containers, now: float, wake_up: WakeUp) -> None:
         state, view, replication = self.state, self.view(), self.replication
         if not replication.is_synced:
             return  # What is to start here may have started elsewhere.
         unwanted = frozenset(slot for slot in containers if self.keeper.is_elsewhere(state, view, slot))
         self.keeper.operate(
-            state, view, containers, replication.durable_promises, replication.durable_homes, unwanted, now
+            state, view, containers, replication.durable_promises, replication.durable_homes, unwanted, now, wake_up
         )
 
     def _forget_the_long_gone(self, state: State, view: ClusterView, draft: Draft, now: float) -> None:
@@ -476,6 +480,29 @@ class Deployment:
         for node in self._node.enrolment.former:
             if node in state.holders:  # Nobody else knows that it never comes back.
                 draft.forget(node)
+
+    # Updates
+
+    def _go_back(self, now: float) -> bool:
+        """Write the generation in which services whose update has failed are as before. Whether that was due."""
+        state = self.state
+        may_be_due = (state.failed_trials or state.gone_back) and self.replication.is_synced
+        due = way_back(state, self.view()) if may_be_due and not self._node.is_expelled else None
+        if due is None:
+            return False
+        draft = self.document.draft()
+        draft.deploy(due.generation, due.spec, state.format)
+        for rollback in due.rollbacks:
+            draft.roll_back(rollback)
+            words = f"{rollback.service} goes back to generation {state.number(rollback.before)}: {rollback.reason}"
+            self._node.events.tell("deploy", words, deployment=self.name)
+        self.write(draft, now)
+        return True
+
+    def _when_heard(self, then: Callable[[], None]) -> None:
+        self.replication.when_durable(
+            self.document.replica.heads()[0], lambda: len(live_members(self.state, self.view())), lambda nodes: then()
+        )
 
     # Data from before
 

@@ -21,6 +21,8 @@ network. What the facts add up to is a ``state.State``.
     homes/<node>/<slot>                    the data of that slot are at <node>; by <node> alone
     moves/<node>/<slot>                    an operator moved the slot's home; by <node>, which was told so, alone
     endings/<node>/<slot>                  what <node> kept there has ended for good; by <node> alone
+    trials/<node>/<slot>                   how the update of that slot goes at <node>; by <node> alone
+    rollbacks/<node>/<service>             that service has gone back, and why; by <node>, which found so, alone
     guests/<node>/<slot>                   in a network that applications share: a container of one; by <node> alone
     ranges/<node>/<network>, subnets/<node>/<network>, addresses/<node>/<network>/<slot>,
     virtuals/<node>/<network>/<service>    see ``addresses``; by <node> alone
@@ -40,6 +42,7 @@ from gary import formats
 from gary import spec as specs
 from gary.core.deployments.addresses import (
     MEMBER_SUBNETS,
+    NOWHERE,
     OFFSETS,
     Guest,
     RangeClaim,
@@ -66,9 +69,11 @@ from gary.core.deployments.facts import (
     RANGES,
     RELEASES,
     REMOVED,
+    ROLLBACKS,
     SPECS,
     SUBNETS,
     SUPERSEDED,
+    TRIALS,
     VERDICTS,
     VIRTUALS,
     Fact,
@@ -80,7 +85,21 @@ from gary.core.deployments.facts import (
     read,
     register,
 )
-from gary.core.deployments.state import DocumentMember, Ending, Grant, Home, Move, Promise, PromiseState, Role, State
+from gary.core.deployments.seats import slot_at
+from gary.core.deployments.state import (
+    DocumentMember,
+    Ending,
+    Grant,
+    Home,
+    Move,
+    Promise,
+    PromiseState,
+    Role,
+    Rollback,
+    Stage,
+    State,
+    Trial,
+)
 from gary.core.trust.credentials import KEY_SIZE_BYTES, WATCHWORD_SIZE_BYTES
 from gary.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id, slot_order
 from gary.spec import Spec
@@ -143,9 +162,11 @@ class Draft:
                 continue
             if place[0] == ADDRESSES:
                 slot = slot.partition("/")[2]
-            promise = (PROMISES, f"{owner}/{slot}")
+                if slot != slot_at(slot) and _is_nowhere(place, fact):
+                    continue  # The seat of a former version.
+            promise = (PROMISES, f"{owner}/{slot_at(slot)}")
             promised = facts.get(promise) if place[0] in (ADDRESSES, PROMISES) else None
-            is_kept = promised is not None and (slot in slots or not is_withdrawn(promise, promised))
+            is_kept = promised is not None and (slot_at(slot) in slots or not is_withdrawn(promise, promised))
             guest = facts.get((GUESTS, f"{owner}/{slot}")) if place[0] in (ADDRESSES, GUESTS) else None
             is_kept = is_kept or (guest is not None and guest.value != GONE_GUEST)
             is_member = place[0] == MEMBERS and role_in(place[1], fact.value) in (Role.MEMBER, Role.LEFT)
@@ -217,6 +238,17 @@ class Draft:
         assert ending.node == self._node
         reason = ending.reason[:REASON_LENGTH_MAX]
         self._writes[ENDINGS, f"{ending.node}/{ending.slot}"] = _pack([ending.turn, ending.fingerprint, reason])
+
+    def try_out(self, trial: Trial) -> None:
+        assert trial.node == self._node
+        generations = map(str, (trial.generation, trial.replaces, trial.before))
+        said = [*generations, trial.stage, trial.reason[:REASON_LENGTH_MAX]]
+        self._writes[TRIALS, f"{trial.node}/{trial.slot}"] = _pack(said)
+
+    def roll_back(self, rollback: Rollback) -> None:
+        assert rollback.node == self._node
+        said = [str(rollback.origin), str(rollback.before), rollback.reason[:REASON_LENGTH_MAX]]
+        self._writes[ROLLBACKS, f"{rollback.node}/{rollback.service}"] = _pack(said)
 
     def claim_range(self, claim: RangeClaim) -> None:
         assert claim.node == self._node
@@ -385,6 +417,8 @@ class Document:
             homes=tuple(registers(HOMES, _home)),
             moves=tuple(registers(MOVES, _move)),
             endings=tuple(registers(ENDINGS, _ending)),
+            trials=tuple(registers(TRIALS, _trial)),
+            rollbacks=tuple(registers(ROLLBACKS, _rollback)),
             ranges=tuple(registers(RANGES, _range)),
             subnets=tuple(claim for claims in registers(SUBNETS, _subnets) for claim in claims),
             virtuals=tuple(registers(VIRTUALS, _virtual)),
@@ -440,6 +474,23 @@ def generation_in(place: Place, fact: Fact) -> Generation | None:
     except _UNREADABLE:
         pass
     return None
+
+
+def ways_back_in(place: Place, fact: Fact) -> tuple[Generation, ...]:
+    """The earlier generations whose specs a trial or a rollback needs; none for anything else."""
+    try:
+        if place[0] == TRIALS and (trial := _trial(place[1], fact.value)).stage is not Stage.OVER:
+            return trial.replaces, trial.before
+        return (_rollback(place[1], fact.value).before,) if place[0] == ROLLBACKS else ()
+    except _UNREADABLE:
+        return ()
+
+
+def _is_nowhere(place: Place, fact: Fact) -> bool:
+    try:
+        return _address(place[1], fact.value).offset == NOWHERE
+    except _UNREADABLE:
+        return False
 
 
 def is_withdrawn(place: Place, fact: Fact) -> bool:
@@ -515,6 +566,20 @@ def _ending(key: str, raw: bytes) -> Ending:
     node, _, slot = key.partition("/")
     turn, fingerprint, reason, *_ = _unpack(raw)
     return Ending(_node(node), _slot(slot), _count(turn), str(fingerprint), str(reason))
+
+
+def _trial(key: str, raw: bytes) -> Trial:
+    node, _, slot = key.partition("/")
+    generation, replaces, before, stage, reason, *_ = _unpack(raw)
+    generation, replaces, before = (Generation.parse(str(one)) for one in (generation, replaces, before))
+    return Trial(_node(node), _slot(slot), generation, replaces, before, Stage(stage), str(reason)[:REASON_LENGTH_MAX])
+
+
+def _rollback(key: str, raw: bytes) -> Rollback:
+    node, _, service = key.partition("/")
+    origin, before, reason, *_ = _unpack(raw)
+    origin, before = (Generation.parse(str(one)) for one in (origin, before))
+    return Rollback(_node(node), service, origin, before, str(reason)[:REASON_LENGTH_MAX])
 
 
 def _move(key: str, raw: bytes) -> Move:

@@ -10,8 +10,8 @@ hold the same. Nobody is asked first, so a member that is left alone does it alo
 What is taken along of other nodes, and why it is safe to leave out the rest:
 
 - Removals and verdicts: always.
-- Specs: the latest of each instance, and those that somebody still keeps a slot at. Of the others only that they were
-  there, so that generations keep their numbers.
+- Specs: the latest of each instance, and those that somebody still keeps a slot at or may go back to. Of the others
+  only that they were there, so that generations keep their numbers.
 - Memberships, and all promises of nodes that have not left, also of those that are away: a service that holds its slots
   for an absent node goes on holding them, and no slot looks vacant while its keeper has not moved yet.
 - Withdrawn promises of a node are left out once it has stated in an epoch what it keeps. It states that with a break,
@@ -28,7 +28,7 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from dataclasses import replace
 
-from gary.core.deployments.document import NOBODY, Document, Draft, generation_in, is_withdrawn, role_in
+from gary.core.deployments.document import NOBODY, Document, Draft, generation_in, is_withdrawn, role_in, ways_back_in
 from gary.core.deployments.facts import (
     BREAKS,
     IMMUTABLE,
@@ -132,6 +132,7 @@ def _lasting(facts: Facts, epoch: int) -> Facts:
         elif is_promised(place, fact) and not is_withdrawn(place, fact):
             promised.update((place[1], _owner(place), str(generation)))
     needed = promised.union(map(str, latest.values()))
+    needed.update(str(one) for place, fact in facts.items() for one in ways_back_in(place, fact))
 
     def lasts(place: Place, fact: Fact) -> bool:
         match place[0]:

@@ -20,6 +20,8 @@ in ``meta``, and every reader passes them on, whether it knows the kind or not:
     meta/homes/<node>/<slot>         the data of that slot are at <node>
     meta/moves/<node>/<slot>         an operator has said to <node> that they are to be elsewhere
     meta/endings/<node>/<slot>       what <node> kept on that slot has ended for good
+    meta/trials/<node>/<slot>        how the update of that slot goes at <node>
+    meta/rollbacks/<node>/<service>  <node> has found that this service has to go back
     meta/guests/<node>/<slot>        in a network that applications share: a container of one of them on <node>
     meta/ranges/<node>/<network>     the addresses of that private network of the deployment
     meta/subnets/<node>/<network>    <node>'s parts of them
@@ -63,7 +65,9 @@ GUESTS = "guests"
 HOMES = "homes"
 MOVES = "moves"
 RANGES = "ranges"
+ROLLBACKS = "rollbacks"
 SUBNETS = "subnets"
+TRIALS = "trials"
 VIRTUALS = "virtuals"
 BREAKABLE = (ADDRESSES, GUESTS, PROMISES, SUBNETS)
 """What a node states of what it keeps, and no longer than it keeps that."""

@@ -25,7 +25,9 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.dependencies import STARTED, awaited, awaited_before_start, is_start_awaited
 from gary.core.deployments.document import Draft
 from gary.core.deployments.homes import HOMES_SINCE, after_others, home_of, places, uses_data
+from gary.core.deployments.monitor import Monitor
 from gary.core.deployments.node import MemberNode
+from gary.core.deployments.overlaps import Overlaps, WhenHeard
 from gary.core.deployments.placement import Room, after, per_node_max, refusal, requirement
 from gary.core.deployments.reconciler import (
     FAILURES_TO_FAIL,
@@ -44,6 +46,7 @@ from gary.core.deployments.reconciler import (
 )
 from gary.core.deployments.rollout import obstacle, waits_for
 from gary.core.deployments.state import Ending, Home, Promise, PromiseState, State
+from gary.core.deployments.update_plan import starts_first
 from gary.core.deployments.wake_up import WakeUp
 from gary.core.deployments.wiring import Wiring, reason_to_decline, wiring
 from gary.identity import Claim, DeploymentId, Generation, Slot, index_of, service_of
@@ -61,6 +64,7 @@ SLOW_STOP_S = 1.5
 DEFAULT_GRACE_S = 10.0
 UNANSWERED = "the container engine does not answer"
 NOT_UPDATED = "it runs on, not updated: "
+STARTS_BESIDE = "the new one starts beside it"
 ENDINGS_SINCE = 2
 """The format of documents that has endings."""
 
@@ -69,11 +73,12 @@ ENDINGS_SINCE = 2
 class _UpdateDelay:
     """Why the container that runs is not replaced yet. Without a ``reason`` its successor is being created.
 
-    ``is_local``: another host may have what the successor needs.
+    ``is_local``: another host may have what the successor needs. ``note``: what is said while all goes well.
     """
 
     reason: str = ""
     is_local: bool = False
+    note: str = ""
 
 
 class Keeper:
@@ -81,11 +86,15 @@ class Keeper:
     ``is_synced_with_all()``: all fellows have told since this node's start what they keep, or had the time to.
     """
 
-    def __init__(self, id: DeploymentId, here: MemberNode, is_synced_with_all: Callable[[], bool]) -> None:
+    def __init__(
+        self, id: DeploymentId, here: MemberNode, is_synced_with_all: Callable[[], bool], when_heard: WhenHeard
+    ) -> None:
         self.slates: dict[Slot, Slate] = {}
         self._id = id
         self._node = here
         self._is_synced_with_all = is_synced_with_all
+        self._overlaps = Overlaps(when_heard)
+        self._monitor = Monitor()
         self._busy: set[Slot] = set()
         """Slots with an operation under way."""
         self._successors: dict[tuple[Slot, str], Slate] = {}
@@ -219,6 +228,7 @@ class Keeper:
             del self.slates[slot]
         self._with_anonymous_data &= kept
         self._without_data &= kept
+        self._overlaps.forget_outdated(state, self._node.node)
         self._slow_stops = {slot: at for slot, at in self._slow_stops.items() if slot in kept}
         for slot, fingerprint in list(self._successors):
             if slot not in kept or fingerprint != _wanted_fingerprint(state, slot):
@@ -248,6 +258,12 @@ class Keeper:
                     draft.judge(stated.generation, stated.slot)
             if stated.state is not PromiseState.WITHDRAWN or not is_wanted(state, view, promise.slot):
                 self._consider_ending(state, promise, stated, draft)
+            if trial := self._monitor.trial(state, view, promise, stated, draft):
+                slate, is_alone = self.slates.get(promise.slot, Slate()), len(containers.get(promise.slot, ())) <= 1
+                if promise.boot_epoch == self._node.boot_epoch:
+                    trial = self._monitor.judged(state, trial, stated, slate, now, wake_up, is_alone=is_alone)
+                if trial != state.trial(promise.node, promise.slot):
+                    draft.try_out(trial)
 
     def _has_to_stay(self, state: State, view: ClusterView, slot: Slot) -> bool:
         """Whether the slot's data are here, or what it shares them with."""
@@ -310,16 +326,14 @@ class Keeper:
             return self._stated_after_restart(state, view, promise, container)
         delay: _UpdateDelay | None = None
         is_due = self._may_update(state, view, promise, away_since, now)
-        waiting = awaited(state, view, promise.slot) if is_due else ""
+        waiting = awaited(state, view, promise.slot) if is_due and promise.slot not in self._overlaps else ""
+        if is_due and not waiting and self._monitor.delays(state, view, promise, now, wake_up):
+            waiting = "it lets the delay pass"
         if is_due and not waiting:
-            delay = self._update_delay(state, containers, promise, now, wake_up)
-            if delay is None:
-                elsewhere = reason_not_to_start(state, view, promise)
-                if elsewhere is None:
-                    self._slow_stops[promise.slot] = now + SLOW_STOP_S
-                    wake_up.by(now + SLOW_STOP_S)
-                    return self._updated(state, promise, container)
-                delay = _UpdateDelay(elsewhere.reason)
+            moved = self._moved(state, view, promise, containers, now, wake_up)
+            if isinstance(moved, Promise):
+                return moved
+            delay = moved
         if away_since is None:
             stated = self._observed(state, view, promise, container, now)
             if stopping := self._slow_stop(state, stated, containers, now, wake_up):
@@ -336,6 +350,43 @@ class Keeper:
         if self._node.advertising.is_draining or is_left_behind(state, view, promise):
             return replace(stated, yielding=True)
         return replace(stated, instead_of=relieved(state, view, stated))
+
+    def _moved(
+        self, state: State, view: ClusterView, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
+    ) -> Promise | _UpdateDelay:
+        """``promise``, whose turn it is, at the effective generation; or why it is not there yet."""
+        slot, container = promise.slot, _container(state, containers, promise)
+        if slot not in self._overlaps and (delay := self._update_delay(state, containers, promise, now, wake_up)):
+            return delay
+        if elsewhere := reason_not_to_start(state, view, promise):
+            return _UpdateDelay(elsewhere.reason)
+        is_serving = promise.state is PromiseState.HEALTHY and not self.slates.get(slot, Slate()).completed
+        if is_serving and starts_first(state, promise):
+            if container is None or not container.anonymous_volumes:
+                return self._moved_beside(state, promise, containers.get(slot, ()), now, wake_up)
+            words = "the old container has to stop first: two must not write to the volumes that its image declares"
+            self._node.events.tell("volumes", words, deployment=state.name, slot=slot)
+        self._slow_stops[slot] = now + SLOW_STOP_S
+        wake_up.by(now + SLOW_STOP_S)
+        return self._updated(state, promise, container)
+
+    def _moved_beside(
+        self, state: State, promise: Promise, present: Sequence[Container], now: float, wake_up: WakeUp
+    ) -> Promise | _UpdateDelay:
+        """Likewise, where the promise moves only once the new container is healthy."""
+        slot, service = promise.slot, state.services[service_of(promise.slot)]
+        self._successors.pop((slot, _wanted_fingerprint(state, slot)), None)
+        new, slate = self._overlaps.observe(state, slot, present, now, wake_up)
+        fares = outcome(replace(promise, state=PromiseState.STARTING), new, slate, now)
+        if fares.state is PromiseState.FAILING:
+            self._monitor.successor_failed(slot, fares.reason)
+            return _UpdateDelay(f"the new one fails: {fares.reason}")
+        is_connected = new is not None and new.labels.wiring == self._wiring(state, slot, service).label
+        if fares.state is not PromiseState.HEALTHY or not is_connected or slot in self._busy:
+            return _UpdateDelay(note="" if slate.failures >= FAILURES_TO_FAIL else STARTS_BESIDE)
+        moved = self._updated(state, promise, None)
+        self.slates[slot] = slate
+        return replace(moved, state=fares.state, once_healthy=True, reason=fares.reason)
 
     def _slow_stop(self, state: State, promise: Promise, containers: Containers, now: float, wake_up: WakeUp) -> str:
         """What to say while the container that an update replaces does not heed its stop signal; empty: nothing."""
@@ -395,12 +446,15 @@ class Keeper:
         # An engine that is back soon will tell whether something runs that has to wait for its successor.
         if away_since is not None and now - away_since < ENGINE_PATIENCE_S:
             return False
-        return state.is_understood(promise.slot) and not waits_for(state, view, promise)
+        return state.is_understood(promise.slot) and (
+            promise.slot in self._overlaps or not waits_for(state, view, promise)
+        )
 
     def _updated(self, state: State, promise: Promise, container: Container | None) -> Promise:
         """``promise`` at the effective generation. Its container is replaced, unless the spec wants the same one."""
         assert state.effective is not None
         is_same = state.is_current(promise)
+        self._overlaps.end(promise.slot)
         self.slates[promise.slot] = anew(container) if is_same else Slate()
         self._successors.pop((promise.slot, _wanted_fingerprint(state, promise.slot)), None)
         return replace(
@@ -436,6 +490,8 @@ class Keeper:
             wake_up.by(away_since + ENGINE_PATIENCE_S)
             return _UpdateDelay()
         if away_since is None and (successor.failures or not successor.retry_at_s):
+            if successor.failures >= FAILURES_TO_FAIL:
+                self._monitor.successor_failed(slot, successor.reason)
             # Which ports are taken is known once it is created.
             return _UpdateDelay(successor.reason if successor.failures >= FAILURES_TO_FAIL else "")
         missing = obstacle(before, after, self._node.advertising.room(), self._ports_of_others(before, after, running))
@@ -515,6 +571,7 @@ class Keeper:
         durable_homes: frozenset[Slot],
         unwanted: frozenset[Slot],
         now: float,
+        wake_up: WakeUp,
     ) -> None:
         """Bring the containers to what was promised.
 
@@ -532,8 +589,11 @@ class Keeper:
                 continue  # What this Gary does not understand it leaves as it is.
             if ready and self._node.engines.away_since(self._node.engines.runtime_for(service)) is None:
                 wanted[promise.slot] = Wanted(promise.slot, service, specs.fingerprint(service))
+                present = containers.get(promise.slot, ())
+                spared = self._overlaps.spared(state, promise, present, now, wake_up)
                 if not state.is_current(promise):
-                    seen[promise.slot] = [c for c in containers.get(promise.slot, ()) if not _is_successor(state, c)]
+                    spared += [c for c in present if _is_successor(state, c)]
+                seen[promise.slot] = [c for c in present if c not in spared]
         self._stop_the_miswired(state, wanted, containers)
         for operation in operations(wanted, unwanted, seen, self.slates, frozenset(self._busy), now):
             if isinstance(operation, Start) and self._waits(state, view, operation.slot, operation.service):
@@ -545,6 +605,28 @@ class Keeper:
         for (slot, _), slate in self._successors.items():
             if slot in wanted and slot not in self._creating and now >= slate.retry_at_s:
                 self._create_successor(state, slot)
+        for slot in wanted:
+            if slot in self._overlaps and slot not in self._busy:
+                self._operate_beside(state, slot, containers.get(slot, ()), now)
+
+    def _operate_beside(self, state: State, slot: Slot, present: Sequence[Container], now: float) -> None:
+        """Have the container run that starts before the promised one stops."""
+        assert state.effective is not None
+        service, fingerprint = state.services[service_of(slot)], _wanted_fingerprint(state, slot)
+        runtime, wired = self._node.engines.runtime_for(service), self._wiring(state, slot, service)
+        if runtime is None or self._node.engines.away_since(runtime) is not None or wired.missing:
+            return
+        miswired = next(
+            (c for c in present if c.labels.fingerprint == fingerprint and c.labels.wiring != wired.label), None
+        )
+        due = (
+            Stop(miswired, "its network has changed") if miswired else self._overlaps.next_operation(slot, present, now)
+        )
+        if isinstance(due, Start):
+            self._busy.add(slot)
+            self._node.engines.start_container(runtime, self._request(state, slot, service, state.effective))
+        elif due is not None:
+            self._perform(state, due)
 
     def _stop_the_miswired(self, state: State, wanted: Mapping[Slot, Wanted], containers: Containers) -> None:
         """Remove containers whose addresses are somebody else's now, or whose owners have started anew."""
@@ -576,7 +658,7 @@ class Keeper:
     def operated(self, state: State, slot: Slot, error: str, now: float) -> None:
         """An operation on ``slot`` has ended. ``error`` empty: it worked."""
         self._busy.discard(slot)
-        if not error:
+        if self._overlaps.operated(slot, error, now) or not error:
             return
         promise = state.promise(self._node.node, slot)
         service = None if promise is None else state.promised(promise)
@@ -699,7 +781,9 @@ def _not_updated(promise: Promise, stated: Promise, delay: _UpdateDelay) -> Prom
     Until then the first reason stays: each new one would be a write.
     """
     reason = stated.reason
-    if promise.reason.startswith(NOT_UPDATED):
+    if delay.note:
+        reason = delay.note
+    elif promise.reason.startswith(NOT_UPDATED):
         reason = promise.reason
     elif delay.reason:
         reason = f"{NOT_UPDATED}{delay.reason}"

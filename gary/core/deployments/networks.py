@@ -40,6 +40,7 @@ from gary.core.deployments.allocation import is_occupied
 from gary.core.deployments.assignment import callers
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
+from gary.core.deployments.seats import seats
 from gary.core.deployments.state import State
 from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import Service
@@ -77,7 +78,8 @@ def claims(
     if state.format < NETWORKS_SINCE or not state.networks:
         return Claims()
     is_first = next((caller for caller in callers(state, view, "") if caller not in lacking), "") == view.node
-    order, ranges = sorted(slots, key=slot_order), dict(state.allocation.ranges)
+    seated = (seat for slot in slots for seat in seats(state, view.node, slot))
+    order, ranges = sorted(seated, key=slot_order), dict(state.allocation.ranges)
     due = Claims()
     for network in state.networks:
         said = _said(state, view.node, network)

@@ -45,6 +45,8 @@ class Notices:
         self._were_all_alive = all(node in self._node.cluster.alive for node in state.holders)
         if before is None or before.author != self._node.node:
             return
+        if any(one.origin.order <= before.order for one in state.gone_back.values()):
+            return  # No deploy has replaced it.
         if after is None or before.instance in state.removed:
             is_hearsay = document.is_hearsay(before.instance)
             was_known = were_all_alive if is_hearsay else _knew(document, (REMOVED, before.instance), before)

@@ -16,6 +16,8 @@ from gary.core.deployments.assignment import live_promises, slots_at_hand
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.placement import Room, refusal, requirement
 from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.trials import failed_trials, is_halted
+from gary.core.deployments.update_plan import parallelism, plan
 from gary.identity import Slot, service_of
 from gary.spec import Service
 
@@ -33,19 +35,24 @@ def waits_for(state: State, view: ClusterView, mine: Promise) -> tuple[Slot, ...
     A slot that is not healthy moves at once: the update takes nothing down. A slot before ``mine`` that nobody keeps
     lowers the limit, but at least one slot at a time goes on, so it cannot stop the rollout. When it is kept again, it
     waits for the slots after it that have moved meanwhile and have not been healthy yet.
+
+    Slots whose update has failed are passed, as long as the service puts up with them. If it does not, all others wait.
     """
     service = state.service(mine.slot)
     if service is None or state.is_current(mine) or mine.state is not PromiseState.HEALTHY:
         return ()
-    if service.update_parallelism == 0:
+    failed = tuple(trial.slot for trial in failed_trials(state, view, service))
+    if parallelism(state, service) == 0 or mine.slot in failed:
         return ()
+    if is_halted(state, view, service):
+        return failed
     pending: list[Slot] = []
     unheld = 0
     is_before = True
     for slot in slots_at_hand(state, view):
         if slot == mine.slot:
             is_before = False
-        elif service_of(slot) != service.name or is_done(state, slot):
+        elif service_of(slot) != service.name or is_done(state, slot) or slot in failed:
             continue
         elif not is_before:
             pending += [slot] if any(state.is_current(held) for held in live_promises(state, view, slot)) else []
@@ -53,8 +60,17 @@ def waits_for(state: State, view: ClusterView, mine: Promise) -> tuple[Slot, ...
             pending.append(slot)
         else:
             unheld += 1
-    limit = max(1, service.update_parallelism - unheld)
+    limit = max(1, parallelism(state, service) - unheld)
     return tuple(pending) if len(pending) >= limit else ()
+
+
+def delay_s(state: State, view: ClusterView, mine: Promise) -> float:
+    """How long ``mine`` waits once it is its turn. The first group does not wait, nor does what is not healthy."""
+    service = state.service(mine.slot)
+    if service is None or not plan(state, service).delay_s or mine.state is not PromiseState.HEALTHY:
+        return 0.0
+    slots = [slot for slot in slots_at_hand(state, view) if service_of(slot) == service.name]
+    return 0.0 if mine.slot in slots[: parallelism(state, service) or None] else plan(state, service).delay_s
 
 
 def obstacle(before: Service, after: Service, room: Room, taken: Collection[int]) -> str | None:

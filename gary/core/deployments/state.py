@@ -25,7 +25,7 @@ from gary.core.deployments.addresses import (
 )
 from gary.core.deployments.allocation import Allocation
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
-from gary.spec import Mode, Network, Service, Spec
+from gary.spec import FailureAction, Mode, Network, Service, Spec
 
 UNKEPT_MAX = 128
 """For so many slots of one service keepers are looked for at a time."""
@@ -125,6 +125,41 @@ class Ending:
     reason: str = ""
 
 
+class Stage(StrEnum):
+    """Of a trial. At one generation it only goes forward, in this order."""
+
+    OPEN = "open"
+    FAILED = "failed"
+    OVER = "over"
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """A node's own statement: "So it goes with the update of this slot to ``generation``".
+
+    ``replaces``: the generation of the container that ran here. ``before``: the last one that ran well on the slot.
+    """
+
+    node: NodeId
+    slot: Slot
+    generation: Generation
+    replaces: Generation
+    before: Generation
+    stage: Stage
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Rollback:
+    """A node's own statement: "What ``origin`` wants of this service has failed; it is as in ``before`` again"."""
+
+    node: NodeId
+    service: str
+    origin: Generation
+    before: Generation
+    reason: str
+
+
 @dataclass(frozen=True, slots=True)
 class DocumentMember:
     """``inviter``: who has named it; the node itself if it is ``State.unheard``."""
@@ -155,6 +190,8 @@ class State:
     homes: tuple[Home, ...] = ()
     moves: tuple[Move, ...] = ()
     endings: tuple[Ending, ...] = ()
+    trials: tuple[Trial, ...] = ()
+    rollbacks: tuple[Rollback, ...] = ()
     ranges: tuple[RangeClaim, ...] = ()
     subnets: tuple[SubnetClaim, ...] = ()
     virtuals: tuple[VirtualClaim, ...] = ()
@@ -204,8 +241,9 @@ class State:
 
     @cached_property
     def clock(self) -> int:
-        """The highest hybrid logical clock in it."""
-        return max((generation.clock for generation in self.specs), default=0)
+        """The highest hybrid logical clock in it, or that a member may give to a rollback without being heard here."""
+        reserved = sum(one.update.failure_action is FailureAction.ROLLBACK for one in self.services.values())
+        return reserved + max((generation.clock for generation in self.specs), default=0)
 
     @cached_property
     def lamport(self) -> int:
@@ -430,15 +468,45 @@ class State:
         return ending.fingerprint == self.fingerprints.get((self.effective, service_of(slot)))
 
     @cached_property
+    def _trials_by_place(self) -> Mapping[tuple[NodeId, Slot], Trial]:
+        return {(trial.node, trial.slot): trial for trial in self.trials}
+
+    def trial(self, node: NodeId, slot: Slot) -> Trial | None:
+        return self._trials_by_place.get((node, slot))
+
+    @cached_property
+    def last_trials(self) -> Mapping[Slot, Trial]:
+        """Of each slot the trial of the latest generation that has come farthest."""
+        stages, living = list(Stage), (one for one in self.trials if one.generation.instance not in self.removed)
+        in_order = sorted(living, key=lambda one: (one.generation.order, stages.index(one.stage), one.node))
+        return {trial.slot: trial for trial in in_order}
+
+    @cached_property
+    def failed_trials(self) -> tuple[Trial, ...]:
+        """Of the slots whose update to the effective generation has failed."""
+        last = self.last_trials.values()
+        return tuple(one for one in last if one.stage is Stage.FAILED and one.generation == self.effective)
+
+    @cached_property
+    def gone_back(self) -> Mapping[str, Rollback]:
+        """The services that have gone back since an operator's last change, by name: see ``rollbacks``."""
+        origin = max((one.origin for one in self.rollbacks), key=lambda one: one.order, default=None)
+        if origin is None or self.effective is None or origin.instance != self.effective.instance:
+            return {}
+        found = {one.service: one for one in self.rollbacks if one.origin == origin}
+        return found if self.effective.clock <= origin.clock + len(found) else {}
+
+    @cached_property
     def failures(self) -> frozenset[tuple[NodeId, Slot]]:
         """Where slots have failed for good since the last deploy: with each, all may try again."""
         return frozenset((node, slot) for generation, node, slot in self.verdicts if generation == self.effective)
 
     @property
     def is_failing(self) -> bool:
-        """Whether a slot fails, or has failed for good on a node."""
+        """Whether a slot or its update fails, or it has failed for good on a node."""
         promises = (promise for slot in self.replicas_at_hand for promise in self.standing.get(slot, ()))
-        return bool(self.failures) or any(promise.state is PromiseState.FAILING for promise in promises)
+        has_failed = bool(self.failures or self.failed_trials)
+        return has_failed or any(promise.state is PromiseState.FAILING for promise in promises)
 
     def failed_at(self, slot: Slot) -> frozenset[NodeId]:
         """The nodes on which ``slot`` has failed for good since the last deploy: with each, they may try again."""

@@ -1,0 +1,81 @@
+"""What people are told of updates: beforehand by ``deploy``, and by ``status`` while they go on or have failed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from gary.core.commands.command import Json
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.keeper import NOT_UPDATED
+from gary.core.deployments.rollbacks import due_rollback
+from gary.core.deployments.state import PromiseState, Stage, State
+from gary.core.deployments.trials import failed_trials, is_halted
+from gary.core.deployments.update_plan import plan, reason_to_stop_first
+from gary.identity import NodeId, service_of
+from gary.runtime.base import Container
+from gary.spec import FailureAction, Order, Service, Spec
+
+
+def warnings(old: Spec | None, new: Spec) -> list[str]:
+    """Where ``order: start-first`` cannot be followed."""
+    return [
+        f"{service.name}: in an update the old container has to stop first: {reason}"
+        for service in new.services
+        if service.update.order is Order.START_FIRST and (reason := reason_to_stop_first(old, new, service))
+    ]
+
+
+def promised_first(state: State, node: NodeId, containers: Iterable[Container]) -> list[Container]:
+    """Where two containers of a slot run at ``node``, the promised one is the one to show and to connect to."""
+    promised = {p.slot: state.fingerprints.get((p.generation, service_of(p.slot))) for p in state.promises_of(node)}
+    return sorted(containers, key=lambda one: one.labels.fingerprint != promised.get(one.labels.slot))
+
+
+def on_trial(state: State, view: ClusterView) -> set[str]:
+    """The services with a slot whose update is not over: it may yet fail, or has."""
+    return {
+        service_of(trial.slot)
+        for trial in state.trials
+        if trial.stage is not Stage.OVER and trial.node in view.alive and not state.is_gone(trial.node)
+        if any(promise.node == trial.node for promise in state.standing.get(trial.slot, ()))
+    }
+
+
+def updates(state: State, view: ClusterView) -> list[Json]:
+    """An entry for each service of which there is something to say.
+
+    ``state``: ``updating``, ``paused``, ``failed``, ``rolling back`` or ``rolled back``. ``under_way``: it goes on by
+    itself, even if no slot changes for long.
+    """
+    names = sorted((on_trial(state, view) | state.gone_back.keys()) & state.services.keys())
+    return [_update(state, view, state.services[name]) for name in names]
+
+
+def _update(state: State, view: ClusterView, service: Service) -> Json:
+    failed, back = failed_trials(state, view, service), state.gone_back.get(service.name)
+    reason = f"{failed[0].slot}: {failed[0].reason}" if failed else ""
+    is_paused = is_halted(state, view, service) and due_rollback(state, view, service) is None
+    is_under_way = not is_paused and _has_open_trial(state, view, service)
+    if back is not None:
+        kept = (p for slot, ones in state.standing.items() if service_of(slot) == service.name for p in ones)
+        is_back = all(state.is_current(p) and p.once_healthy for p in kept if p.node in view.alive)
+        word = "rolled back" if is_back else "rolling back"
+        reason = back.reason + (f"; the former version fails, too: {reason}" if failed else "")
+    elif is_paused:
+        word = "paused"
+        if plan(state, service).failure_action is FailureAction.ROLLBACK:
+            reason += "; it cannot go back by itself: deploy the former file"
+    else:
+        word = "failed" if failed and not is_under_way else "updating"
+    return {"service": service.name, "state": word, "reason": reason, "under_way": is_under_way}
+
+
+def _has_open_trial(state: State, view: ClusterView, service: Service) -> bool:
+    for trial in state.trials:
+        promise = state.promise(trial.node, trial.slot)
+        if service_of(trial.slot) != service.name or trial.stage is not Stage.OPEN or promise is None:
+            continue
+        is_going = promise.state in (PromiseState.STARTING, PromiseState.HEALTHY) and trial.node in view.alive
+        if is_going and not promise.reason.startswith(NOT_UPDATED):
+            return True
+    return False
