@@ -14,6 +14,7 @@ from rich.console import Group, RenderableType
 from rich.padding import Padding
 from rich.text import Text
 
+from gary.cli import updates
 from gary.cli.tables import TextTable
 from gary.core.commands.names import listed
 
@@ -183,6 +184,8 @@ def status(answer: Answer) -> RenderableType:
         parts += ["", Text("Commanded through other nodes by"), *(Text(f"  {key}") for key in keys)]
     if lines := waiting(answer):
         parts += ["", Text("Waiting for an upgrade", _UNDERWAY), *(Text(f"  {line}") for line in lines)]
+    if lines := updates.lines(answer):
+        parts += ["", Text("Updates", _UNDERWAY), *map(_indented, lines)]
     if lines := missing(answer):
         parts += ["", Text("Missing", _BAD), *map(_indented, lines)]
     return Group(*parts)

@@ -17,6 +17,7 @@ _HOST_CAPABILITIES = frozenset({"ALL", "SYS_ADMIN", "SYS_MODULE", "SYS_RAWIO", "
 """With any of them a container can reach past its own files."""
 _NAMED_MAX = 120
 """So many characters of paths go into a reason, which travels in messages and promises."""
+_FOREIGN_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smb3", "ceph", "tmpfs")
 _HARMLESS_DEVICES = ("/dev/null", "/dev/zero", "/dev/random", "/dev/urandom")
 
 
@@ -90,13 +91,25 @@ def _is_within(path: str, directory: str) -> bool:
 
 
 def _host_path(mount: Mount) -> str:
-    return mount.source if mount.type is MountType.BIND else ""
+    """Empty: none. The engine's own driver gives a volume's options to mount(2), so a volume can be any path."""
+    if mount.type is MountType.BIND:
+        return mount.source
+    options = dict(mount.options)
+    if mount.driver not in ("", "local") or not options.keys() & {"type", "device", "o"}:
+        return ""
+    device = options.get("device", "")
+    if {"bind", "rbind"} & set(options.get("o", "").split(",")):
+        return device if device.startswith("/") else "/"
+    # A disk, an overlay or proc may hold anything of the host.
+    return "" if options.get("type") in _FOREIGN_FILE_SYSTEMS else "/"
 
 
 def _access(service: Service) -> Iterator[tuple[Access, str]]:
     if service.privileged:
         yield Access.PRIVILEGED, "privileged: true"
         yield Access.DEVICES, "privileged: true"
+    if any(hook.privileged for hook in (*service.post_start, *service.pre_stop)):
+        yield Access.PRIVILEGED, "a privileged post_start or pre_stop"
     for capability in service.cap_add:
         if capability.upper().removeprefix("CAP_") in _HOST_CAPABILITIES:
             yield Access.PRIVILEGED, f"cap_add: {capability}"

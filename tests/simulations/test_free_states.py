@@ -14,7 +14,7 @@ from gary.core.messages import CallForVolunteers
 from gary.core.policy import Policy
 from gary.runtime.base import Capacity
 from gary.runtime.memory import DEFAULT_CAPACITY
-from gary.spec import Constraint, DeviceRequest, Mode, Mount, MountType
+from gary.spec import Constraint, DeviceRequest, Mode, Mount, MountType, Order, Update
 from simulations.cluster import Cluster
 from tests.simulations.support import Tap, app, growth, per_host, settled
 
@@ -64,10 +64,11 @@ def test_nodes_that_are_called_learn_no_path() -> None:
     assert not any(b"canary" in frame for host in others for _, peer, frame in tap.sent if peer.node == host.node)
 
 
-def test_an_update_that_a_node_declines_moves_the_slot() -> None:
+@pytest.mark.parametrize("order", Order)
+def test_an_update_that_a_node_declines_moves_the_slot(order: Order) -> None:
     cluster = settled(cluster_with(STRICT, PLAIN), app(2))
     assert per_host(cluster) == {"n0": 1, "n1": 1}
-    settled(cluster, app(2, privileged=True))
+    settled(cluster, app(2, privileged=True, update=Update(order)))
     assert cluster.run_until(lambda: per_host(cluster) == {"n1": 2}, 30)
 
 

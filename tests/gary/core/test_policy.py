@@ -18,7 +18,7 @@ from gary.core.policy import Access, Policy
 from gary.daemon.host_access import check_links, policy_of
 from gary.errors import ConfigError
 from gary.runtime.errors import StartRefused
-from gary.spec import Constraint, Device, DeviceRequest, Mount, MountType, RuntimeName, Service
+from gary.spec import Constraint, Device, DeviceRequest, Hook, Mount, MountType, RuntimeName, Service
 from tests.gary.facts import A
 
 ROOM = Room(A, "a", {}, ("docker", "process"), 4.0, 1 << 32, 100, abilities=Abilities("linux/amd64", has_gpus=True))
@@ -26,6 +26,10 @@ ROOM = Room(A, "a", {}, ("docker", "process"), 4.0, 1 << 32, 100, abilities=Abil
 
 def binding(path: object) -> dict[str, Any]:
     return {"mounts": (Mount(MountType.BIND, str(path), "/x", read_only=True),)}
+
+
+def volume(**options: str) -> dict[str, Any]:
+    return {"mounts": (Mount(MountType.VOLUME, "data", "/x", options=tuple(options.items())),)}
 
 
 def reason(declines: tuple[str, ...], fields: dict[str, Any]) -> str | None:
@@ -38,6 +42,7 @@ DECLINED: dict[str, list[dict[str, Any]]] = {
         {"privileged": True},
         {"cap_add": ("cap_sys_admin",)},
         {"cap_add": ("ALL",)},
+        {"post_start": (Hook(("true",), privileged=True),)},
         {"security_opt": ("seccomp:unconfined",)},
         {"runtime": RuntimeName.PROCESS},
         {"runtime": RuntimeName.ANY, "image": ""},
@@ -51,8 +56,17 @@ DECLINED: dict[str, list[dict[str, Any]]] = {
         binding("/dev/bus"),
     ],
     "host-namespaces": [{f"{name}_mode": "host"} for name in ("network", "pid", "ipc", "uts", "userns", "cgroup")],
-    "engine-socket": [*map(binding, ("/run/engine/socket", "/run/engine/", "//run", "/", "/srv/../run/./engine"))],
-    "bind-mounts": [*map(binding, ("/etc", "/srv/../etc", "/srv2", "/"))],
+    "engine-socket": [
+        *map(binding, ("/run/engine/socket", "/run/engine/", "//run", "/", "/srv/../run/./engine")),
+        volume(type="none", o="bind", device="/run"),
+    ],
+    "bind-mounts": [
+        *map(binding, ("/etc", "/srv/../etc", "/srv2", "/")),
+        volume(type="none", o="bind", device="/etc"),
+        volume(type="nfs", o="ro,rbind", device="/etc"),
+        volume(type="none", o="bind", device="srv"),
+        volume(type="overlay", o="lowerdir=/etc:/srv", device="/srv"),
+    ],
 }
 
 
@@ -67,7 +81,9 @@ def test_a_node_declines_what_it_is_set_to_and_by_default_nothing(what: str, fie
     [
         binding("/srv"),
         binding("/srv/a/../b"),
-        {"mounts": (Mount(MountType.VOLUME, "data", "/data"),)},
+        volume(),
+        volume(type="none", o="bind", device="/srv/data"),
+        volume(type="nfs", o="addr=files.example", device=":/etc"),
         {"cap_add": ("NET_ADMIN",), "security_opt": ("no-new-privileges:true",)},
         {"runtime": RuntimeName.ANY},
     ],
