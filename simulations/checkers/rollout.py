@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gary.core.deployments.state import PromiseState, State
+from gary.core.deployments.state import PromiseState, Stage, State
 from gary.core.effects import Effect, StopContainer
 from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
+from gary.spec import FailureAction, Service
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker
 from simulations.checkers.books import Books
@@ -60,8 +61,9 @@ class Rollout(Checker):
         service = own.service(slot)
         mine = own.promise(host.node, slot)
         generation = own.effective
-        if service is None or generation is None or mine is None or not service.update_parallelism:
+        if service is None or generation is None or mine is None:
             return
+        limit = service.rollback_parallelism if service.name in own.gone_back else service.update_parallelism
         wanted = own.fingerprints.get((generation, service.name))
         if found.labels.fingerprint == wanted or not own.is_current(mine):
             return
@@ -80,8 +82,20 @@ class Rollout(Checker):
         down[slot] = host
         # Who sees no keeper of a slot may pass it; and on two sides of a partition nobody knows of the other's.
         known = [other for other, stopper in down.items() if other == slot or _knows(host, own, other, stopper)]
-        if len(known) > service.update_parallelism:
+        if limit and len(known) > limit + _put_up_with(own, service, known):
             self.found(cluster, f"{host.name} stops {slot} for an update that has {', '.join(known)} down already")
+
+
+def _put_up_with(state: State, service: Service, down: Sequence[Slot]) -> int:
+    """How many of these slots have failed, as far as the service lets its update go on in spite of that."""
+    update = service.rollback if service.name in state.gone_back else service.update
+    failed = len({trial.slot for trial in state.trials if trial.stage is Stage.FAILED}.intersection(down))
+    if update is None:
+        return 0
+    slots = max(service.replicas, sum(service_of(slot) == service.name for slot in state.standing))
+    return (
+        failed if update.failure_action is FailureAction.CONTINUE or failed / slots <= update.failure_ratio_max else 0
+    )
 
 
 def _is_up(container: Container) -> bool:

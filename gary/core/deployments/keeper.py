@@ -381,7 +381,7 @@ class Keeper:
         if fares.state is PromiseState.FAILING:
             self._monitor.successor_failed(slot, fares.reason)
             return _UpdateDelay(f"the new one fails: {fares.reason}")
-        is_connected = new is not None and new.labels.wiring == self._wiring(state, slot, service).label
+        is_connected = new is not None and not self._wiring(state, slot, service).outdates(new)
         if fares.state is not PromiseState.HEALTHY or not is_connected or slot in self._busy:
             return _UpdateDelay(note="" if slate.failures >= FAILURES_TO_FAIL else STARTS_BESIDE)
         moved = self._updated(state, promise, None)
@@ -616,9 +616,7 @@ class Keeper:
         runtime, wired = self._node.engines.runtime_for(service), self._wiring(state, slot, service)
         if runtime is None or self._node.engines.away_since(runtime) is not None or wired.missing:
             return
-        miswired = next(
-            (c for c in present if c.labels.fingerprint == fingerprint and c.labels.wiring != wired.label), None
-        )
+        miswired = next((c for c in present if c.labels.fingerprint == fingerprint and wired.outdates(c)), None)
         due = (
             Stop(miswired, "its network has changed") if miswired else self._overlaps.next_operation(slot, present, now)
         )

@@ -14,9 +14,9 @@ from gary import spec as specs
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import Rollback, State
 from gary.core.deployments.trials import failed_trials, is_halted
-from gary.core.deployments.update_plan import plan
+from gary.core.deployments.update_plan import is_job, plan
 from gary.identity import Generation
-from gary.spec import Condition, FailureAction, Service, Spec, SpecError
+from gary.spec import FailureAction, Service, Spec, SpecError
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ def due_rollback(state: State, view: ClusterView, service: Service) -> Rollback 
     assert state.effective is not None
     if plan(state, service).failure_action is not FailureAction.ROLLBACK or not is_halted(state, view, service):
         return None
-    if _is_job(state, service):
+    if is_job(state.specs[state.effective], service):
         return None  # The former job would complete, and let start what needs the work of the new one.
     wanted = state.fingerprints[state.effective, service.name]
     for trial in failed_trials(state, view, service):
@@ -59,11 +59,6 @@ def _is_mine_to_say(state: State, view: ClusterView, service: Service) -> bool:
     """The first node says it that has seen a failure itself; if none is left, anybody."""
     witnesses = (trial.node for trial in failed_trials(state, view, service))
     return next((node for node in witnesses if node in view.alive and not state.is_gone(node)), view.node) == view.node
-
-
-def _is_job(state: State, service: Service) -> bool:
-    awaited = (one for other in state.services.values() for one in other.depends_on)
-    return service.is_job or any((one.service, one.condition) == (service.name, Condition.COMPLETED) for one in awaited)
 
 
 def _origin(state: State) -> Generation:

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from gary import spec as specs
 from gary.core.deployments.state import Promise, State
-from gary.spec import FailureAction, MountType, Order, RuntimeName, Service, Spec, Update
+from gary.spec import Condition, FailureAction, MountType, Order, RuntimeName, Service, Spec, Update
 
 
 def plan(state: State, service: Service) -> Update:
@@ -41,8 +41,13 @@ def reason_to_stop_first(old: Spec | None, new: Spec, service: Service) -> str:
     for mount in service.mounts:
         if mount.type is MountType.VOLUME and not (mount.source or mount.external_name or mount.read_only):
             return f"two must not write to {mount.target}"
-    if any(one.network_mode == "host" or one.runtime is RuntimeName.PROCESS for one in (before, service)):
-        return "both would listen in the host's own network"
+    if any(one.network_mode == "host" or one.runtime is not RuntimeName.DOCKER for one in (before, service)):
+        return "both may listen in the host's own network"
     if service.network_of or any(one.network_of == service.name for one in new.services):
         return "it shares a container's network with another service"
-    return "a job does not run twice at a time" if service.is_job else ""
+    return "a job does not run twice at a time" if is_job(new, service) else ""
+
+
+def is_job(spec: Spec, service: Service) -> bool:
+    awaited = (one for other in spec.services for one in other.depends_on)
+    return service.is_job or any((one.service, one.condition) == (service.name, Condition.COMPLETED) for one in awaited)

@@ -1,0 +1,52 @@
+"""A single replica is updated under load, and then gets a version that is never healthy."""
+
+from __future__ import annotations
+
+import itertools
+from typing import Any
+
+import pytest
+
+from tests.engines.agents import GaryCommandError
+from tests.engines.applications import SLEEP
+from tests.engines.hosts import Cluster
+from tests.engines.namespaces import address
+from tests.engines.networked import DEPLOY_TIMEOUT_S, PATIENCE_S, PORT, Inside, answering, service
+
+pytestmark = pytest.mark.engine
+
+
+def asking_patiently(target: str) -> tuple[str, ...]:
+    """A client that notes a line for each request. An answer that is slow is not lost."""
+    ask = f"echo $$(nc -w {PATIENCE_S} {target} </dev/null 2>&1); usleep 10000"
+    return "sh", "-c", f"while :; do {ask}; done >/tmp/answers"
+
+
+def test_no_request_by_name_or_ingress_is_lost_to_an_update_nor_to_one_that_goes_back(hosts: Cluster) -> None:
+    first, second = hosts.start_agents(2)
+    clients = Inside(first, "caller/1"), Inside(second, "visitor/1")
+
+    def deploy(*command: str, retries: int = 300) -> None:
+        web: dict[str, Any] = service(second, *command)
+        web["ports"] = [{"target": PORT, "published": 8080, "mode": "ingress"}]
+        web["healthcheck"] = {"test": f"nc 127.0.0.1 {PORT} </dev/null", "interval": "1s", "retries": retries}
+        web["deploy"]["update_config"] = {"order": "start-first", "failure_action": "rollback"}
+        caller = service(first, *asking_patiently(f"web {PORT}"))
+        visitor = service(second, *asking_patiently(f"{address(first.number)} 8080")) | {"network_mode": "host"}
+        hosts.deploy(first, {"name": "shop", "services": {"web": web, "caller": caller, "visitor": visitor}})
+
+    def heard(client: Inside) -> list[str]:
+        return client.run("cat", "/tmp/answers").splitlines()
+
+    deploy(*answering("echo one"))
+    hosts.eventually(lambda: all(heard(one)[-1:] == ["one"] for one in clients), DEPLOY_TIMEOUT_S, "both are answered")
+    before = [len(heard(client)) - 1 for client in clients]
+    deploy(*answering("echo two"))
+    with pytest.raises(GaryCommandError, match="web rolled back: web/1: its health check fails"):
+        deploy(*SLEEP, retries=1)
+
+    assert sorted(container.slot for container in second.running()) == ["visitor/1", "web/1"]
+    for client, since in zip(clients, before, strict=True):
+        answers = [(answer, len(list(run))) for answer, run in itertools.groupby(heard(client)[since:])]
+        print(f"{client.slot}: {answers}")
+        assert [answer for answer, _ in answers] == ["one", "two"]
