@@ -11,7 +11,7 @@ from collections.abc import Callable
 from enum import StrEnum
 from typing import TYPE_CHECKING, Protocol
 
-from gary.cli import render
+from gary.cli import render, updates
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exits import PASSING_ERRORS, AgentUnreachable, JobFailed, NotWhole
 from gary.cli.terminal import is_watched, say, talk_console, wrapped
@@ -70,9 +70,9 @@ class Watch:
         return Progress.STUCK if now - self.unchanged_since >= SETTLE_S else Progress.GOING_ON
 
     def is_awaited(self, status: Answer) -> bool:
-        """Whether ``status`` is of the generation that is waited for."""
+        """Whether ``status`` is of the generation that is waited for, or of the way back from it."""
         if self._stamp and status.get("stamp"):
-            return bool(status["stamp"] == self._stamp)
+            return status["stamp"] == self._stamp or updates.has_gone_back(status, self._stamp)
         return status.get("generation") == self._generation
 
     def _is_later(self, generation: object) -> bool:
@@ -90,6 +90,8 @@ def _picture(status: Answer) -> object:
 
 def _is_settled(status: Answer) -> bool:
     """Whether nothing is under way: every slot stays as it is unless something from outside changes."""
+    if updates.are_under_way(status):
+        return False
     slots = status.get("slots", ())
     states = [slot.get("job") or slot.get("state") for slot in slots if not _WAITING.search(str(slot.get("reason")))]
     # Who waits for another slot is under way for as long as nothing is wrong with the others: a job may take long.
@@ -171,7 +173,7 @@ def wait_until_whole(
             if status is not None:
                 view.update(status)
             progress = watch.judge(status, clock())
-            if status is not None and progress is Progress.WHOLE:
+            if status is not None and progress is Progress.WHOLE and not updates.has_gone_back(status, stamp):
                 return status
             unchanged_s = clock() - watch.unchanged_since
             is_away = isinstance(answer, AgentUnreachable) and unchanged_s >= AGENT_AWAY_S
@@ -182,6 +184,8 @@ def wait_until_whole(
         view.close()
     if isinstance(answer, GaryError):
         raise _why_unknown(app, answer, unchanged_s)
+    if updates.has_gone_back(answer, stamp):
+        raise NotWhole(updates.what_has_gone_back(app, answer))
     if not watch.is_awaited(answer):
         raise NotWhole(_what_runs_instead(app, generation, answer, progress))
     raise _not_whole(answer, _what_is_missing(app, answer, progress, clock() - started, way_back))
@@ -228,7 +232,7 @@ def _what_is_missing(app: str, status: Answer, progress: Progress, waited_s: flo
     why = f"nothing has changed for {SETTLE_S:.0f} s" if is_stuck else f"the time limit of {waited_s:.0f} s is over"
     if progress is Progress.JOB_FAILED:
         why = f"the job {_jobs(status, 'failed')[0].get('slot')} has failed"
-    told = [f"  {line}" for line in render.missing(status)]
+    told = [f"  {line}" for line in (*updates.lines(status), *render.missing(status))]
     told += ["What runs:", *(f"  {line}" for line in render.running(status)), *render.network_warnings(status)]
     lines = [f"{app} is not whole: {why}.", *map(wrapped, told)]
     if failing := [slot.get("slot") for slot in status.get("slots", ()) if slot.get("state") == "failing"]:

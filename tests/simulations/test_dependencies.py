@@ -79,7 +79,7 @@ def test_the_old_version_runs_on_until_a_migration_has_ended_well(cluster: Clust
     cluster.run(60.0)
     waiting = "before its update it waits for migrate/1"
     assert web(cluster) == ("healthy", False, f"{waiting}, which fails: 'gary logs' may say why")
-    assert verdict(cluster) is Progress.STUCK
+    assert verdict(cluster) is Progress.JOB_FAILED
     assert growth(cluster, 70.0) == []
     deploy(cluster, MIGRATE="2", WEB="2")
     cluster.run(8.0)

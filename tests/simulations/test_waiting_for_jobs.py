@@ -70,6 +70,14 @@ def test_a_deploy_ends_with_the_code_of_a_job_and_the_next_one_tries_again(servi
     assert operator.deploy(services) == 0
 
 
+def test_a_changed_job_runs_again_and_is_waited_for() -> None:
+    operator = Operator()
+    assert operator.deploy(ONCE) == 0
+    operator.let_jobs_end(2 * SETTLE_S, 7)
+    assert operator.deploy(ONCE.replace("image: job", "image: job, command: more")) == 7
+    assert operator.shown() == ["failed"]
+
+
 def test_a_restart_policy_alone_makes_no_deploy_wait_for_an_end() -> None:
     operator = Operator(20.0)
     assert operator.deploy("job: {image: job, restart: on-failure}") == 0

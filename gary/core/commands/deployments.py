@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import forecast, networks, views
+from gary.core.commands import forecast, networks, updates, views
 from gary.core.commands.checks import check_not_expelled
 from gary.core.commands.command import Command, Json
 from gary.core.commands.data import notes_on
@@ -82,7 +82,7 @@ class DeploymentCommands:
                 message = f"the spec has no key for the shared network {network.external_name!r}"
                 hint = f"'gary deploy' gets it; others ask for /v1/deployments/{network.external_name}/network"
                 raise CommandError(ErrorCode.BAD_REQUEST, message, hint)
-        return spec
+        return specs.within(spec, self._node.upgrade.settled)
 
     def scale(self, command: Command, deployment: Deployment) -> None:
         counts = command.arguments.get("services")
@@ -175,6 +175,8 @@ class DeploymentCommands:
                 kept = () if state is None else map(state.promised, state.promises_of(node))
                 rooms.append(forecast.room_at_best(profile, filter(None, kept)))
         warnings = forecast.too_many(spec, rooms) if len(rooms) == len(cluster.alive) else []
+        if command.operation != "scale":
+            warnings += updates.warnings(None if state is None else state.spec, spec)
         return warnings + (forecast.immovable(spec, rooms) if command.operation == "deploy" else [])
 
     def _first_document(self, id: DeploymentId, spec: Spec, operator: Credential | None) -> Document:

@@ -11,19 +11,16 @@ from gary.core.commands.command import Json
 from gary.core.deployments.assignment import Keeping
 from gary.core.deployments.reconciler import COMPLETED, ENDED
 from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.update_plan import is_job
 from gary.identity import service_of
-from gary.spec import Condition
 
 _EXIT_CODE = re.compile(rf"{ENDED} with code (\d{{1,3}})\b")
 
 
 def names(state: State) -> set[str]:
     """The services that are meant to end. A restart policy does not tell: many servers have ``on-failure``."""
-    services = state.services.values()
-    awaited = {
-        one.service for service in services for one in service.depends_on if one.condition is Condition.COMPLETED
-    }
-    return awaited | {service.name for service in services if service.is_job}
+    spec = state.spec
+    return set() if spec is None else {service.name for service in spec.services if is_job(spec, service)}
 
 
 def has_completed(state: State, promise: Promise) -> bool:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from gary import spec as specs
-from gary.core.commands import jobs
+from gary.core.commands import jobs, updates
 from gary.core.commands.command import Json
 from gary.core.deployments.addresses import Guest
 from gary.core.deployments.assignment import (
@@ -100,7 +100,7 @@ def report(
                     for port in container.ports
                 ],
             }
-            for container in containers
+            for container in updates.promised_first(state, view.node, containers)
         ],
         "restarts": {slot: slate.restarts for slot, slate in slates.items() if slate.restarts},
         "reasons": {slot: slate.reason for slot, slate in slates.items() if slate.reason},
@@ -180,7 +180,9 @@ def is_whole(state: State, view: ClusterView) -> bool:
     surplus = any(
         p.node in view.alive and p.slot not in wanted for p in state.promises if p.state is not PromiseState.WITHDRAWN
     )
-    return not surplus and len(live_members(state, view)) >= resilience(state, view)
+    return (
+        not surplus and not updates.on_trial(state, view) and len(live_members(state, view)) >= resilience(state, view)
+    )
 
 
 def condition(state: State, view: ClusterView) -> str:
@@ -294,10 +296,13 @@ def status(
                 "updated": updated[service.name],
                 "image": service.image,
                 "runtime": service.runtime.value,
+                "labels": dict(service.service_labels),
             }
             for service in state.services.values()
         ],
         "slots": slots,
+        "updates": updates.updates(state, view),
+        "rolled_back_from": next((stamp(one.origin) for one in state.gone_back.values()), None),
         "unlisted": dict(unlisted),
         "ingress": [
             {"service": service.name, "port": port.host, "protocol": port.protocol, "entries": bool(service.entries)}
