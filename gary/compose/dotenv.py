@@ -103,7 +103,9 @@ def _statement(text: str, start: int, end: int, found: dict[str, str], lookup: L
             raise _Unreadable(f"the value of {name} begins with {quote} and does not end", end=len(text))
         end = _line_end(text, closing)
         after = text[closing + 1 : end].strip()
-        if after and not after.startswith("#"):
+        if (following := _STATEMENT.match(after)) and following["sign"]:
+            end = closing
+        elif after and not after.startswith("#"):
             raise _Unreadable(f"something follows the quoted value of {name}", end=end)
         value = text[statement.end() + 1 : closing]
     try:

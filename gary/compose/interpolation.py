@@ -18,6 +18,9 @@ Lookup = Callable[[str], str | None]
 
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _OPERATOR: Final = re.compile(r":?[-?+]")
+_ALL_BRACES: Final = re.compile(r"[{}]")
+_VARIABLES_BRACES: Final = re.compile(r"\$\{|}")
+_PAIRED_CHARACTERS_MAX: Final = 4096
 _NESTING_MAX: Final = 32
 
 
@@ -98,14 +101,11 @@ def _value(name: str, lookup: Lookup, unset: Callable[[str], None]) -> str:
 
 
 def _closing(text: str, start: int) -> int:
-    depth, position = 0, start
-    while position < len(text):
-        if text.startswith("${", position):
-            depth += 1
-            position += 1
-        elif text[position] == "}":
-            depth -= 1
+    """Where the variable at ``start`` ends. Other braces in it, as in JSON, count if they are pairs."""
+    for braces, end in ((_ALL_BRACES, start + _PAIRED_CHARACTERS_MAX), (_VARIABLES_BRACES, len(text))):
+        depth = 0
+        for brace in braces.finditer(text, start, end):
+            depth += -1 if brace[0] == "}" else 1
             if not depth:
-                return position
-        position += 1
+                return brace.start()
     raise InterpolationError('has a "${" without its "}"')

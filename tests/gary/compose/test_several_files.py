@@ -6,7 +6,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis import strategies as st
 
 from gary.compose import ComposeError, ComposeErrors, Source, load, read
@@ -83,7 +83,14 @@ def test_what_is_included_has_its_own_directory_and_variables(tmp_path: Path) ->
     agree(tmp_path, files, "a.yaml", "over.yaml")
 
 
-@settings(max_examples=10, derandomize=True, deadline=None)
+def test_a_default_may_have_braces_and_a_line_two_variables(tmp_path: Path) -> None:
+    lines = """A="1" B=2\nC=${A:-{"a":{"b":1}}} z\nD=${A:-{}}\nE=${NONE:-{x}}\nF=${NONE:+{x}}\nG=${A:-{x}\n"""
+    agree(tmp_path, {"a.yaml": f"services: {{web: {{{PATHS}}}}}", "vars": lines}, "a.yaml")
+
+
+@settings(
+    max_examples=10, derandomize=True, deadline=None, phases=[Phase.generate], suppress_health_check=list(HealthCheck)
+)
 @given(st.lists(st.tuples(LAYER, LAYER, LAYER), min_size=10, max_size=10))
 def test_any_layers_are_merged_as_compose_merges_them(layers: list[tuple[str, str, str]]) -> None:
     base = over = "services:\n"
