@@ -15,7 +15,7 @@ import typer
 
 from gary.cli.exits import reports_errors
 from gary.cli.options import example
-from gary.config import LOG_FORMATS, LOG_LEVELS, PROFILES, encode, resolve
+from gary.config import DECLINABLE, LOG_FORMATS, LOG_LEVELS, PROFILES, encode, resolve
 from gary.interpreter import module_command
 
 
@@ -24,6 +24,7 @@ def add_to(app: typer.Typer) -> None:
         epilog=example(
             "gary agent",
             "gary agent --name rack1-a --label zone=a --bind 10.0.0.11:7946",
+            "gary agent --decline privileged --decline engine-socket --bind-dir /srv",
             "GARY_STATE_DIR=/srv/gary gary agent --config /etc/gary/gary.toml",
         )
     )(agent)
@@ -82,6 +83,24 @@ def agent(
     containers_max: Annotated[
         str | None, typer.Option(metavar="N", help="Take on at most N containers. Default: 100.")
     ] = None,
+    declines: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--decline", metavar="WHAT", help=f"Never run what needs this: {', '.join(DECLINABLE)}; repeatable."
+        ),
+    ] = None,
+    bind_dirs: Annotated[
+        list[str] | None,
+        typer.Option("--bind-dir", metavar="PATH", help="Decline bind mounts outside these directories; repeatable."),
+    ] = None,
+    emulates: Annotated[
+        list[str] | None,
+        typer.Option("--emulate", metavar="PLATFORM", help="The engine also runs this, as linux/arm64; repeatable."),
+    ] = None,
+    gpus: Annotated[
+        bool | None,
+        typer.Option("--gpus/--no-gpus", help="Whether the engine has GPUs. Default: if it has a toolkit for them."),
+    ] = None,
     network_port: Annotated[
         str | None,
         typer.Option(
@@ -136,6 +155,10 @@ def agent(
         "transport": transport,
         "profile": profile,
         "containers_max": containers_max,
+        "declines": declines or None,
+        "bind_dirs": bind_dirs or None,
+        "emulates": emulates or None,
+        "gpus": gpus,
         "network_port": network_port,
         "network_mtu": network_mtu,
         "network_range": network_range,
