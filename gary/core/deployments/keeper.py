@@ -744,7 +744,9 @@ class Keeper:
         fingerprint = specs.fingerprint(service)
         labels = Labels(self._id, slot, str(generation), fingerprint, self._node.node)
         name = f"{state.name}-{service.name}-{index_of(slot)[:12]}-{self._node.node[:6]}-{fingerprint[:6]}"
-        request = StartRequest(name, state.name, labels, service, index_of(slot))
+        host = self._node.cluster.display_name(self._node.node)
+        named = specs.on_host(service, state.name, index_of(slot), self._node.node, host)
+        request = StartRequest(name, state.name, labels, named, index_of(slot))
         return self._wiring(state, slot, service).applied_to(request)
 
 

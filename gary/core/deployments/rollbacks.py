@@ -77,7 +77,7 @@ def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:
     for rollback in rollbacks:
         spec, failed = state.specs.get(rollback.before), services.get(rollback.service)
         before = None if spec is None else spec.service(rollback.service)
-        if spec is None or before is None or failed is None:
+        if spec is None or before is None or failed is None or before.network_of not in ("", *services):
             return None
         services[before.name] = replace(
             before,

@@ -36,6 +36,8 @@ def reason_to_stop_first(old: Spec | None, new: Spec, service: Service) -> str:
     for port in service.fixed_ports:
         if (port.host, port.protocol) in taken:
             return f"only one can have the host's port {port.host}; with 'mode: ingress' both can"
+    if service.mac_address and service.mac_address == before.mac_address:
+        return "only one can have its mac_address"
     if written := sorted({*specs.sources(before)} & {*specs.sources(service)}):
         return f"two must not write to {written[0]}"
     for mount in service.mounts:

@@ -15,7 +15,7 @@ from gary.core.deployments.connections import attachments
 from gary.core.deployments.homes import network_owner
 from gary.core.deployments.networks import NETWORKS_SINCE
 from gary.core.deployments.node import MemberNode
-from gary.core.deployments.placement import NO_NETWORKS, unmet_constraint
+from gary.core.deployments.placement import NO_NETWORKS, suits
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import Attachment, Container, ContainerState, StartRequest
@@ -51,6 +51,8 @@ class Wiring:
 
 def wiring(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service) -> Wiring:
     """How the container ought to be connected that runs ``service`` on ``slot`` here."""
+    if objection := here.advertising.objection(service):
+        return Wiring(missing=objection)
     if owner := network_owner(state, slot, service):
         found = [c for c in here.engines.containers(id) if c.labels.slot == owner and c.state is ContainerState.RUNNING]
         return Wiring(owner=found[0]) if found else Wiring(missing=f"it waits for {owner} to run on this host")
@@ -66,11 +68,13 @@ def wiring(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service
 
 
 def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service: Service, *, is_bound: bool) -> str:
-    """Why this host cannot connect a container of ``service``; empty: it can.
+    """Why this host does not run a container of ``service``, or cannot connect it; empty: nothing is in the way.
 
     ``is_bound``: the slot has to be here. Then a network whose range is in the way gets another one. So it does where
     no other node fits the service.
     """
+    if objection := here.advertising.objection(service):
+        return objection
     if not here.networks.are_on:
         return NO_NETWORKS if needs_network(service) else ""
     for network in networks_of(service):
@@ -82,7 +86,7 @@ def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service:
 
 def _fits_here_alone(here: MemberNode, service: Service) -> bool:
     rooms = (here.cluster.advertised(node) for node in here.cluster.alive if node != here.node)
-    return service.mode is Mode.GLOBAL or all(room and unmet_constraint(service.constraints, room) for room in rooms)
+    return service.mode is Mode.GLOBAL or all(room and not suits(service, room, is_kept=False) for room in rooms)
 
 
 def _occupied(id: DeploymentId, here: MemberNode, state: State, service: Service, *, may_move: bool) -> str:

@@ -100,6 +100,7 @@ def test_bytes_that_are_no_such_fact_are_counted(key: str, raw: bytes) -> None:
         ({"mounts": (Mount(type=MountType.VOLUME, source="", target="/data"),)}, "two must not write to /data"),
         ({"network_mode": "host"}, "the host's own network"),
         ({"network_of": "vpn"}, "shares a container's network"),
+        ({"mac_address": "02:00:00:00:00:01"}, "mac_address"),
         ({"is_job": True}, "a job"),
         ({"ports": (Port(container=80),), "ingress": (Port(container=80, host=80),)}, ""),
         ({"mounts": (Mount(type=MountType.VOLUME, source="data", target="/data", read_only=True),)}, ""),
