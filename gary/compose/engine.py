@@ -15,6 +15,7 @@ from gary.compose.mounts import table_of
 from gary.compose.readers import (
     file_text,
     host_path,
+    is_null,
     items,
     named_texts,
     one_of,
@@ -59,6 +60,9 @@ def engine_fields(entries: Entries, deploy: Entries, directory: Path, problems: 
         found["security_opt"] = problems.read(
             lambda one: texts(one, problems, option), entries["security_opt"].value, ()
         )
+    for key, check in (("attach", parsed(values.flag)), ("develop", table), ("pull_refresh_after", text)):
+        if key in entries and not is_null(entries[key].value):
+            problems.read(check, entries[key].value, None)
     _check_sysctls(entries, found, problems)
     return found
 
@@ -190,7 +194,13 @@ def _single(parse: Callable[[str], object]) -> Callable[[Node, Problems], object
 
 
 def _namespace(*words: str) -> Callable[[Node, Problems], str]:
-    return lambda node, problems: text(node) and one_of(*words)(node)
+    def read(node: Node, problems: Problems) -> str:
+        if text(node).startswith(("service:", "container:")):
+            reason = f"names another container, which may run on another node; it must be one of {', '.join(words)}"
+            raise Wrong(node.place, reason, "Run both programs in one container")
+        return text(node) and one_of(*words)(node)
+
+    return read
 
 
 _READERS: Final[Mapping[str, tuple[str, Callable[[Node, Problems], Any]]]] = {

@@ -172,7 +172,10 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     },
     SERVICE: {
         "image": Honoured("Local image first, then pulled. Needed unless `x-gary.runtime` is `process`."),
-        "command": Honoured("Text is split as a shell does; empty clears the image's own."),
+        "command": Honoured(
+            "Text is split as a shell does. Empty leaves the image's own unless there is an `entrypoint`, as with "
+            "Docker Compose."
+        ),
         "entrypoint": Honoured("Text is split as a shell does; empty clears the image's own."),
         "environment": Honoured("Map or list. A name without a value is taken from the environment of `gary deploy`."),
         "env_file": Honoured("Read by `gary deploy`, relative to the file; `environment` wins."),

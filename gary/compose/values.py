@@ -167,6 +167,8 @@ def pull_policy(text: str) -> PullPolicy:
         return PullPolicy.ALWAYS
     if text in ("missing", "if_not_present"):
         return PullPolicy.MISSING
+    if text == "build":
+        raise ValueError("is build, but Gary runs images and does not build them; build and push, and remove the key")
     if text == "never":
         return PullPolicy.NEVER
     raise ValueError(f"is {_shown(text)}; it must be always, never, missing, daily, weekly or every_DURATION")

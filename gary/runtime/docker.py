@@ -407,9 +407,7 @@ class DockerRuntime:
 
     async def _after_start(self, container_id: str, service: Service) -> None:
         hooks = docker_hooks.executions(service.post_start)
-        async with self._engine(START_S_MAX + REQUEST_S_MAX) as docker:
-            failure = await docker_hooks.run(docker, container_id, hooks, START_S_MAX)
-        if failure:
+        if failure := await self._run_hooks(container_id, hooks, START_S_MAX):
             await self.stop(container_id, 0)
             raise StartRefused(f"post_start failed: {failure}")
 
@@ -419,10 +417,25 @@ class DockerRuntime:
         if not hooks or not grace or container.state is not ContainerState.RUNNING:
             return grace
         until_s = loop.time() + grace
-        async with self._engine(grace + REQUEST_S_MAX) as docker:
-            if failure := await docker_hooks.run(docker, container.id, json.loads(hooks), grace):
-                logger.warning("pre_stop of %s failed: %s", container.name, failure)
+        if failure := await self._run_hooks(container.id, hooks, grace):
+            logger.warning("pre_stop of %s failed: %s", container.name, failure)
         return max(1, math.ceil(until_s - loop.time()))
+
+    async def _run_hooks(self, container_id: str, bodies: Sequence[Mapping[str, Any]], limit_s: float) -> str:
+        """Why one failed; empty: none did."""
+        try:
+            with self._translated():
+                return await docker_hooks.run(self._ask, container_id, bodies, limit_s)
+        except DockerError as error:
+            return in_short(error.message)
+
+    async def _ask(self, method: str, path: str, body: object) -> Mapping[str, Any]:
+        data, headers = None if body is None else json.dumps(body), {"Content-Type": "application/json"}
+        async with (
+            self._engine(START_S_MAX) as docker,
+            docker._query(path, method, data=data, headers=headers) as answer,
+        ):
+            return api.object_in(await answer.read())
 
     async def _look_at(self, container_id: str) -> Container:
         """The container that was just created or started."""

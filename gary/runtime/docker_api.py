@@ -398,7 +398,7 @@ class Detail:
     ended_before_s: float = 0.0
     """When the run before this one ended; 0 if that is not known. The engine forgets it when this one ends."""
     warning: str = ""
-    pre_stop: str = ""
+    pre_stop: tuple[Mapping[str, Any], ...] = ()
     """What its label of that name says."""
 
     def following(self, before: Detail | None) -> Detail:
@@ -511,7 +511,7 @@ def inspected(body: Mapping[str, Any]) -> tuple[Summary, Detail] | None:
         pid=int(told.get("Pid") or 0),
         ended_before_s=finished_at_s if finished_at_s < started_at_s else 0.0,
         warning=_discarded(body),
-        pre_stop=str(body["Config"]["Labels"].get(pre_stop_label(summary.name)) or ""),
+        pre_stop=tuple(json.loads(body["Config"]["Labels"].get(pre_stop_label(summary.name)) or "[]")),
     )
     return summary, detail
 

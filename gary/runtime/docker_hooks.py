@@ -6,15 +6,13 @@ A container carries those for its stop in a label, because whoever stops it may 
 from __future__ import annotations
 
 import asyncio
-import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
-import aiodocker
-from aiodocker.exceptions import DockerError
-
-from gary.runtime.docker_errors import in_short
 from gary.spec import Hook
+
+Ask = Callable[[str, str, object], Awaitable[Mapping[str, Any]]]
+"""Sends method, path and body to the engine, and gives its answer."""
 
 _PAUSE_S: Final = 0.1
 
@@ -33,27 +31,23 @@ def executions(hooks: Sequence[Hook]) -> list[dict[str, Any]]:
     ]
 
 
-async def run(docker: aiodocker.Docker, container_id: str, bodies: Sequence[Mapping[str, Any]], limit_s: float) -> str:
+async def run(ask: Ask, container_id: str, bodies: Sequence[Mapping[str, Any]], limit_s: float) -> str:
     """Run one after the other until one fails, and say why it did; empty: none did."""
     try:
         async with asyncio.timeout(limit_s):
             for body in bodies:
-                if code := await _exit_code(docker, container_id, body):
+                if code := await _exit_code(ask, container_id, body):
                     return f"{body['Cmd'][0][:64]} ended with code {code}"
     except TimeoutError:
         return f"it did not end within {limit_s:g} s"
-    except DockerError as error:
-        return in_short(error.message)
     return ""
 
 
-async def _exit_code(docker: aiodocker.Docker, container_id: str, body: Mapping[str, Any]) -> int:
-    made = await docker._query_json(f"containers/{container_id}/exec", "POST", data=body)
-    detached, headers = json.dumps({"Detach": True}), {"Content-Type": "application/json"}
-    async with docker._query(f"exec/{made['Id']}/start", "POST", data=detached, headers=headers):
-        pass
+async def _exit_code(ask: Ask, container_id: str, body: Mapping[str, Any]) -> int:
+    made = await ask("POST", f"containers/{container_id}/exec", body)
+    await ask("POST", f"exec/{made['Id']}/start", {"Detach": True})
     while True:
-        told = await docker._query_json(f"exec/{made['Id']}/json")
+        told = await ask("GET", f"exec/{made['Id']}/json", None)
         if not told["Running"] and told["ExitCode"] is not None:
             return int(told["ExitCode"])
         await asyncio.sleep(_PAUSE_S)

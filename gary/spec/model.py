@@ -259,7 +259,8 @@ class Dependency:
 class Service:
     """One service. Lists keep the file's order where it matters (command, mounts) and are sorted where it does not.
 
-    ``command`` and ``entrypoint``: None leaves the image's own, ``()`` clears it. ``replicas`` means nothing when
+    ``command`` and ``entrypoint``: None leaves the image's own; ``()`` clears an entrypoint, but engines keep the
+    image's command unless they are given an entrypoint. ``replicas`` means nothing when
     ``mode`` is global. ``replicas_per_node_max`` 0: no limit. ``update_parallelism`` 0: all at once.
     ``networks``: the private networks that its containers are in; none named: the application's default one.
     ``aliases``: how others may call it. ``links``: how it calls others, as pairs of name and service. ``ingress``:

@@ -38,7 +38,7 @@ class Setting:
     note: str = ""
 
 
-_OF_WINDOWS: Final = "Passed to the engine; it means something on Windows only."
+_OF_WINDOWS: Final = "Passed to the engine, which heeds it on Windows only."
 
 SETTINGS: Final[Mapping[str, Setting]] = {
     "annotations": Setting("Annotations", Kind.MAP, api=(1, 43), note="Needs Docker 24 or later."),

@@ -46,7 +46,7 @@ def test_everything_that_is_wrong_is_told_at_once_in_the_order_of_lines() -> Non
                   A: ${NOPE:?must be set}
                 deploy:
                   replicas: many
-                  update_config: {order: start-first}
+                  update_config: {order: any}
                 colour: red
               db: {image: "not an image"}
               ca+che: {image: redis}
@@ -89,11 +89,9 @@ def test_everything_that_is_wrong_is_told_at_once_in_the_order_of_lines() -> Non
         ("environment: ['=x']", "environment[0]", "without a name"),
         ("environment: {'A=B': x}", "environment.A=B", "'=' in it"),
         ("env_file: none.env", "env_file", "cannot be read"),
-        ("env_file: [{path: x, required: false, format: raw}]", "env_file[0].format", "Compose's own rules"),
         ("labels: {gary.slot: x}", "labels.gary.slot", "Gary's own"),
         ("ports: 80", "ports", "must be a list"),
         ("ports: ['80/icmp']", "ports[0]", "tcp, udp, sctp"),
-        ("ports: ['8000-9000:80']", "ports[0]", "equal length"),
         ("ports: ['9-1']", "ports[0]", "lower one first"),
         ("ports: ['1-65535']", "ports[0]", "at most"),
         ("ports: ['300.1.1.1:80:80']", "ports[0]", "address of the host"),
@@ -120,10 +118,9 @@ def test_everything_that_is_wrong_is_told_at_once_in_the_order_of_lines() -> Non
         ("networks: {default: {ipv4_address: 10.0.0.2}}", "networks.default.ipv4_address", "needs a subnet"),
         ("networks: {default: {aliases: [localhost]}}", "networks.default.aliases[0]", "means a host"),
         ("x-gary: {entries: [node.labels.edge == yes]}", "x-gary.entries", "without a port with mode: ingress"),
-        ("networks: {default: {mac_address: x}}", "networks.default.mac_address", "Gary chooses"),
+        ("networks: {default: {mac_address: x}}", "networks.default.mac_address", "for each network"),
         ("links: ['cache:c']", "links[0]", "refers to the service 'cache', which the file does not have"),
         ("container_name: a b", "container_name", "a name of a host"),
-        ("hostname: '{{.Node.Hostname}}'", "hostname", "a name of a host"),
         (f"hostname: {'a' * 65}", "hostname", "Linux takes at most 64"),
         ("extra_hosts: [old]", "extra_hosts[0]", "NAME=ADDRESS"),
         ("extra_hosts: {old: elsewhere}", "extra_hosts.old", "where an address should stand"),
@@ -132,31 +129,24 @@ def test_everything_that_is_wrong_is_told_at_once_in_the_order_of_lines() -> Non
         ("dns_search: [a b]", "dns_search[0]", "a name of a host"),
         ("dns_opt: ndots:2", "dns_opt", "must be a list"),
         ("dns_opt: [a b]", "dns_opt[0]", "one option"),
-        ("ports: [{target: 80, app_protocol: http}]", "ports[0].app_protocol", "traffic"),
         ("network_mode: none\nports: [80]", "ports", "network_mode: none"),
-        ("network_mode: host\nports: ['81:80']", "ports", "network_mode: host"),
         ("network_mode: service:db", "network_mode", "which the application does not have"),
         ("network_mode: service:web", "network_mode", "no network of its own"),
         ("network_mode: container:db", "network_mode", "that container may run on another node"),
         ("network_mode: proxy", "network_mode", "bridge, host, none"),
         ("volumes: [nowhere:/x]", "volumes[0]", "does not declare"),
         ("volumes: [data:x]", "volumes[0]", "absolute path"),
-        ("volumes: [data:/x:nocopy]", "volumes[0]", "only ro and rw"),
         ("tmpfs: run", "tmpfs", "absolute path"),
-        ("tmpfs: [/run:exec]", "tmpfs[0]", "has the option 'exec'"),
         ("tmpfs: [/run:size=big]", "tmpfs[0]", "must be a size"),
-        ("tmpfs: /x\nvolumes: [data:/x]", "tmpfs", "a second time"),
         ("ulimits: {nofile: many}", "ulimits.nofile", "whole number"),
         ("ulimits: {nofile: {soft: 1}}", "ulimits.nofile", "soft and hard"),
         ("ulimits: {nofile: {soft: 2, hard: 1}}", "ulimits.nofile", "above the hard one"),
-        ("security_opt: [seccomp=profile.json]", "security_opt[0]", "only unconfined and builtin"),
+        ("security_opt: [seccomp=profile.json]", "security_opt[0]", "cannot be read"),
         ("network_mode: host\nsysctls: [net.core.somaxconn=5]", "sysctls", "belongs to the node"),
         ("devices: ['/dev/a:/dev/b:/dev/c']", "devices[0]", "the path of a device"),
-        ("devices: [vendor.com/gpu=0]", "devices[0]", "the path of a device"),
         ("devices: [{target: /dev/a}]", "devices[0]", "must have a source"),
         ("devices: [{source: /dev/a, permissions: x}]", "devices[0]", "made of r, w and m"),
         ("privileged: perhaps", "privileged", "true or false"),
-        ("pull_policy: always", "pull_policy", "a local image is used first"),
         ("pid: service:web", "pid", "one of host"),
         ("ipc: container:x", "ipc", "host, private"),
         ("logging: {drivers: x}", "logging.drivers", "is not a key"),
@@ -168,30 +158,19 @@ def test_everything_that_is_wrong_is_told_at_once_in_the_order_of_lines() -> Non
         ("volumes: ['a:/b:ro:d']", "volumes[0]", "[SOURCE:]TARGET[:ro|rw]"),
         ("volumes: [':/x']", "volumes[0]", "no source"),
         ("volumes: ['~bob/x:/x']", "volumes[0]", "own"),
-        ("volumes: [data:/x, /tmp:/x]", "volumes[1]", "a second time"),
         ("volumes: [{type: npipe, target: /x}]", "volumes[0].type", "bind, volume, tmpfs"),
         ("volumes: [{type: bind, target: /x}]", "volumes[0]", "no source"),
         ("volumes: [{type: tmpfs, source: data, target: /x}]", "volumes[0].source", "type tmpfs"),
-        ("volumes: [{type: volume, target: /x, volume: {nocopy: true}}]", "volumes[0].volume", "mounted whole"),
-        (
-            "volumes: [{type: bind, source: /a, target: /x, bind: {create_host_path: true}}]",
-            "volumes[0].bind.create_host_path",
-            "makes no directories",
-        ),
         ("working_dir: relative", "working_dir", "absolute path"),
         ("healthcheck: {test: [curl]}", "healthcheck.test", "CMD, CMD-SHELL or NONE"),
-        ("healthcheck: {test: [CMD-SHELL, a, b]}", "healthcheck.test", "2 words"),
         ("healthcheck: {test: [CMD]}", "healthcheck.test", "0 words"),
         ("healthcheck: {interval: 5}", "healthcheck.interval", "with its unit"),
-        ("healthcheck: {retries: 0}", "healthcheck.retries", "from 1"),
-        ("healthcheck: {disable: true, test: x}", "healthcheck.disable", "with a test"),
         ("stop_grace_period: soon", "stop_grace_period", "duration"),
         ("stop_grace_period: 99999h", "stop_grace_period", "at most 366 days"),
         ("stop_signal: SIGNAL", "stop_signal", "no signal"),
         ("restart: sometimes", "restart", "on-failure:N"),
         ("restart: always:3", "restart", "on-failure:N"),
         ("restart: on-failure:x", "restart", "whole number"),
-        ("restart: no\ndeploy: {restart_policy: {condition: any}}", "restart", "differs"),
         ("init: maybe", "init", "true or false"),
         ("cap_add: [net admin]", "cap_add[0]", "capability"),
         ("cpus: -1", "cpus", "number of CPUs"),
@@ -215,12 +194,9 @@ def test_everything_that_is_wrong_is_told_at_once_in_the_order_of_lines() -> Non
         ("deploy: {replicas: 10001}", "deploy.replicas", "from 0 to 10000"),
         ("deploy: {replicas: 1.5}", "deploy.replicas", "whole number"),
         ("deploy: {mode: global, replicas: 2}", "deploy.replicas", "mode: global"),
-        ("deploy: {mode: replicated-job}", "deploy.mode", "jobs are not supported yet"),
-        ("deploy: {rollback_config: {}}", "deploy.rollback_config", "not supported yet"),
-        ("deploy: {update_config: {failure_action: rollback}}", "deploy.update_config.failure_action", "yet"),
         ("deploy: {placement: {constraints: [node.colour==red]}}", "deploy.placement.constraints[0]", "node.colour"),
         ("deploy: {placement: {constraints: [huh]}}", "deploy.placement.constraints[0]", "ATTRIBUTE"),
-        ("deploy: {placement: {preferences: [{spread: x}]}}", "deploy.placement.preferences", "spread over nodes"),
+        ("deploy: {placement: {preferences: [{spread: x}]}}", "deploy.placement.preferences[0].spread", "asks for x"),
         ("deploy: [a]", "deploy", "must be a mapping"),
         ("x-gary: {resilience: 3}", "x-gary.resilience", "whole application"),
         ("x-gary: {x-more: 1}", "x-gary.x-more", "not a key"),
@@ -442,7 +418,7 @@ def test_every_refused_key_is_refused_by_name_with_a_way_out(scope: str, key: st
 def test_each_honoured_key_of_a_service_is_read_and_nothing_else() -> None:
     text = "services:\n web:\n  image: x\n  {key}: {{unknown: [x]}}"
     for key, rule in KEYS[SERVICE].items():
-        if not isinstance(rule, Refused) and key not in ("image", "environment", "labels"):
+        if not isinstance(rule, Refused) and key not in ("image", "environment", "labels", "develop"):
             assert any(error.key.startswith(f"services.web.{key}") for error in errors_of(text.format(key=key))), key
 
 

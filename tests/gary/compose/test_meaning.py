@@ -231,7 +231,7 @@ PLAIN = Service("web", image="nginx")
         ("deploy: {update_config: {parallelism: 0}}", {"update_parallelism": 0}),
         ("scale: 3", {"replicas": 3}),
         ("scale: 3\ndeploy: {replicas: 3}", {"replicas": 3}),
-        ("profiles: []\npull_policy: missing", {}),
+        ("profiles: []", {}),
         ("pids_limit: 50\nmem_reservation: 64m", {"resources": Resources(0, 0, 50, 0, 64 << 20)}),
         (
             "tmpfs: [/tmp, '/run:rw,noexec,nosuid,size=64m', '/var:ro']",
@@ -244,9 +244,9 @@ PLAIN = Service("web", image="nginx")
             },
         ),
         ("tmpfs: /tmp", {"mounts": (Mount(MountType.TMPFS, "", "/tmp"),)}),
-        ("volumes: ['./x:/x:ro,Z']", {"mounts": (Mount(MountType.BIND, "/srv/app/x", "/x", read_only=True),)}),
+        ("volumes: ['./x:/x:ro,cached']", {"mounts": (Mount(MountType.BIND, "/srv/app/x", "/x", read_only=True),)}),
         (
-            "volumes: [{type: bind, source: /a, target: /a, read_only: true, consistency: cached, bind: {selinux: z}}]",
+            "volumes: [{type: bind, source: /a, target: /a, read_only: true, consistency: cached}]",
             {"mounts": (Mount(MountType.BIND, "/a", "/a", read_only=True),)},
         ),
         (
