@@ -37,9 +37,7 @@ def on_host(service: Service, application: str, index: str, node: str, host: str
     """``service`` with the host name of one container. ``index``: its slot's last part; ``host``: its node's name."""
     if "{{" not in service.hostname:
         return service
-    # Swarm counts from 1. The slots of a global service are named after nodes, there and here.
-    slot = str(int(index) + 1) if index != node and index.isdecimal() else index[:12]
     filled = TEMPLATE.sub(lambda match: _MEANINGS[match[1]], service.hostname).format(
-        application=application, service=service.name, slot=slot, node=node, host=host
+        application=application, service=service.name, slot=index[:12], node=node, host=host
     )
     return replace(service, hostname=filled[:_CHARACTERS_MAX])

@@ -141,7 +141,7 @@ def test_a_service_runs_beside_the_one_whose_volumes_it_takes() -> None:
 
 def test_a_template_gives_each_container_a_host_name_and_the_service_none() -> None:
     service = spec_of("hostname: '{{.Node.Hostname}}-{{ .Service.Name }}-{{.Task.Slot}}'").services[0]
-    assert (on_host(service, "app", "0", "0123abcd", "ant").hostname, service.aliases) == ("ant-app_a-1", ())
+    assert (on_host(service, "app", "1", "0123abcd", "ant").hostname, service.aliases) == ("ant-app_a-1", ())
 
 
 def test_raw_variables_and_labels_come_from_files(tmp_path: Path) -> None:
