@@ -7,10 +7,11 @@ from collections.abc import Iterator
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import forecast, networks, views
+from gary.core.commands import forecast, networks, updates, views
 from gary.core.commands.checks import check_not_expelled
 from gary.core.commands.command import Command, Json
 from gary.core.commands.data import notes_on
+from gary.core.commands.followers import with_followers
 from gary.core.commands.lookup import DeploymentLookup
 from gary.core.commands.names import listed
 from gary.core.commands.node import CommandedNode
@@ -81,7 +82,7 @@ class DeploymentCommands:
                 message = f"the spec has no key for the shared network {network.external_name!r}"
                 hint = f"'gary deploy' gets it; others ask for /v1/deployments/{network.external_name}/network"
                 raise CommandError(ErrorCode.BAD_REQUEST, message, hint)
-        return spec
+        return specs.within(spec, self._node.upgrade.settled)
 
     def scale(self, command: Command, deployment: Deployment) -> None:
         counts = command.arguments.get("services")
@@ -110,7 +111,9 @@ class DeploymentCommands:
             hint = f"a job that has finished runs again when it is named: gary restart {state.name}/SERVICE"
             raise CommandError(ErrorCode.CONFLICT, f"nothing of {state.name} runs", hint)
         with _refusing_bad_specs():
-            spec = specs.restarted(state.spec, names, self._node.random_hex(MARK_SIZE_BYTES))
+            spec = specs.restarted(
+                state.spec, with_followers(state.spec, names), self._node.random_hex(MARK_SIZE_BYTES)
+            )
             specs.encode(spec)
         self._write(deployment, spec, command)
 
@@ -172,6 +175,8 @@ class DeploymentCommands:
                 kept = () if state is None else map(state.promised, state.promises_of(node))
                 rooms.append(forecast.room_at_best(profile, filter(None, kept)))
         warnings = forecast.too_many(spec, rooms) if len(rooms) == len(cluster.alive) else []
+        if command.operation != "scale":
+            warnings += updates.warnings(None if state is None else state.spec, spec)
         return warnings + (forecast.immovable(spec, rooms) if command.operation == "deploy" else [])
 
     def _first_document(self, id: DeploymentId, spec: Spec, operator: Credential | None) -> Document:
