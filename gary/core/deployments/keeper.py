@@ -381,7 +381,7 @@ class Keeper:
         if fares.state is PromiseState.FAILING:
             self._monitor.successor_failed(slot, fares.reason)
             return _UpdateDelay(f"the new one fails: {fares.reason}")
-        is_connected = new is not None and new.labels.wiring == self._wiring(state, slot, service).label
+        is_connected = new is not None and not self._wiring(state, slot, service).outdates(new)
         if fares.state is not PromiseState.HEALTHY or not is_connected or slot in self._busy:
             return _UpdateDelay(note="" if slate.failures >= FAILURES_TO_FAIL else STARTS_BESIDE)
         moved = self._updated(state, promise, None)
@@ -616,9 +616,7 @@ class Keeper:
         runtime, wired = self._node.engines.runtime_for(service), self._wiring(state, slot, service)
         if runtime is None or self._node.engines.away_since(runtime) is not None or wired.missing:
             return
-        miswired = next(
-            (c for c in present if c.labels.fingerprint == fingerprint and c.labels.wiring != wired.label), None
-        )
+        miswired = next((c for c in present if c.labels.fingerprint == fingerprint and wired.outdates(c)), None)
         due = (
             Stop(miswired, "its network has changed") if miswired else self._overlaps.next_operation(slot, present, now)
         )
@@ -746,7 +744,9 @@ class Keeper:
         fingerprint = specs.fingerprint(service)
         labels = Labels(self._id, slot, str(generation), fingerprint, self._node.node)
         name = f"{state.name}-{service.name}-{index_of(slot)[:12]}-{self._node.node[:6]}-{fingerprint[:6]}"
-        request = StartRequest(name, state.name, labels, service, index_of(slot))
+        host = self._node.cluster.display_name(self._node.node)
+        named = specs.on_host(service, state.name, index_of(slot), self._node.node, host)
+        request = StartRequest(name, state.name, labels, named, index_of(slot))
         return self._wiring(state, slot, service).applied_to(request)
 
 
