@@ -23,6 +23,7 @@ from gary.compose.slips import explained
 from gary.compose.sources import Source, default_env_files, variables
 from gary.compose.tree import Entry, Node, Table
 from gary.spec import Network, Service, Spec, SpecError, from_json, to_json
+from gary.spec.data import source_of
 from gary.spec.limits import (
     NAME,
     NAME_RULE,
@@ -31,6 +32,7 @@ from gary.spec.limits import (
     RESILIENCE_MAX,
     SERVICES_MAX,
 )
+from gary.spec.model import Mount
 
 Warn = Callable[[ComposeError], None]
 
@@ -126,9 +128,9 @@ def _application(
     entries = keys.honoured(tree, keys.TOP, problems)
     if "version" in entries:
         warn(entries["version"].place, "has no effect; Compose calls it obsolete")
-    volumes: dict[str, str] = {}
+    volumes: dict[str, Mount] = {}
     if "volumes" in entries and not is_null(entries["volumes"].value):
-        volumes = problems.read(lambda node: read_volumes(node, problems), entries["volumes"].value, volumes)
+        volumes = problems.read(lambda node: read_volumes(node, directory, problems), entries["volumes"].value, volumes)
     networks: dict[str, Network] = {}
     if "networks" in entries:
         networks = problems.read(lambda node: read_networks(node, problems, warn), entries["networks"].value, networks)
@@ -139,7 +141,7 @@ def _application(
         resilience = problems.read(reader, gary["resilience"].value, resilience)
     everywhere = _everywhere(gary, directory, volumes, problems)
     names = Names((), networks)
-    around = Surroundings(directory, lookup, volumes, tuple(everywhere), names, problems, warn)
+    around = Surroundings(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {})
     services = _services(entries, left_out, tree, around, renamed, assembly.lookups)
     used = {source for service in services for source in service.same_everywhere}
     for source, place in everywhere.items():
@@ -153,7 +155,7 @@ def _application(
 
 
 def _everywhere(
-    gary: Mapping[str, Entry], directory: Path, volumes: Mapping[str, str], problems: Problems
+    gary: Mapping[str, Entry], directory: Path, volumes: Mapping[str, Mount], problems: Problems
 ) -> dict[str, Place]:
     """The volumes and directories that every node has alike, and where the file says so."""
     if "same_everywhere" not in gary:
@@ -165,7 +167,7 @@ def _everywhere(
             raise Wrong(node.place, "is empty")
         if written.startswith((".", "/", "~")):
             return host_path(written, directory, node.place), node.place
-        return volumes.get(written) or written, node.place
+        return source_of(volumes[written]) if written in volumes else written, node.place
 
     return dict(problems.read(lambda node: texts(node, problems, source), gary["same_everywhere"].value, ()))
 
@@ -197,7 +199,7 @@ def _services(
         raise Wrong(tree.place, "has no services", "Add services: with at least one service")
     found = []
     written = {name: one for name, one in table(entries["services"].value).entries.items() if name not in left_out}
-    around = replace(around, names=replace(around.names, services=written.keys()))
+    around = replace(around, names=replace(around.names, services=written.keys()), services=written)
     for name, entry in written.items():
         if name.startswith("x-"):
             continue
