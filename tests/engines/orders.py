@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.engines.engines import POSTGRES_UID, image_archive
-from tests.engines.hosts import Cluster, Host, in_parallel
+from tests.engines.hosts import Cluster, Host
 from tests.engines.namespaces import address, run
 from tests.engines.requirement import postgresql, require_packages
 
@@ -54,7 +54,8 @@ class Orders:
 
     def __init__(self, cluster: Cluster) -> None:
         image = archive()
-        in_parallel(lambda host: host.engine.import_image(image, IMAGE), cluster.hosts[:3])
+        for host in cluster.hosts[:3]:  # All at once may outlast a request's time on a busy machine.
+            host.engine.import_image(image, IMAGE)
         self._cluster = cluster
         self.hosts = cluster.start_agents(3)
 
