@@ -23,7 +23,7 @@ from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, pa
 
 _FILES_MAX: Final = 512
 _DEPTH_MAX: Final = 32
-_RESOURCES: Final = ("services", "volumes", "networks", "secrets", "configs")
+_RESOURCES: Final[Sequence[str]] = ("services", "volumes", "networks", "secrets", "configs")
 _REMOTE: Final = re.compile(r"[a-z]+://|git@")
 _OF_PATHS: Final = ("file", "env_file", "label_file", "path", "build", "context")
 
