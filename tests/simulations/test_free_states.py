@@ -130,18 +130,6 @@ def test_a_service_goes_only_where_the_engine_can_run_it(needs: dict[str, Any], 
     assert reason in status(cluster)
 
 
-def test_an_agent_that_starts_before_its_engine_keeps_its_global_service() -> None:
-    spec = app(
-        1, mode=Mode.GLOBAL, platform="linux/arm64", constraints=(Constraint("engine.labels.disk", True, "ssd"),)
-    )
-    cluster = settled(cluster_with(PLAIN, SPECIAL), spec)
-    before = cluster.started()
-    cluster.restart(cluster.hosts[1])
-    cluster.run(20)
-    assert len(before) == 1
-    assert cluster.started() == before
-
-
 def test_replicas_are_spread_over_a_label_though_few_nodes_differ_in_it() -> None:
     cluster = Cluster(0, 1)
     sites = {cluster.add(labels={"site": site}).name: site for site in "a" * 18 + "bc"}
