@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator
 
 from tests.engines.hosts import cluster
-from tests.engines.orders import COMPOSE_FILE, Orders
+from tests.engines.orders import COMPOSE_FILE, PATIENCE_S, Orders
+from tests.engines.releases import PRESENT
 
 
 def scenes() -> Iterator[str]:
@@ -28,9 +30,9 @@ def scenes() -> Iterator[str]:
 
 def _gary(orders: Orders, *words: str) -> str:
     host = orders.live[0]
-    done = host.agent.run(*words)
-    assert done.exit_code == 0, done.talk
-    text = f"{host}$ gary {' '.join(words)}\n{done.talk}{done.output}".replace(f"{COMPOSE_FILE.parent}/", "")
+    command = shlex.join(PRESENT.command("--socket", str(host.agent.directory / "agent.sock"), *words))
+    seen = host.machine.run(["sh", "-c", f"PYTHONUNBUFFERED=1 {command} 2>&1"], timeout_s=PATIENCE_S)
+    text = f"{host}$ gary {' '.join(words)}\n{seen}".replace(f"{COMPOSE_FILE.parent}/", "")
     return re.sub(r" +$", "", text, flags=re.MULTILINE).rstrip()
 
 
