@@ -45,6 +45,7 @@ from gary.spec.model import (
     Update,
 )
 from gary.spec.networks import needs_network, shared_network
+from gary.spec.pins import Origin, Pin, Variant
 from gary.spec.restarts import restarted, with_restarts_of
 from gary.spec.templates import on_host
 
@@ -71,7 +72,9 @@ __all__ = [
     "MountType",
     "Network",
     "Order",
+    "Origin",
     "Partition",
+    "Pin",
     "Port",
     "PullPolicy",
     "Resources",
@@ -83,6 +86,7 @@ __all__ = [
     "SpecError",
     "Ulimit",
     "Update",
+    "Variant",
     "changes",
     "decode",
     "encode",

@@ -1,0 +1,1 @@
+"""Images and other content on this host, and their way between hosts."""

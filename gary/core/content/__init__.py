@@ -1,0 +1,1 @@
+"""Which images and other content this node needs, and from whom it gets them."""

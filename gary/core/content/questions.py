@@ -1,0 +1,87 @@
+"""What the core asks its driver about images and other content. Each may take minutes, or stay ``Unanswered``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from gary.content.base import Content, Image, Login, Source, Ticket
+from gary.core.questions import Question
+from gary.identity import DeploymentId
+from gary.spec import Pin
+
+
+@dataclass(frozen=True, slots=True)
+class LookAtImage(Question[Pin | None]):
+    """What does this name mean in this host's engine? It has a digest if it came from a registry, and then counts as
+    private: the engine does not know whether others may pull it.
+    """
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class AskRegistry(Question[Pin]):
+    """What does this name mean at its registry? It is asked without ``login`` first, to know whether it is public."""
+
+    name: str
+    login: Login | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Pull(Question[Pin]):
+    """Have the engine pull it by its digest. The answer is its pin, with the id and size of that variant."""
+
+    deployment: DeploymentId
+    image: Image
+    login: Login | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Presence:
+    """``is_loaded``: the engine has it. ``is_stored``: the store has all of it. Either way others can fetch it here.
+
+    ``stored_bytes``: how far a transfer is.
+    """
+
+    is_loaded: bool = False
+    is_stored: bool = False
+    stored_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Find(Question[Presence]):
+    """Is it on this host? Quickly answered."""
+
+    deployment: DeploymentId
+    content: Content
+
+
+@dataclass(frozen=True, slots=True)
+class IssueTicket(Question[Ticket]):
+    """Let somebody fetch these here, also while they are still arriving; or, with ``to_upload``, bring them here."""
+
+    deployment: DeploymentId
+    contents: tuple[Content, ...]
+    to_upload: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Fetch(Question[None]):
+    """Have all of it in the store. What is missing comes from this host's engine, else from ``sources``, the first
+    of which are preferred. ``loads``: have it in the engine, too.
+    """
+
+    deployment: DeploymentId
+    content: Content
+    sources: tuple[Source, ...] = ()
+    loads: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Keep(Question[None]):
+    """Keep this, and let go of all else that Gary has brought here: at once of what belongs to deployments that are
+    not named, transfers and tickets included. None: it is not known what that deployment needs, so all of it stays.
+    """
+
+    needed: Mapping[DeploymentId, tuple[Content, ...] | None]
