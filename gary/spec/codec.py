@@ -12,7 +12,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import fields
+from dataclasses import fields, replace
 from enum import StrEnum
 from functools import lru_cache
 from ipaddress import IPv4Address
@@ -52,6 +52,7 @@ from gary.spec.model import (
     Update,
 )
 from gary.spec.networks import network_faults, parse_subnet
+from gary.spec.pins import UNPINNED, Origin, Pin, Variant
 from gary.spec.platforms import platform
 from gary.spec.readers import (
     Read,
@@ -153,6 +154,26 @@ def from_stored_json(value: object) -> Spec:
     return decode(data)
 
 
+def pin_to_json(pin: Pin) -> dict[str, Any]:
+    """``pin`` as a spec's JSON has it."""
+    return dict(_value_out(pin))
+
+
+def pin_from_json(value: object, path: str = "pin") -> Pin:
+    """Any value gives a pin or ``SpecError``."""
+    pin = _PIN(value, path)
+    if not pin.variants or len({variant.platform for variant in pin.variants}) < len(pin.variants):
+        raise SpecError(f"{path}.variants", "must name at least one platform, and each one once")
+    if not pin.digest and not all(variant.id for variant in pin.variants):
+        raise SpecError(path, "needs a digest, or an id for each variant")
+    return replace(pin, variants=tuple(sorted(pin.variants, key=lambda variant: variant.platform)))
+
+
+def edition(service: Service) -> str:
+    """What stands for the pinned image in the fingerprint."""
+    return service.edition or (UNPINNED if service.pin is None else service.pin.identity)
+
+
 @lru_cache(_FINGERPRINTS_REMEMBERED_MAX)
 def fingerprint(service: Service) -> str:
     """A short hash over all that a container of ``service`` is made of: another hash means that a new one is needed.
@@ -161,6 +182,9 @@ def fingerprint(service: Service) -> str:
     containers stay when their agent is exchanged.
     """
     plain = _service_out(_service_in(service.name, _service_out(service), "service"))
+    plain = {key: value for key, value in plain.items() if key not in ("pin", "edition")}
+    if edition(service) != UNPINNED:
+        plain["edition"] = edition(service)
     plain.update(_unpacked(service.unread))
     packed = _dump({"name": service.name, **{key: plain[key] for key in plain.keys() - NOT_IN_CONTAINER}})
     return hashlib.sha256(packed).hexdigest()[:_FINGERPRINT_CHARACTERS]
@@ -231,6 +255,8 @@ _REQUIRED: Final[Mapping[type, frozenset[str]]] = {
     Ulimit: frozenset({"name", "soft", "hard"}),
     Device: frozenset({"source", "target"}),
     Network: frozenset({"name"}),
+    Pin: frozenset({"origin", "variants"}),
+    Variant: frozenset({"platform"}),
 }
 _PROTOTYPES: Final[Mapping[type, Any]] = {
     Port: Port(0),
@@ -246,6 +272,8 @@ _PROTOTYPES: Final[Mapping[type, Any]] = {
     Resources: Resources(),
     Update: Update(),
     Hook: Hook(()),
+    Pin: Pin(Origin.LOCAL, ()),
+    Variant: Variant(""),
     DeviceRequest: DeviceRequest(),
 }
 
@@ -416,6 +444,16 @@ _DEVICE_REQUEST = instance_of(
         }
     ),
 )
+_DIGEST = matching(limits.DIGEST, "a digest: sha256, a colon and 64 hexadecimal digits")
+_VARIANT = instance_of(
+    Variant, Record({"platform": _FILLED, "id": _DIGEST, "size_bytes": _BYTES}, required=("platform",))
+)
+_PIN = instance_of(
+    Pin,
+    Record(
+        {"origin": one_of(Origin), "variants": list_of(_VARIANT), "digest": _DIGEST}, required=("origin", "variants")
+    ),
+)
 _HOOK = instance_of(
     Hook,
     Record(
@@ -529,6 +567,8 @@ _SERVICE = Record(
         "pull_policy": one_of(PullPolicy),
         "post_start": list_of(_hook),
         "pre_stop": list_of(_hook),
+        "pin": pin_from_json,
+        "edition": _WORD,
     }
 )
 

@@ -59,6 +59,8 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "pull_policy": (2, "pull_policy"),
     "post_start": (2, "post_start"),
     "pre_stop": (2, "pre_stop"),
+    "pin": (2, "pin"),
+    "edition": (2, "edition"),
 }
 """The format since which a service has a field, and the field's name in Compose files; all others are of the first."""
 _NETWORKS_SINCE: Final = 2

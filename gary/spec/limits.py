@@ -40,6 +40,7 @@ HOST_NAME_RULE: Final = "a name of a host: 1 to 253 letters, digits, '_', '-' an
 PROTOCOLS: Final = ("tcp", "udp", "sctp")
 NETWORK_MODES: Final = ("bridge", "host", "none")
 PORT_RANGE: Final = re.compile(r"[0-9]{1,5}-[0-9]{1,5}")
+DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
 MAC_ADDRESS: Final = re.compile(r"[0-9a-f]{2}(?::[0-9a-f]{2}){5}")
 PROPAGATIONS: Final = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
 SELINUX_MODES: Final = ("z", "Z")

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from gary.spec.limits import RESILIENCE_DEFAULT
+from gary.spec.pins import Pin
 
 Unread = tuple[tuple[str, bytes], ...]
 """Entries that this Gary cannot read, because a later one wrote them: sorted pairs of key and packed value.
@@ -277,6 +278,8 @@ class Service:
     ``rollback``: how an update is taken back; None: not said. ``is_job``: its containers run to their end.
     ``platform``: as ``linux/arm64``. ``spread``: attributes of nodes over whose values its replicas are spread.
     ``settings``: those of ``gary.spec.settings``, sorted. ``hostname`` may hold ``gary.spec.templates``.
+    ``pin``: what ``image`` meant when it was deployed. ``edition``: what stands for that image in the fingerprint, if
+    its containers are older than the pin: the identity of a former pin of the same image, or ``UNPINNED``.
     """
 
     name: str
@@ -356,6 +359,8 @@ class Service:
     pull_policy: PullPolicy = PullPolicy.UNSAID
     post_start: tuple[Hook, ...] = ()
     pre_stop: tuple[Hook, ...] = ()
+    pin: Pin | None = None
+    edition: str = ""
     unread: Unread = ()
 
     @property

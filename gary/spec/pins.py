@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import Final
+
+UNPINNED: Final = "unpinned"
+"""The edition of containers that were made without a pin."""
+_SHORT_CHARACTERS: Final = 12
 
 
 class Origin(StrEnum):
@@ -34,3 +40,10 @@ class Pin:
     origin: Origin
     variants: tuple[Variant, ...]
     digest: str = ""
+
+    @property
+    def identity(self) -> str:
+        """Short, as engines show it: of the registry's digest, else of the configuration, else of several together."""
+        ids = [self.digest] if self.digest else [variant.id for variant in self.variants]
+        whole = ids[0].partition(":")[2] if len(ids) == 1 else hashlib.sha256(" ".join(ids).encode()).hexdigest()
+        return whole[:_SHORT_CHARACTERS]
