@@ -15,3 +15,5 @@ READS: Final = 2
 """The latest that this Gary reads."""
 OLDER: Final = "0.1"
 """The latest Gary that does not read it."""
+PINS: Final = 2
+"""The first in which services have pins and a ``pull_policy``."""

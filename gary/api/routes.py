@@ -80,6 +80,12 @@ def _object(value: object) -> dict[str, object]:
     return value
 
 
+def _list(value: object) -> list[object]:
+    if not isinstance(value, list):
+        raise ValueError("a list")
+    return value
+
+
 def _replicas(value: object) -> dict[str, int]:
     if not isinstance(value, dict) or not value:
         raise ValueError("an object of services and their numbers of replicas")
@@ -120,6 +126,21 @@ ROUTES = (
             Field("no_way_back", _flag, False),
             Field("operator", _text(255), None),
         ),
+    ),
+    Route(
+        "POST",
+        "/v1/resolve",
+        "resolve",
+        body=(
+            Field("spec", _object),
+            Field("dry_run", _flag, False),
+            Field("replace", _flag, False),
+            Field("logins", _object, None),
+            Field("at_hand", _object, None),
+            Field("built", _list, None),
+            Field("blobs", _list, None),
+        ),
+        streams=True,
     ),
     Route("GET", "/v1/deployments/{app}", "status", query=(Field("brief", _flag, False),)),
     Route("DELETE", "/v1/deployments/{app}", "remove"),

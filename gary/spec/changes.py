@@ -24,6 +24,7 @@ from gary.spec.model import (
     SpecError,
     Ulimit,
 )
+from gary.spec.pins import Pin
 from gary.spec.restarts import is_restart
 
 
@@ -89,7 +90,7 @@ def _change(name: str, old: Service | None, new: Service | None) -> Change:
 
 def _entries(value: Spec | Service) -> dict[str, Any]:
     """What is said under each key; what cannot be read stays packed."""
-    apart = ("name", "services", "unread")
+    apart = ("name", "services", "unread", "edition")
     read = {field.name: getattr(value, field.name) for field in fields(value) if field.name not in apart}
     return read | dict(value.unread)
 
@@ -187,6 +188,8 @@ def _difference(field: str, old: Any, new: Any) -> str:
     title = _TITLES.get(field, field)
     if field in _UNQUOTED or isinstance(old, bytes) or isinstance(new, bytes):
         return f"{title} {'added' if old is None else 'removed' if new is None else 'changed'}"
+    if field == "pin":
+        return _pin_difference(old, new)
     if field in ("environment", "labels", "log_options", "service_labels", "sysctls", "settings"):
         return f"{title} {_names_difference(dict(old), dict(new))}"
     if field == "resources":
@@ -194,6 +197,14 @@ def _difference(field: str, old: Any, new: Any) -> str:
     if isinstance(old, tuple):
         return f"{title} {_items_difference(old, new)}"
     return f"{title} {_word(old)} -> {_word(new)}"
+
+
+def _pin_difference(old: Pin | None, new: Pin | None) -> str:
+    if new is None:
+        return "image no longer pinned"
+    if old is None or old.identity == new.identity:
+        return f"image pinned to {new.identity}"
+    return f"pinned image {old.identity} -> {new.identity}"
 
 
 def _names_difference(old: Mapping[str, str], new: Mapping[str, str]) -> str:

@@ -271,7 +271,7 @@ class Service:
     ``network_mode`` is ``none`` then.
     ``extra_hosts``: as engines take them, ``name:address``. ``dns``: name servers for what Gary does not know.
     ``log_driver``, ``engine_runtime``, ``pid_mode`` and ``ipc_mode``: words of the engine; empty: its default.
-    ``replaced_with``: the fingerprints of the services whose updates replace its containers, too.
+    ``replaced_with``: the fingerprints of the services whose updates replace its containers, too; and their editions.
     ``service_labels``: of the service; its containers do not have them.
     ``shm_size_bytes``: of ``/dev/shm``; 0: the engine's default. ``share_data``: all replicas use the same volumes, and
     so run on one node. ``same_everywhere``: the sources of mounts that every node has alike, such as network storage.

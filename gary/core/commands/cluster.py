@@ -40,7 +40,8 @@ class ClusterCommands:
     def version(self, command: Command) -> None:
         settings = self._node.settings
         node = {"node": self._node.node, "name": settings.name, "cluster": self._node.swim.cluster.hex()}
-        command.responder.end({"version": settings.version, "protocol": PROTOCOL, **node})
+        own = {} if command.asker else {"settled": self._node.upgrade.settled}
+        command.responder.end({"version": settings.version, "protocol": PROTOCOL, **node, **own})
 
     def nodes(self, command: Command) -> None:
         names = self._node.cluster.display_name

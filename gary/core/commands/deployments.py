@@ -11,7 +11,6 @@ from gary.core.commands import forecast, networks, updates, views
 from gary.core.commands.checks import check_not_expelled
 from gary.core.commands.command import Command, Json
 from gary.core.commands.data import notes_on
-from gary.core.commands.followers import with_followers
 from gary.core.commands.lookup import DeploymentLookup
 from gary.core.commands.names import listed
 from gary.core.commands.node import CommandedNode
@@ -27,12 +26,14 @@ from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_of
 from gary.spec import Mode, Spec, SpecError
+from gary.spec.pinning import with_followers, with_pins_of
 
 DURABLE_WAIT_S = 20.0
 MEMBERS_MAX = 128
 INSTANCE_SIZE_BYTES = 16
 """Enough that nobody guesses one: whoever knows it has seen the document."""
 MARK_SIZE_BYTES = 6
+_PINS = "the pins of its images"
 
 
 class DeploymentCommands:
@@ -44,35 +45,22 @@ class DeploymentCommands:
 
     def deploy(self, command: Command) -> None:
         """A deploy that was given at this node's own socket."""
-        here, spec = self._node, self._spec(command)
-        id = here.enrolment.id_of(spec.name)
-        deployment = here.deployments.get(id)
-        if deployment is not None and deployment.state.is_removed:
-            message = f"{spec.name!r} is being removed and still stops its containers here"
-            raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment")
+        spec = self._spec(command)
+        deployment = self._lookup.to_deploy(spec.name)
         if deployment is not None:
             self._update(deployment, spec, command)
             return
-        elsewhere = self._lookup.elsewhere(spec.name, id)
-        if elsewhere.code is not ErrorCode.NOT_FOUND:
-            raise elsewhere
-        self._create(id, spec, command)
+        with _refusing_bad_specs(_PINS):
+            spec = with_pins_of((), spec)
+            specs.encode(spec)
+        self._create(self._lookup.id_of(spec.name), spec, command)
 
     def update(self, command: Command, deployment: Deployment) -> None:
         """A deploy that an operator has sent to a member."""
-        spec = self._spec(command)
-        if spec.name != deployment.name:
-            message = f"the order is about {deployment.name!r}, and its spec about {spec.name!r}"
-            raise CommandError(ErrorCode.BAD_REQUEST, message)
-        self._update(deployment, spec, command)
+        self._update(deployment, self._spec(command, deployment), command)
 
-    def _spec(self, command: Command) -> Spec:
-        try:
-            spec = specs.from_json(command.arguments.get("spec"))
-        except SpecError as error:
-            raise CommandError(
-                ErrorCode.BAD_REQUEST, f"the spec is refused: {error}", "'gary deploy' checks the file"
-            ) from error
+    def _spec(self, command: Command, deployment: Deployment | None = None) -> Spec:
+        spec = spec_in(command, deployment)
         nodes = len(self._node.cluster.alive)
         if any(service.mode is Mode.GLOBAL for service in spec.services) and nodes > MEMBERS_MAX:
             message = f"a global service would make {nodes} members; a document has at most {MEMBERS_MAX}"
@@ -209,17 +197,12 @@ class DeploymentCommands:
         """A deploy of a name that is there already."""
         old = deployment.state.spec
         assert old is not None
-        if old.is_network or spec.is_network:
-            what = "a network that applications share" if old.is_network else "an application"
-            message = f"the name {spec.name!r} is taken by {what}"
-            hint = "choose another name: 'gary ps' and 'gary network ls' list those in use"
-            raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
-        shared = {service.name for service in old.services} & {service.name for service in spec.services}
-        if not shared and not command.says("replace"):
-            running = ", ".join(service.name for service in old.services)
-            message = f"the name {spec.name!r} is taken by another application (its services: {running})"
-            hint = "choose another with --name; or, if this file is its successor, say --replace"
-            raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
+        check_succession(deployment, spec, command)
+        with _refusing_bad_specs(_PINS):
+            generations = deployment.state.specs
+            latest_first = sorted(generations, key=lambda one: (one.clock, one.node), reverse=True)
+            spec = with_pins_of([old, *(generations[one] for one in latest_first)], spec)
+            specs.encode(spec)
         with _refusing_bad_specs():
             spec = specs.with_restarts_of(old, spec)
             specs.encode(spec)
@@ -290,18 +273,48 @@ class DeploymentCommands:
         deployment.replication.when_durable(change, enough, durable)
 
 
+def spec_in(command: Command, deployment: Deployment | None = None) -> Spec:
+    """``deployment``: the one that an order is about. Raises ``CommandError``."""
+    try:
+        spec = specs.from_json(command.arguments.get("spec"))
+    except SpecError as error:
+        message = f"the spec is refused: {error}"
+        raise CommandError(ErrorCode.BAD_REQUEST, message, "'gary deploy' checks the file") from error
+    if deployment is not None and spec.name != deployment.name:
+        message = f"the order is about {deployment.name!r}, and its spec about {spec.name!r}"
+        raise CommandError(ErrorCode.BAD_REQUEST, message)
+    return spec
+
+
+def check_succession(deployment: Deployment, spec: Spec, command: Command) -> None:
+    """Raises ``CommandError`` if ``spec`` is of something else than what has its name."""
+    old = deployment.state.spec
+    assert old is not None
+    if old.is_network or spec.is_network:
+        what = "a network that applications share" if old.is_network else "an application"
+        message = f"the name {spec.name!r} is taken by {what}"
+        hint = "choose another name: 'gary ps' and 'gary network ls' list those in use"
+        raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
+    shared = {service.name for service in old.services} & {service.name for service in spec.services}
+    if not shared and not command.says("replace"):
+        running = ", ".join(service.name for service in old.services)
+        message = f"the name {spec.name!r} is taken by another application (its services: {running})"
+        hint = "choose another with --name; or, if this file is its successor, say --replace"
+        raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
+
+
 def _has_completed(state: State, promise: Promise) -> bool:
     is_done = promise.reason == COMPLETED and state.is_current(promise)
     return is_done or state.has_completed(promise.slot, promise.node)
 
 
 @contextlib.contextmanager
-def _refusing_bad_specs() -> Iterator[None]:
-    """A spec at its limits has no room for the label of a restart."""
+def _refusing_bad_specs(added: str = "the label of a restart") -> Iterator[None]:
+    """A spec at its limits has no room for what is ``added``."""
     try:
         yield
     except SpecError as error:
-        message = f"with the label of a restart the spec is refused: {error}"
+        message = f"with {added} the spec is refused: {error}"
         raise CommandError(ErrorCode.BAD_REQUEST, message, "nothing was changed") from error
 
 

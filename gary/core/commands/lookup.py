@@ -33,6 +33,17 @@ class DeploymentLookup:
             raise no_such(app)
         return found
 
+    def to_deploy(self, name: str) -> Deployment | None:
+        """What a deploy at this node would update; None: it is new. Raises ``CommandError`` if it can do neither."""
+        id = self.id_of(name)
+        deployment = self._node.deployments.get(id)
+        if deployment is not None and deployment.state.is_removed:
+            message = f"{name!r} is being removed and still stops its containers here"
+            raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment")
+        if deployment is None and (elsewhere := self.elsewhere(name, id)).code is not ErrorCode.NOT_FOUND:
+            raise elsewhere
+        return deployment
+
     def may_be_held(self, id: DeploymentId) -> bool:
         """Whether a live node may hold the deployment unknown to this one: one of the two has just started.
 
@@ -110,7 +121,13 @@ def addressees(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Json]:
     alive.sort(key=here.cluster.reads, reverse=True)
     known = [(node, profile) for node in alive if (profile := here.cluster.profile(node)) is not None]
     return [
-        {"node": node, "key": profile.key.hex(), "epoch": here.cluster.alive[node], "name": profile.name}
+        {
+            "node": node,
+            "key": profile.key.hex(),
+            "epoch": here.cluster.alive[node],
+            "name": profile.name,
+            "reads": profile.reads,
+        }
         for node, profile in known
     ]
 

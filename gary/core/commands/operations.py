@@ -15,10 +15,12 @@ from gary.core.commands.doctor import Doctor
 from gary.core.commands.events import Events
 from gary.core.commands.logs import Logs
 from gary.core.commands.lookup import INTRODUCTIONS_S, DeploymentLookup
+from gary.core.commands.member_engines import ASK_ENGINE, MemberEngines
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.operators import OperatorCommands
 from gary.core.commands.orders import ClusterOperation, DeploymentOperation, OrderedOperations, Orders
 from gary.core.commands.relays import ORDER, Relays
+from gary.core.commands.resolve import ResolveCommands
 from gary.core.commands.status import StatusCommands
 from gary.core.commands.streams import Streams
 from gary.core.commands.trust import TrustCommands
@@ -56,6 +58,8 @@ class Commands:
         volumes = VolumeCommands(here)
         self._lookup = lookup = DeploymentLookup(here)
         deployments = DeploymentCommands(here, lookup)
+        engines = MemberEngines(here)
+        resolve = ResolveCommands(here, lookup, engines)
         operators = OperatorCommands(here)
         self._status = status = StatusCommands(here, lookup)
         self._of_socket: Mapping[str, ClusterOperation] = {
@@ -77,6 +81,7 @@ class Commands:
             "volumes": volumes.volumes,
             "remove_volume": volumes.remove,
             "holders": lookup.holders,
+            "resolve": resolve.resolve,
             "deploy": deployments.deploy,
             "relay": self._relays.relay,
         }
@@ -87,6 +92,7 @@ class Commands:
             "local_events": events.local_events,
         }
         self._of_fellows: Mapping[str, DeploymentOperation] = {
+            ASK_ENGINE: engines.answer,
             "report": status.report,
             "local_logs": logs.local_logs,
         }
@@ -104,6 +110,7 @@ class Commands:
         }
         ordered = {
             **self._of_deployments,
+            "resolve": resolve.ordered,
             "deploy": deployments.update,
             "events": events.of_deployment,
             "hello": operators.hello,

@@ -20,16 +20,19 @@ from typing import TYPE_CHECKING, Any
 
 from gary.core.batches import BATCHES, unpacked
 from gary.errors import CommandError, ErrorCode, error_in
+from gary.formats import FIRST, PINS
 from gary.identity import NodeId, pseudonym
 
 if TYPE_CHECKING:
+    from gary.core.trust.cargo import Cargo
     from gary.core.trust.envelope import Entropy
     from gary.core.trust.keys import KeyPair
 
 HELLO_WAIT_S = 3.0
 ORDER_WAIT_S = 30.0
 DEPLOY = "deploy"
-"""The only operation on a deployment that need not exist yet."""
+RESOLVE = "resolve"
+"""These two are the only operations on a deployment that need not exist yet."""
 CLUSTER_ORDERS = ("expel", "rotate", "admit")
 ASKED_OF_THE_NEXT = (ErrorCode.UNAVAILABLE, ErrorCode.NOT_FOUND, ErrorCode.ELSEWHERE)
 """With these errors another node may do better: one that vouches may not have the secret of a new root yet, say."""
@@ -52,6 +55,7 @@ class Holder:
     key: bytes
     boot_epoch: int
     name: str
+    reads: int = FIRST
 
 
 class Operator:
@@ -76,11 +80,15 @@ class Operator:
         return self._load()
 
     @cached_property
+    def _version(self) -> Mapping[str, Any]:
+        (answer,) = self._ask("version", {})
+        return answer
+
+    @cached_property
     def cluster(self) -> bytes:
         """The id of the local agent's cluster."""
-        (answer,) = self._ask("version", {})
         try:
-            return bytes.fromhex(str(answer.get("cluster")))
+            return bytes.fromhex(str(self._version.get("cluster")))
         except ValueError as error:
             message = "the agent does not say which cluster it is in"
             raise CommandError(ErrorCode.INTERNAL, message, "is it older than this command?") from error
@@ -102,6 +110,39 @@ class Operator:
         else:
             yield from self._about_cluster(operation, arguments)
 
+    def platforms(self) -> list[str]:
+        """Those of the live nodes' engines, as ``linux/amd64``. Gary 0.1 tells none."""
+        (answer,) = self._ask("nodes", {})
+        live = (node for node in answer.get("nodes", ()) if node.get("status") in ("alive", "suspect"))
+        return sorted({node["platform"] for node in live if node.get("platform") and "docker" in node["runtimes"]})
+
+    def deploy(self, arguments: Mapping[str, Any], cargo: Cargo) -> Mapping[str, Any]:
+        """Have a member pin the images, upload what it lacks, and deploy there. Raises ``CommandError``.
+
+        ``command`` deploys a spec as it is.
+        """
+        name, spec = _name_in(DEPLOY, arguments), arguments["spec"]
+        app = pseudonym(name, self.cluster)
+        (found,) = self._ask("holders", {"app": app})
+        resolved: Mapping[str, Any] = {}
+        if self._knows_pins(found):
+            for resolved in self._of_deployer(found, RESOLVE, app, name, {**arguments, **cargo.arguments()}):
+                if "progress" in resolved:
+                    cargo.progress(str(resolved["progress"]))
+            spec = _pinned(spec, resolved)
+            cargo.deliver(resolved)
+            same = [one for one in found.get("holders", ()) if one.get("node") == resolved.get("node")]
+            found = {**found, "holders": same} if same else found
+        else:
+            cargo.check_can_stay()
+        spec, notes = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
+        *_, answer = self._of_deployer(found, DEPLOY, app, name, {**arguments, "spec": spec})
+        return {**answer, "notes": [*answer.get("notes", ()), *resolved.get("notes", ()), *notes]}
+
+    def _knows_pins(self, found: Mapping[str, Any]) -> bool:
+        """Whether the upgrade from Gary 0.1 has ended, and none who may take the deploy has that still."""
+        return _format(self._version.get("settled")) >= PINS and all(one.reads >= PINS for one in _holders(found))
+
     def _about_cluster(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         """The local agent answers; or it names nodes that vouch for the cluster, and one of them does."""
         try:
@@ -118,7 +159,8 @@ class Operator:
         app = pseudonym(name, self.cluster)
         if operation == DEPLOY:
             spec, notes = self._with_networks(arguments["spec"], is_planned=bool(arguments.get("dry_run")))
-            for item in self._deploy(app, name, {**arguments, "spec": spec}):
+            (holders,) = self._ask("holders", {"app": app})
+            for item in self._of_deployer(holders, DEPLOY, app, name, {**arguments, "spec": spec}):
                 yield {**item, "notes": [*item.get("notes", ()), *notes]} if notes else item
             return
         try:
@@ -175,17 +217,20 @@ class Operator:
         for _ in self._about_deployment(name, DEPLOY, {"spec": to_json(shared_network(name, is_internal=is_internal))}):
             pass
 
-    def _deploy(self, app: str, name: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-        """The local agent deploys it if it holds the deployment, or if nobody does. Else a holder does.
+    def _of_deployer(
+        self, found: Mapping[str, Any], operation: str, app: str, name: str, arguments: Mapping[str, Any]
+    ) -> Iterator[Mapping[str, Any]]:
+        """The local agent takes this step of a deploy if it holds the deployment, or if nobody does. Else a holder does.
 
-        In that case the local agent does not see the spec.
+        In that case the local agent sees neither the spec nor any login.
         """
-        (found,) = self._ask("holders", {"app": app})
+        if not self._knows_pins(found):
+            arguments = {**arguments, "spec": _for_first_format(arguments["spec"])}
         if found.get("here") is True or not found.get("holders"):
-            yield from self._ask(DEPLOY, {**arguments, "operator": self.credential(name)})
+            yield from self._ask(operation, {**arguments, "operator": self.credential(name)})
             return
         try:
-            yield from self._order(found, DEPLOY, app, name, arguments)
+            yield from self._order(found, operation, app, name, arguments)
         except CommandError as error:
             if error.code is not ErrorCode.NOT_FOUND:
                 raise
@@ -321,6 +366,32 @@ def _name_in(operation: str, arguments: Mapping[str, Any]) -> str:
     return str(spec.get("name") or "") if isinstance(spec, Mapping) else ""
 
 
+def _pinned(spec: Mapping[str, Any], resolved: Mapping[str, Any]) -> Mapping[str, Any]:
+    """``spec`` with what the last item of ``resolve`` adds to its services."""
+    added = resolved.get("services")
+    if not isinstance(added, Mapping):
+        raise CommandError(ErrorCode.UNAVAILABLE, "the answer about the images broke off", "deploy again")
+    return {**spec, "services": {name: {**one, **added.get(name, {})} for name, one in spec["services"].items()}}
+
+
+def _for_first_format(spec: Mapping[str, Any]) -> Mapping[str, Any]:
+    """``spec`` without ``pull_policy: missing``: Gary 0.1 does that, and refuses to be told."""
+
+    def without(service: object) -> object:
+        if not isinstance(service, Mapping):
+            return service
+        return dict(entry for entry in service.items() if entry != ("pull_policy", "missing"))
+
+    services = spec.get("services")
+    if not isinstance(services, Mapping):
+        return spec
+    return {**spec, "services": {name: without(service) for name, service in services.items()}}
+
+
+def _format(said: object) -> int:
+    return said if isinstance(said, int) else FIRST
+
+
 def _holders(found: Mapping[str, Any]) -> list[Holder]:
     """The holders that an agent names. One whose key does not belong to its id is left out."""
     from gary.core.trust.keys import node_id_of
@@ -331,7 +402,7 @@ def _holders(found: Mapping[str, Any]) -> list[Holder]:
             case {"node": str(node), "key": str(key), "epoch": int(boot_epoch), "name": str(name)}:
                 public = _public(key)
                 if node_id_of(public) == node:
-                    holders.append(Holder(node, public, boot_epoch, name))
+                    holders.append(Holder(node, public, boot_epoch, name, _format(one.get("reads"))))
     return holders
 
 

@@ -1,0 +1,220 @@
+"""What the name of an image means for one deploy: a pure decision, which says what it still has to know.
+
+=============  ======================================================================================================
+``build``      What was built.
+unsaid         An image that never came from a registry, as it is. Else what the registry says, else what is there.
+``missing``    What is there. Else what the registry says.
+``never``      What is there.
+``always``     What the registry says, or an error.
+=============  ======================================================================================================
+
+What is there where the command is given goes before what members have. A name that nobody knows gets no pin: hosts that
+are no members cannot be asked, and may have it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+
+from gary.core.abilities import Abilities
+from gary.core.content.needs import variant_for
+from gary.core.questions import Unanswered
+from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId
+from gary.runtime.base import RegistryTrouble
+from gary.spec import Origin, Pin, PullPolicy, Service, Variant
+from gary.spec.pinning import is_same_image
+
+
+@dataclass(frozen=True, slots=True)
+class Wish:
+    """``hosts``: the cluster's engines. ``former``: its pin so far. ``unpinned_at``: who runs it without one."""
+
+    service: Service
+    hosts: tuple[Abilities, ...]
+    former: Pin | None = None
+    unpinned_at: frozenset[NodeId] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class Findings:
+    """What a name means here and there. ``own``: where the command is given. ``can_ask``: a member has an engine that
+    knows of images. ``members`` and ``registry`` are None until they have been asked.
+    """
+
+    own: Pin | None = None
+    is_built: bool = False
+    has_login: bool = False
+    can_ask: bool = True
+    members: Mapping[NodeId, Pin] | None = None
+    registry: Pin | Unanswered | None = None
+
+
+class Unasked(Enum):
+    """Who has to be asked before there is a decision."""
+
+    MEMBERS = auto()
+    REGISTRY = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Meaning:
+    """``source``: where the pin is from, in words. ``pulls``: the platforms for which a member has to pull it.
+
+    ``has_moved``: containers that run without a pin are of another image.
+    """
+
+    pin: Pin | None
+    source: str = ""
+    notes: tuple[str, ...] = ()
+    pulls: tuple[str, ...] = ()
+    has_moved: bool = False
+
+
+def meaning(wish: Wish, found: Findings) -> Meaning | Unasked:
+    """Raises ``CommandError`` if nothing may be deployed."""
+    chosen = _choice(wish, found)
+    if isinstance(chosen, Unasked) or chosen.pin is None:
+        return chosen
+    pin, name = chosen.pin, wish.service.image
+    if not _runs(wish, pin) and pin != wish.former:
+        raise _other_platform(wish, pin)
+    if wish.former is not None and _adds_nothing(pin, wish.former, is_confirmed=isinstance(found.registry, Pin)):
+        pin = wish.former
+    if wish.unpinned_at and found.members is None:
+        return Unasked.MEMBERS
+    running = (one for node, one in (found.members or {}).items() if node in wish.unpinned_at)
+    has_moved = bool(wish.unpinned_at) and (found.is_built or any(is_same_image(one, pin) is False for one in running))
+    left_out = (f"there is no {name} for {platform}: such hosts decline it" for platform in _lacking(wish, pin))
+    return replace(chosen, pin=pin, notes=(*chosen.notes, *left_out), has_moved=has_moved)
+
+
+def registry_error(name: str, reason: str) -> CommandError:
+    """``reason``: what the engine said, with the cure."""
+    is_away = RegistryTrouble.of(reason) in (None, RegistryTrouble.OUT_OF_REACH)
+    code = ErrorCode.UNAVAILABLE if is_away else ErrorCode.REFUSED
+    return CommandError(code, reason if name in reason else f"{name}: {reason}", "nothing was deployed")
+
+
+def _choice(wish: Wish, found: Findings) -> Meaning | Unasked:
+    policy, name = wish.service.pull_policy, wish.service.image
+    if found.is_built:
+        return Meaning(found.own, "as it was built")
+    if not found.can_ask:
+        return _without_engine(wish, found)
+    if policy is PullPolicy.ALWAYS:
+        return _by_registry(wish, found, None)
+    there = _what_is_there(wish, found)
+    if isinstance(there, Unasked):
+        return there
+    if there is None:
+        if policy is PullPolicy.NEVER:
+            return _unknown(wish, found, "pull_policy is never")
+        return _by_registry(wish, found, None)
+    is_final = policy is PullPolicy.MISSING or ("@" in name and there == wish.former)
+    if policy is PullPolicy.NEVER or there.origin is Origin.LOCAL or (is_final and not _lacking(wish, there)):
+        return Meaning(there, "which is there already")
+    return _by_registry(wish, found, there)
+
+
+def _what_is_there(wish: Wish, found: Findings) -> Pin | Unasked | None:
+    own, former = found.own, wish.former
+    if former is not None and former.origin is not Origin.LOCAL:
+        if own is None or is_same_image(own, former) or (own.origin is not Origin.LOCAL and _lacking(wish, own)):
+            return former
+    if own is not None and not _lacking(wish, own):
+        return own
+    if found.members is None:
+        return Unasked.MEMBERS
+    theirs = [pin for _, pin in sorted(found.members.items()) if _runs(wish, pin)]
+    # Where members differ, those are right that have what runs: the outcome must not depend on who is asked.
+    theirs.sort(key=lambda pin: not (former and is_same_image(pin, former)))
+    if own is not None and (_runs(wish, own) or (own.origin is Origin.LOCAL and not theirs)):
+        theirs.insert(0, own)
+    if not theirs:
+        return former
+    alike = (pin for pin in reversed(theirs) if pin.digest == theirs[0].digest)
+    return _with(theirs[0], {variant.platform: variant for pin in alike for variant in pin.variants})
+
+
+def _by_registry(wish: Wish, found: Findings, there: Pin | None) -> Meaning | Unasked:
+    name, said = wish.service.image, found.registry
+    if said is None:
+        return Unasked.REGISTRY
+    if isinstance(said, Pin):
+        return _as_said(wish, found, said)
+    trouble = RegistryTrouble.of(said.reason)
+    is_refused = trouble is RegistryTrouble.LOGIN_REFUSED and found.has_login
+    if is_refused or trouble is RegistryTrouble.NO_PLATFORM or wish.service.pull_policy is PullPolicy.ALWAYS:
+        raise registry_error(name, said.reason)
+    kept = wish.former or there
+    if kept is None:
+        return _unknown(wish, found, said.reason)
+    return Meaning(kept, notes=(f"{name} keeps the image that is there, {kept.identity}: {said.reason}",))
+
+
+def _as_said(wish: Wish, found: Findings, said: Pin) -> Meaning:
+    """A registry tells no ids. They are known where somebody has pulled the same before."""
+    others = (*(found.members or {}).values(), found.own, wish.former, said)
+    known = {one.platform: one for pin in others if pin and pin.digest == said.digest for one in pin.variants if one.id}
+    pin = _with(said, {one.platform: known.get(one.platform, one) for one in said.variants})
+    if pin.origin is Origin.PUBLIC:
+        return Meaning(pin, "at its registry")
+    used = {one.platform: one for one in _variants(wish, pin).values() if one}
+    return Meaning(_with(pin, used) if used else pin, "at its registry", pulls=tuple(sorted(used)))
+
+
+def _without_engine(wish: Wish, found: Findings) -> Meaning:
+    """What hosts cannot pull for themselves is taken from the user's engine."""
+    name, own = wish.service.image, found.own
+    is_needed = own is not None and (own.origin is Origin.LOCAL or found.has_login) and _runs(wish, own)
+    if is_needed and wish.hosts and wish.service.pull_policy is not PullPolicy.ALWAYS:
+        return Meaning(own, "in your engine")
+    if wish.former is not None:
+        note = f"{name} keeps the image that is there, {wish.former.identity}: no member's engine answers"
+        return Meaning(wish.former, notes=(note,))
+    note = f"no member has an engine to pull {name} with your login: if it is private, deploy again once one has"
+    return Meaning(None, notes=(note,) if found.has_login else ())
+
+
+def _unknown(wish: Wish, found: Findings, reason: str) -> Meaning:
+    if found.own is not None and wish.service.pull_policy is PullPolicy.NEVER:
+        raise _other_platform(wish, found.own)
+    return Meaning(None, notes=(f"no member has {wish.service.image}, so each host looks for it by itself: {reason}",))
+
+
+def _adds_nothing(pin: Pin, former: Pin, *, is_confirmed: bool) -> bool:
+    """Engines differ in the sizes that they tell, and only a registry knows where an image can be had."""
+    if is_confirmed and (pin.origin, pin.digest) != (former.origin, former.digest):
+        return False
+    platforms = {variant.platform for variant in former.variants}
+    return bool(is_same_image(pin, former)) and all(variant.platform in platforms for variant in pin.variants)
+
+
+def _with(pin: Pin, variants: Mapping[str, Variant]) -> Pin:
+    return replace(pin, variants=tuple(variants[platform] for platform in sorted(variants)))
+
+
+def _variants(wish: Wish, pin: Pin) -> dict[Abilities, Variant | None]:
+    """What each kind of host would run. A platform that the file names may be that of a host yet to come."""
+    wanted = wish.service.platform
+    hosts = ([host for host in wish.hosts if host.runs(wanted)] or [Abilities(wanted)]) if wanted else wish.hosts
+    return {host: variant_for(pin, wanted, host) for host in hosts}
+
+
+def _lacking(wish: Wish, pin: Pin) -> list[str]:
+    return sorted({wish.service.platform or host.platform for host, one in _variants(wish, pin).items() if not one})
+
+
+def _runs(wish: Wish, pin: Pin) -> bool:
+    variants = _variants(wish, pin)
+    return not variants or any(variants.values())
+
+
+def _other_platform(wish: Wish, pin: Pin) -> CommandError:
+    has, wanted = ", ".join(variant.platform for variant in pin.variants), " or ".join(_lacking(wish, pin))
+    who = f"{wish.service.name} asks for" if wish.service.platform else "the cluster runs"
+    message = f"the image {wish.service.image} is for {has}, and {who} {wanted}"
+    return CommandError(ErrorCode.REFUSED, message, f"build or choose one for {wanted}; nothing was deployed")
