@@ -79,6 +79,11 @@ class Agent:
         return self._machine.outside(self.directory / "agent.sock")
 
     @property
+    def docker_environment(self) -> dict[str, str]:
+        """What somebody who types on this host has: its engine, and logins of their own."""
+        return {"DOCKER_HOST": self._engine.url, "DOCKER_CONFIG": str(self.directory.with_name("docker"))}
+
+    @property
     def runs(self) -> bool:
         return self._process is not None and self._process.exit_code is None and self._process.pid is not None
 
@@ -164,7 +169,7 @@ class Agent:
 
     def run(self, *command: str, timeout_s: float = CLI_TIMEOUT_S) -> CommandResult:
         """Run ``gary command`` on the agent's machine, whatever its exit code."""
-        environment = {"GARY_SOCKET": str(self.directory / "agent.sock"), "NO_COLOR": "1"}
+        environment = {"GARY_SOCKET": str(self.directory / "agent.sock"), "NO_COLOR": "1", **self.docker_environment}
         entering = self._machine.entering(self._release.command(*command), environment)
         done = subprocess.run(
             entering, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=timeout_s, check=False

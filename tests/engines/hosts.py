@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-from tests.engines.agents import Agent, AgentError
+from tests.engines.agents import CLI_TIMEOUT_S, Agent, AgentError
 from tests.engines.engines import MACHINE_SETUP, Engine, EngineError, RunningContainer, image_archive
-from tests.engines.namespaces import Machine, Switch, address, workspace
+from tests.engines.namespaces import Machine, Switch, address, run, workspace
 from tests.engines.releases import PRESENT, Release
 
 POLL_INTERVAL_S = 0.05
@@ -97,6 +97,26 @@ class Host:
         """Take back ``lose_all_from``."""
         self.machine.run(["iptables", "-F", "INPUT"])
 
+    @contextlib.contextmanager
+    def sending_at(self, rate: str) -> Iterator[None]:
+        """Its link carries no more than that away from it, such as ``100mbit``."""
+        root = ["dev", "eth0", "root"]
+        self.machine.run(["tc", "qdisc", "add", *root, "tbf", "rate", rate, "burst", "256k", "latency", "20ms"])
+        try:
+            yield
+        finally:
+            if self.is_on:
+                self.machine.run(["tc", "qdisc", "delete", *root])
+
+    def bytes_carried(self) -> int:
+        """By its link, both ways."""
+        return self._switch.bytes_carried([self.number])[self.number]
+
+    def docker(self, *command: str, stdin: str = "") -> str:
+        """What Docker's own command line prints on this host. Raises ``CommandError``."""
+        entering = self.machine.entering(["docker", *command], self.agent.docker_environment)
+        return run(entering, stdin=stdin, timeout_s=CLI_TIMEOUT_S)
+
     def running(self, deployment: str = "") -> list[RunningContainer]:
         """Its running containers that Gary started; none when its engine is away. ``deployment``: the opaque id."""
         if not self.is_on or not self.engine.answers():
@@ -159,6 +179,7 @@ class Cluster:
             host.lose_nothing()
             host.agent.wipe()
             host.agent.log.unlink(missing_ok=True)
+            Path(host.agent.docker_environment["DOCKER_CONFIG"], "config.json").unlink(missing_ok=True)
             host.engine.remove_everything()
             host.machine.run(["sh", "-c", _REMOVE_ROUTERS])
 
