@@ -120,7 +120,7 @@ class Advertising:
             free_containers=self._settings.containers_max - count,
             ports=frozenset(ports),
             accepting=not self.is_draining,
-            abilities=self._abilities(),
+            abilities=self.abilities(),
             policy=self._settings.policy,
         )
 
@@ -129,13 +129,13 @@ class Advertising:
         runtimes, policy = tuple(self._engines.answering()), self._settings.policy
         needed, room = (
             requirement(service),
-            Room(self._node, runtimes=runtimes, abilities=self._abilities(), policy=policy),
+            Room(self._node, runtimes=runtimes, abilities=self.abilities(), policy=policy),
         )
         if not supports(needed.runtime, room):
             return policy.objection(needed.use) or ""  # What its engine can do is known when that answers.
         return objection(needed, room) or ""
 
-    def _abilities(self) -> Abilities:
+    def abilities(self) -> Abilities:
         engine = self._engines.principal()
         if engine is not self._engine:
             self._engine = engine

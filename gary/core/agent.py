@@ -93,6 +93,8 @@ class Agent:
             here.restore(id, stored, pending_deploy_in(self._stored.records[Table.DEPLOYMENT].get(id, b"")))
         for what in self._stored.set_aside:
             here.events.tell("storage", f"{what} could not be read, and was set aside")
+        is_whole = not self._stored.set_aside and len(here.deployments) == len(self._stored.documents)
+        here.supply.start(has_lost_documents=not is_whole)
         here.trust.start()
         here.write_upgrade()
         if not here.silence.reason:
@@ -241,6 +243,8 @@ class Agent:
                 deployment.created(ended.slot, error, now)
             else:
                 deployment.operated(ended.slot, container, error, now)
+        elif ended is not None:
+            here.supply.look_soon(ended.deployment)
         here.orphans.look_soon()
         return self._finish()
 

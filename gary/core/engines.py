@@ -177,6 +177,10 @@ class Engines:
         answering = [name for name in present if self._engines[name].away_since is None]
         return next(iter([*answering, *present]), None)
 
+    def deployments(self) -> list[DeploymentId]:
+        """Those of which containers were last seen here."""
+        return sorted({c.labels.deployment for engine in self._engines.values() for c in engine.containers})
+
     def answering(self) -> list[str]:
         return [name for name, engine in self._engines.items() if engine.away_since is None]
 

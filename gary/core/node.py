@@ -19,6 +19,7 @@ from gary.core.boot import EPOCH_RAISED_MAX, Boot
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster, NodeChange
 from gary.core.commands.operations import Commands
+from gary.core.content.supply import Supply
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document
 from gary.core.deployments.facts import MAPS
@@ -176,6 +177,7 @@ class Node:
             self.deployments,
             self.emit,
         )
+        self.supply = Supply(self)
         self.commands = Commands(self)
         self.inbox = Inbox(self)
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
@@ -449,6 +451,7 @@ class Node:
 
     def _drop(self, deployment: DeploymentId, *writes: Write) -> None:
         dropped = self.deployments.pop(deployment)
+        self.supply.drop(deployment)
         waiting = [] if dropped.pending_deploy is None else [records.drop_waiting(deployment)]
         data = self.retained_data.remember(deployment, self._homes_to_remember(dropped.state))
         self.persist([DropDocument(deployment), *waiting, *data, *writes])
@@ -480,6 +483,8 @@ class Node:
         self._touched.update(dict.fromkeys(self.deployments))
 
     def evaluate_touched(self) -> None:
+        if not self._touched:
+            self.supply.consider()
         while self._touched:
             id = next(iter(self._touched))
             deployment = self.deployments.get(id)
@@ -488,6 +493,7 @@ class Node:
                 deployment.evaluate(self.clock.now)
             if not self._touched:
                 self.shared_networks.consider()
+                self.supply.consider()
         self.networks.consider()
 
     def members_changed(self, node: NodeId, change: NodeChange) -> None:

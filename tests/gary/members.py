@@ -100,6 +100,7 @@ class Member:
         self.advertising, self.upgrade = _Advertising(self), _Upgrade(self)
         self.retained_data = RetainedData({})
         self.networks = _Networks(self)
+        self.supply = _Supply()
         self.enrolment = SimpleNamespace(former=self.former)
         self.deployment = Deployment(ID, self.blank_document(), self, self.now, is_restored=False)
 
@@ -248,6 +249,25 @@ class _Cluster(_Role):
 
     def display_name(self, node: NodeId) -> str:
         return node[-2:]
+
+
+class _Supply:
+    """Nothing is ever missing."""
+
+    def lack(self, deployment: DeploymentId, service: Service) -> None:
+        return None
+
+    def check(self, deployment: DeploymentId, service: Service) -> bool:
+        return True
+
+    def hand_over(self, deployment: DeploymentId) -> bool:
+        return True
+
+    def stay(self, deployment: DeploymentId) -> None:
+        pass
+
+    def look_soon(self, deployment: DeploymentId) -> None:
+        pass
 
 
 class _Networks(_Role):

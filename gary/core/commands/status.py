@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import networks, views
+from gary.core.commands import content, networks, views
 from gary.core.commands.command import Command, Json
 from gary.core.commands.lookup import INTRODUCTIONS_S, DeploymentLookup
 from gary.core.commands.node import CommandedNode
@@ -72,6 +72,7 @@ class StatusCommands:
             command.responder.end(
                 {
                     **status,
+                    "images": content.images(state, view, names, reports),
                     "networks": networks.overview(state, self._node.networks.shared(state)),
                     "without_network": networks.hosts_without(state.services.values(), keepers, self._node.cluster),
                     "upgrade_has_ended": self._node.upgrade.settled >= formats.READS,
@@ -142,7 +143,7 @@ class StatusCommands:
         trouble += [views.engine_trouble(runtime) for runtime in here.engines.away() if runtime in used]
         address = here.swim.address.rpartition(":")[0]
         containers = [*here.engines.containers(deployment.id), *here.engines.living(deployment.id)]
-        return views.report(
+        report = views.report(
             state,
             view,
             containers,
@@ -153,6 +154,8 @@ class StatusCommands:
             self._waiting(deployment),
             sizes_of(deployment, here.node, sizes),
         )
+        is_held = deployment.id in here.deployments
+        return {**report, **content.report(here.supply.stock(deployment.id))} if is_held else report
 
     def _waiting(self, deployment: Deployment) -> Json | None:
         waiting = deployment.pending_deploy

@@ -32,7 +32,7 @@ from gary.core.deployments.reconciler import Slate
 from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
-from gary.spec import DEFAULT_NETWORK
+from gary.spec import DEFAULT_NETWORK, Pin
 
 Naming = Callable[[NodeId], str]
 KEPT, NOT_KEPT, UNKNOWN = "kept", "not kept", "unknown"
@@ -133,6 +133,7 @@ _REPORT: Json = {
     "address": str,
     "trouble": str,
     "sizes": {...: int},
+    "content": {...: {"held": bool, "stored_bytes": int, "reason": str}},
 }
 """The fields of a report that are read, with their types. ``...`` stands for any key."""
 
@@ -295,6 +296,7 @@ def status(
                 "healthy": healthy[service.name],
                 "updated": updated[service.name],
                 "image": service.image,
+                "pin": None if service.pin is None else _pin(service.pin),
                 "runtime": service.runtime.value,
                 "labels": dict(service.service_labels),
             }
@@ -331,6 +333,11 @@ def status(
         "resilience": {"wanted": resilience(state, view), "have": len(live_members(state, view))},
         **network(state, view, names),
     }
+
+
+def _pin(pin: Pin) -> Json:
+    variants = [{"platform": one.platform, "id": one.id, "size_bytes": one.size_bytes} for one in pin.variants]
+    return {"origin": pin.origin.value, "digest": pin.digest, "variants": variants}
 
 
 def _role(state: State, node: NodeId) -> str:

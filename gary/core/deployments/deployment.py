@@ -347,6 +347,7 @@ class Deployment:
         self._look_at = wake_up.at
         self._set_alarm(min(self._look_at, compare_at), now)
         self._node.networks.look_soon()
+        self._node.supply.look_soon(self.id)
 
     def _set_alarm(self, at: float, now: float) -> None:
         at = max(at, now + 0.01)
@@ -596,14 +597,15 @@ class Deployment:
         is_in_use = bool(containers) or self.keeper.is_busy or self.replication.is_awaited or self.pending_deploy
         is_idle = not is_in_use and is_dispensable(self.state, view)
         if not is_idle and not (is_draining and self.is_handed_over(view)):
+            self._node.supply.stay(self.id)
             self._idle_since = None
             return
         if self._idle_since is None:
             self._idle_since = now
-        if is_draining or now - self._idle_since >= IDLE_MEMBER_S:
-            self.leave(now)
-        else:
+        if not is_draining and now - self._idle_since < IDLE_MEMBER_S:
             wake_up.by(self._idle_since + IDLE_MEMBER_S)
+        elif self._node.supply.hand_over(self.id):
+            self.leave(now)
 
     def is_handed_over(self, view: ClusterView | None = None) -> bool:
         """Nothing is kept here, and enough others hold the document."""

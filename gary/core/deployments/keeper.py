@@ -26,7 +26,7 @@ from gary.core.deployments.dependencies import STARTED, awaited, awaited_before_
 from gary.core.deployments.document import Draft
 from gary.core.deployments.homes import HOMES_SINCE, after_others, home_of, places, uses_data
 from gary.core.deployments.monitor import Monitor
-from gary.core.deployments.node import MemberNode
+from gary.core.deployments.node import Lack, MemberNode
 from gary.core.deployments.overlaps import Overlaps, WhenHeard
 from gary.core.deployments.placement import Room, after, per_node_max, refusal, requirement
 from gary.core.deployments.reconciler import (
@@ -424,8 +424,13 @@ class Keeper:
         if unconnected := reason_to_decline(self._id, self._node, state, service, is_bound=True):
             said = PromiseState.STARTING if is_to_start else stated.state
             return replace(stated, state=said, yielding=True, reason=unconnected)
+        lack = self._node.supply.lack(self._id, service) if is_to_start else None
+        if lack is not None and lack.is_in_vain:
+            return replace(stated, state=PromiseState.FAILING, yielding=True, reason=lack.reason)
         if is_to_start and (missing := self._missing(state, view, promise, service)):
             return replace(stated, state=PromiseState.STARTING, reason=missing)
+        if lack is not None:
+            return replace(stated, state=PromiseState.STARTING, reason=lack.reason)
         if stated.state is not PromiseState.STARTING:
             return stated
         has_started = container is not None and container.state is not ContainerState.CREATED
@@ -482,6 +487,8 @@ class Keeper:
             return None
         if unconnected := reason_to_decline(self._id, self._node, state, after, is_bound=True):
             return _UpdateDelay(unconnected, is_local=True)
+        if lack := self._node.supply.lack(self._id, after):
+            return self._delay_for(lack, state, slot)
         successor = self._successors.setdefault((slot, fingerprint), Slate())
         if successor.retry_at_s > now:
             wake_up.by(successor.retry_at_s)
@@ -500,6 +507,15 @@ class Keeper:
             return _UpdateDelay(missing, is_local=not state.failed_at(slot))
         is_created = slot not in self._creating and any(c.labels.fingerprint == fingerprint for c in present)
         return None if is_created else _UpdateDelay()
+
+    def _delay_for(self, lack: Lack, state: State, slot: Slot) -> _UpdateDelay:
+        """If no other host would get the successor's image either, it is the update that has failed."""
+        if not lack.is_in_vain:
+            return _UpdateDelay(note=f"before its update {lack.reason}")
+        is_local = lack.is_local and not state.failed_at(slot)
+        if not is_local:
+            self._monitor.successor_failed(slot, lack.reason)
+        return _UpdateDelay(lack.reason, is_local=is_local)
 
     def _ports_of_others(self, before: Service, after: Service, running: Sequence[Container]) -> set[int]:
         """The TCP ports of this host on which others listen than what runs of ``before``, as far as that is known."""
@@ -620,10 +636,10 @@ class Keeper:
         due = (
             Stop(miswired, "its network has changed") if miswired else self._overlaps.next_operation(slot, present, now)
         )
-        if isinstance(due, Start):
+        if isinstance(due, Start) and self._node.supply.check(self._id, service):
             self._busy.add(slot)
             self._node.engines.start_container(runtime, self._request(state, slot, service, state.effective))
-        elif due is not None:
+        elif isinstance(due, Stop):
             self._perform(state, due)
 
     def _stop_the_miswired(self, state: State, wanted: Mapping[Slot, Wanted], containers: Containers) -> None:
@@ -692,7 +708,7 @@ class Keeper:
         runtime = None if service is None else self._node.engines.runtime_for(service)
         if service is None or runtime is None or self._node.engines.away_since(runtime) is not None:
             return
-        if self._wiring(state, slot, service).missing:
+        if self._wiring(state, slot, service).missing or not self._node.supply.check(self._id, service):
             return
         assert state.effective is not None
         self._creating.add(slot)
@@ -709,7 +725,9 @@ class Keeper:
     def _waits(self, state: State, view: ClusterView, slot: Slot, service: Service) -> bool:
         promise = state.promise(self._node.node, slot)
         assert promise is not None
-        return self._may_belong_elsewhere(state, slot) or bool(self._missing(state, view, promise, service))
+        if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):
+            return True
+        return not self._node.supply.check(self._id, service)
 
     def _wiring(self, state: State, slot: Slot, service: Service) -> Wiring:
         return wiring(self._id, self._node, state, slot, service)

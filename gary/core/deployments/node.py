@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
 from ipaddress import IPv4Network
 from typing import Protocol
 
@@ -23,6 +24,7 @@ from gary.core.mail import Mail
 from gary.core.retained_data import RetainedData
 from gary.core.upgrade import Upgrade
 from gary.identity import DeploymentId, NodeId
+from gary.spec import Service
 
 
 class PrivateNetworks(Protocol):
@@ -51,6 +53,34 @@ class PrivateNetworks(Protocol):
         """A deployment may want other networks than before."""
 
 
+@dataclass(frozen=True, slots=True)
+class Lack:
+    """Some content is not here. ``is_in_vain``: the attempts to get it fail. ``is_local``: another host may get it."""
+
+    reason: str
+    is_in_vain: bool = False
+    is_local: bool = False
+
+
+class ContentSupply(Protocol):
+    """Brings the images that this node's promises need. It has a deployment evaluated when an answer changes."""
+
+    def lack(self, deployment: DeploymentId, service: Service) -> Lack | None:
+        """What is known to be missing for a container of ``service``."""
+
+    def check(self, deployment: DeploymentId, service: Service) -> bool:
+        """Whether all that it needs has just been seen here. If that is a while ago, it is looked for again."""
+
+    def hand_over(self, deployment: DeploymentId) -> bool:
+        """This node would leave the deployment. Returns whether enough others have its content."""
+
+    def stay(self, deployment: DeploymentId) -> None:
+        """This node does not leave it for now."""
+
+    def look_soon(self, deployment: DeploymentId) -> None:
+        """It may need other content than before."""
+
+
 class MemberNode(Protocol):
     """``pace``: how many times as long as in a LAN things take in this cluster's network."""
 
@@ -76,6 +106,9 @@ class MemberNode(Protocol):
 
     @property
     def networks(self) -> PrivateNetworks: ...
+
+    @property
+    def supply(self) -> ContentSupply: ...
 
     def next_number(self) -> int:
         """A number that this process has not used yet."""

@@ -31,7 +31,8 @@ NO_NETWORKS = "the host has no private networks"
 class Requirement:
     """What one replica of a service needs of a node. ``ports``: fixed host ports as (port, protocol).
 
-    ``platforms``: the node has to run one of them; none: any will do.
+    ``platforms``: the node has to run one of them; none: any will do. ``image_platforms``: likewise, if it runs the
+    pinned image.
     """
 
     runtime: RuntimeName
@@ -44,6 +45,7 @@ class Requirement:
     gpus: bool = False
     has_image: bool = True
     use: HostUse = field(default_factory=HostUse)
+    image_platforms: frozenset[str] = frozenset()
 
     def shown(self) -> Requirement:
         """What a call shows of it. The caller compares the rest with the offers."""
@@ -108,6 +110,7 @@ def requirement(service: Service) -> Requirement:
         gpus=needs_gpus(service),
         has_image=bool(service.image),
         use=host_use(service),
+        image_platforms=frozenset(() if service.pin is None else (one.platform for one in service.pin.variants)),
     )
 
 
@@ -133,7 +136,14 @@ def objection(needed: Requirement, room: Room) -> str | None:
         needed.runtime is RuntimeName.ANY and prefers_process and RuntimeName.PROCESS in room.runtimes
     )
     declined = room.policy.objection(needed.use, is_process=is_process)
-    return declined or room.abilities.lack(needed.platforms, needed.engine_runtime, gpus=needed.gpus)
+    unable = declined or room.abilities.lack(needed.platforms, needed.engine_runtime, gpus=needed.gpus)
+    return unable or (None if is_process else _foreign_image(needed.image_platforms, room.abilities))
+
+
+def _foreign_image(platforms: Collection[str], abilities: Abilities) -> str | None:
+    if not platforms or not abilities.platform or any(map(abilities.runs, platforms)):
+        return None
+    return f"its platform is {abilities.platform}, and the image is for {' and '.join(sorted(platforms))}"
 
 
 def suits(service: Service, room: Room, *, is_kept: bool) -> bool:

@@ -1,0 +1,110 @@
+"""That as many members as ``resilience`` says have all content that no public registry has.
+
+Who has what is not in the document. A guardian that lacks something counts the copies when the guardians or the content
+have changed, and again until there are enough. So does a member that is about to leave. At rest nobody asks anything.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from gary.core.content.fellows import Fellows, Holding, Holdings
+from gary.core.content.item import PAUSE_S_MAX, PAUSE_S_MIN
+from gary.core.content.needs import Parcel, guardians
+from gary.core.content.node import SuppliedNode
+from gary.core.deployments.assignment import resilience
+from gary.core.deployments.deployment import Deployment
+from gary.identity import NodeId
+
+LEAVING_PAUSE_S_MAX = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Share:
+    """What one member has to do about a parcel: the keys to fetch, and whether to count again."""
+
+    keys: frozenset[str] = frozenset()
+    is_open: bool = False
+
+
+def share(
+    keys: Sequence[str], node: NodeId, ranked: Sequence[NodeId], wanted: int, answers: Mapping[NodeId, Holdings]
+) -> Share:
+    """``ranked``: the guardians. ``answers``: of all who were asked, and of ``node`` itself.
+
+    Who is fetching it anyway comes first, and who fails to is passed over. What nobody has cannot be copied.
+    """
+    existing = [key for key in keys if any(said.get(key) is Holding.HELD for said in answers.values())]
+    stands = {one: {answers.get(one, {}).get(key) for key in existing} for one in ranked}
+    lacking = [one for one in ranked if stands[one] - {Holding.HELD}]
+    short = wanted - (len(ranked) - len(lacking))
+    if short <= 0 or not lacking:
+        untold = (said.get(key) for said in answers.values() for key in keys if key not in existing)
+        return Share(is_open=any(one in (None, Holding.COMING) for one in untold))
+    able = [one for one in lacking if one == node or not stands[one] & {None, Holding.FAILING}]
+    chosen = sorted(able, key=lambda one: Holding.ABSENT in stands[one])[:short]
+    return Share(frozenset(existing if node in chosen else ()), is_open=True)
+
+
+@dataclass(frozen=True, slots=True)
+class _Occasion:
+    """All on which a count depends. ``parcels``: the keys of those that concern this member."""
+
+    parcels: tuple[tuple[str, ...], ...]
+    guardians: tuple[NodeId, ...]
+    wanted: int
+
+
+class Copies:
+    """``to_fetch``: the keys of which this member is to have copies."""
+
+    def __init__(self, here: SuppliedNode, deployment: Deployment) -> None:
+        self.to_fetch: frozenset[str] = frozenset()
+        self._node = here
+        self._deployment = deployment
+        self._own: Holdings = {}
+        self._occasion: _Occasion | None = None
+        self._is_settled = False
+
+    def count_anew(self) -> None:
+        self._occasion = None
+
+    def consider(self, parcels: Sequence[Parcel], own: Holdings, *, is_leaving: bool) -> bool:
+        """Count if there is cause to. Returns whether nothing is left to do for this member."""
+        state, view = self._deployment.state, self._deployment.view()
+        ranked = guardians(state, view) if parcels else ()
+        self._own = own
+        held = {key for key, holding in own.items() if holding is Holding.HELD}
+        if is_leaving:
+            concerning = [tuple(key for key in parcel.keys if key in held) for parcel in parcels]
+            ranked = tuple(node for node in ranked if node != view.node)
+        else:
+            concerning = [parcel.keys for parcel in parcels if view.node in ranked and not held >= set(parcel.keys)]
+        occasion = _Occasion(tuple(filter(None, concerning)), ranked, max(1, resilience(state, view)))
+        if occasion != self._occasion:
+            self._occasion, self._is_settled = occasion, not occasion.parcels
+            if occasion.parcels:
+                self._count(occasion, PAUSE_S_MIN)
+            else:
+                self.to_fetch = frozenset()
+        return self._is_settled
+
+    def _count(self, occasion: _Occasion, pause_s: float) -> None:
+        if occasion is self._occasion:
+            keys = sorted({key for parcel in occasion.parcels for key in parcel})
+            Fellows(self._node, self._deployment).survey(keys, partial(self._heard, occasion, pause_s))
+
+    def _heard(self, occasion: _Occasion, pause_s: float, answers: Mapping[NodeId, Holdings], is_last: bool) -> None:
+        if not is_last or occasion is not self._occasion:
+            return
+        here = self._node
+        everybody = {**answers, here.node: self._own}
+        shares = [share(keys, here.node, occasion.guardians, occasion.wanted, everybody) for keys in occasion.parcels]
+        self.to_fetch = frozenset(key for one in shares for key in one.keys)
+        self._is_settled = not any(one.is_open for one in shares)
+        if not self._is_settled:
+            longest_s = LEAVING_PAUSE_S_MAX if here.advertising.is_draining else PAUSE_S_MAX
+            here.clock.after(pause_s, lambda now: self._count(occasion, min(longest_s, 2 * pause_s)))
+        here.evaluate(self._deployment.id)

@@ -1,0 +1,119 @@
+"""Which content a deployment has, which of it a member needs, and who keeps copies. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from itertools import islice
+
+from gary.content.base import Blob, Content, Image
+from gary.core.abilities import Abilities
+from gary.core.deployments.assignment import is_dispensable, resilience, staying_members
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.state import Stage, State
+from gary.identity import NodeId, rendezvous
+from gary.spec import Service, Spec
+from gary.spec.pins import Origin, Pin, Variant
+
+GUARDIANS_MIN = 8
+
+
+@dataclass(frozen=True, slots=True)
+class Parcel:
+    """What is copied as a whole, such as all variants of an image."""
+
+    name: str
+    origin: Origin
+    contents: tuple[Content, ...]
+
+    @property
+    def keys(self) -> tuple[str, ...]:
+        return tuple(map(key_of, self.contents))
+
+
+def key_of(content: Content) -> str:
+    """By what members name it to each other."""
+    if isinstance(content, Blob):
+        return content.digest
+    id = next((variant.id for variant in content.pin.variants if variant.platform == content.platform), "")
+    return id or f"{content.pin.digest}/{content.platform}"
+
+
+def in_words(content: Content) -> str:
+    return f"the image {content.name}" if isinstance(content, Image) else f"the content {content.digest[:19]}"
+
+
+def parcels_of(spec: Spec) -> tuple[Parcel, ...]:
+    """All that travels with ``spec``."""
+    pinned = dict.fromkeys((service.image, service.pin) for service in spec.services if service.pin is not None)
+    return tuple(
+        Parcel(name, pin.origin, tuple(Image(name, pin, variant.platform) for variant in pin.variants))
+        for name, pin in pinned
+    )
+
+
+def contents_of(spec: Spec) -> tuple[Content, ...]:
+    return contents_in(parcels_of(spec))
+
+
+def contents_in(parcels: Iterable[Parcel]) -> tuple[Content, ...]:
+    return tuple(content for parcel in parcels for content in parcel.contents)
+
+
+def variant_for(pin: Pin, platform: str, abilities: Abilities) -> Variant | None:
+    """What an engine runs of ``pin``: its own platform's before one that it emulates. ``platform``: the service's."""
+    named = [one for one in pin.variants if not platform or Abilities(platform).runs(one.platform)]
+    best, native = platform or abilities.platform, Abilities(abilities.platform)
+    fitting = (one for one in named if not abilities.platform or abilities.runs(one.platform))
+    return max(fitting, key=lambda one: (one.platform == best, native.runs(one.platform), one.platform), default=None)
+
+
+def needed_to_run(service: Service, abilities: Abilities) -> tuple[Content, ...]:
+    """What has to be on a host before a container of ``service`` is created there."""
+    if service.pin is None or (variant := variant_for(service.pin, service.platform, abilities)) is None:
+        return ()
+    return (Image(service.image, service.pin, variant.platform),)
+
+
+def services_to_run(state: State, node: NodeId) -> list[Service]:
+    """What ``node`` has promised, unless that has ended for good, and what is to replace it."""
+    found: list[Service | None] = []
+    for promise in state.promises_of(node):
+        if state.ending(promise) is None:
+            found.append(state.promised(promise))
+        if not state.is_current(promise):
+            found.append(state.service(promise.slot))
+    return [service for service in found if service is not None]
+
+
+def retained(state: State) -> tuple[Parcel, ...]:
+    """Of the generations that are wanted, run or may be gone back to, and of the last one that had other content.
+
+    The latest come first.
+    """
+    latest_first = sorted(state.specs, key=lambda generation: generation.order, reverse=True)
+    present = () if state.spec is None else parcels_of(state.spec)
+    living = (one for one in latest_first if one.instance in state.instances)
+    counting = {
+        state.effective,
+        next((one for one in living if parcels_of(state.specs[one]) != present), None),
+        *(promise.generation for promises in state.standing.values() for promise in promises),
+        *(trial.before for trial in state.last_trials.values() if trial.stage is not Stage.OVER),
+    }
+    return tuple(dict.fromkeys(p for one in latest_first if one in counting for p in parcels_of(state.specs[one])))
+
+
+def is_all_known(state: State) -> bool:
+    """Whether this Gary can tell from the document all that travels with it."""
+    specs = state.specs.values()
+    return bool(specs) and not any(spec.unread or any(one.unread for one in spec.services) for spec in specs)
+
+
+def guardians(state: State, view: ClusterView) -> tuple[NodeId, ...]:
+    """The members among which copies are counted, in the order in which they take one.
+
+    They are few however large the deployment is, and none of them is about to leave.
+    """
+    able = [node for node in staying_members(state, view) if node not in view.behind]
+    lasting = (node for node in rendezvous(state.name, able) if not is_dispensable(state, replace(view, node=node)))
+    return tuple(islice(lasting, max(GUARDIANS_MIN, 2 * resilience(state, view))))

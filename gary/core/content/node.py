@@ -1,0 +1,35 @@
+"""What the supply of content needs of its node. ``gary.core.node.Node`` has it."""
+
+from __future__ import annotations
+
+import random
+from typing import Protocol
+
+from gary.core.advertising import Advertising
+from gary.core.clock import Clock
+from gary.core.cluster import Cluster
+from gary.core.deployments.deployment import Deployment
+from gary.core.engines import Engines
+from gary.core.events import EventLog
+from gary.core.questions import Questions
+from gary.core.requests import Requests
+from gary.identity import DeploymentId, NodeId
+from gossip import Swim
+
+
+class SuppliedNode(Protocol):
+    node: NodeId
+    pace: float
+    rng: random.Random
+    clock: Clock
+    events: EventLog
+    questions: Questions
+    requests: Requests
+    swim: Swim
+    cluster: Cluster
+    engines: Engines
+    advertising: Advertising
+    deployments: dict[DeploymentId, Deployment]
+
+    def evaluate(self, deployment: DeploymentId) -> None:
+        """Let that deployment look at its state anew before the present input ends."""

@@ -1,0 +1,113 @@
+"""The content of one deployment on this member: what its containers need, and the copies that it keeps for others."""
+
+from __future__ import annotations
+
+from gary.content.base import Content, Image
+from gary.core.content.copies import Copies
+from gary.core.content.item import Item, Want
+from gary.core.content.needs import Parcel, contents_in, key_of, needed_to_run, retained, services_to_run
+from gary.core.content.node import SuppliedNode
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.state import State
+from gary.identity import NodeId
+from gary.spec import PullPolicy, RuntimeName, Service
+from gary.spec.pins import Origin
+
+LOOK_S = 50.0
+"""After so long it is looked whether a copy is still here. Somebody may have removed it."""
+
+
+class Stock:
+    """``items``: by key, one for all content that is retained, be it here or not."""
+
+    def __init__(self, here: SuppliedNode, deployment: Deployment) -> None:
+        self.items: dict[str, Item] = {}
+        self._node = here
+        self._deployment = deployment
+        self._copies = Copies(here, deployment)
+        self._parcels: tuple[Parcel, ...] = ()
+        self._state = State()
+        self._company: dict[NodeId, int] = {}
+        """The live holders of the document, with their boot epochs."""
+        self._is_leaving = False
+
+    @property
+    def contents(self) -> tuple[Content, ...]:
+        return contents_in(self._parcels)
+
+    def read(self) -> None:
+        """Take in what the document says now."""
+        before, state = self._state, self._deployment.state
+        if state is before:
+            return
+        self._state, self._parcels = state, self._parcels if state.is_removed else retained(state)
+        contents = {key_of(content): content for content in reversed(self.contents)}
+        for key in [key for key in self.items if key not in contents]:
+            self.items.pop(key).want(None)
+        for key, content in contents.items():
+            if key not in self.items:
+                self.items[key] = Item(self._node, self._deployment, content)
+            self.items[key].content = content
+        if state.effective != before.effective:
+            self._copies.count_anew()
+            for item in self.items.values():
+                item.start_afresh()
+                if item.presence is not None:
+                    item.look()
+
+    def needed_for(self, service: Service) -> list[Item]:
+        """Nothing while the engine does not answer, and nothing for a runtime that sees to its images itself."""
+        engines = self._node.engines
+        is_docker = bool(self.items) and engines.runtime_for(service) == RuntimeName.DOCKER
+        if not is_docker or engines.away_since(RuntimeName.DOCKER) is not None:
+            return []
+        keys = map(key_of, needed_to_run(service, self._node.advertising.abilities()))
+        return [self.items[key] for key in keys if key in self.items]
+
+    def consider(self) -> None:
+        """Have come what is missing."""
+        if self._state.is_removed or not self.items:
+            self.close()
+            return
+        self._consider_copies()
+        wants = dict.fromkeys(self._copies.to_fetch, Want())
+        for service in services_to_run(self._state, self._node.node):
+            for item in self.needed_for(service):
+                may_pull = service.pull_policy != PullPolicy.NEVER
+                wants[key_of(item.content)] = Want(isinstance(item.content, Image), may_pull)
+        for key, item in self.items.items():
+            item.want(wants.get(key))
+
+    def hand_over(self) -> bool:
+        """This member would leave. Returns whether enough others have what it has."""
+        self._is_leaving = True
+        return not self.items or self._consider_copies()
+
+    def stay(self) -> None:
+        self._is_leaving = False
+
+    def close(self) -> None:
+        self._copies.count_anew()
+        for item in self.items.values():
+            item.want(None)
+
+    def _consider_copies(self) -> bool:
+        self._greet_newcomers()
+        parcels = [parcel for parcel in self._parcels if parcel.origin is not Origin.PUBLIC]
+        items = {key: self.items[key] for parcel in parcels for key in parcel.keys}
+        for item in items.values():
+            if self._node.clock.now >= item.seen_at_s + LOOK_S:
+                item.look()
+        if any(item.presence is None for item in items.values()):
+            return False
+        own = {key: item.holding for key, item in items.items()}
+        return self._copies.consider(parcels, own, is_leaving=self._is_leaving)
+
+    def _greet_newcomers(self) -> None:
+        """Who has come, or has come back, may have what nobody had."""
+        alive, before = self._node.cluster.alive, self._company
+        self._company = {node: alive[node] for node in self._state.holders if node in alive}
+        if self._company.items() - before.items():
+            self._copies.count_anew()
+            for item in self.items.values():
+                item.hurry()

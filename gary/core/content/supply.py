@@ -1,0 +1,134 @@
+"""The content of all deployments on this node, and what of it may go. Deployments see it as ``ContentSupply``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from gary.content.base import Content, Image
+from gary.core.content.needs import contents_of, is_all_known, key_of
+from gary.core.content.node import SuppliedNode
+from gary.core.content.questions import Keep
+from gary.core.content.stock import Stock
+from gary.core.deployments.node import Lack
+from gary.identity import DeploymentId
+from gary.spec import Service
+
+FRESH_S = 1.0
+"""A container is created only if its content was seen so lately. Somebody may have removed it."""
+STAGED_S = 3600.0
+STAGED_MAX = 1024
+SWEEP_S = 3600.0
+"""So often the driver is told what to keep although nothing has changed: something may be left from before."""
+DOUBT_S = 600.0
+"""How long a document that the disk has lost has to come back, before anything is let go."""
+
+Needed = dict[DeploymentId, tuple[Content, ...] | None]
+
+
+class Supply:
+    def __init__(self, here: SuppliedNode) -> None:
+        self._node = here
+        self._stocks: dict[DeploymentId, Stock] = {}
+        self._touched: dict[DeploymentId, None] = {}
+        self._staged: dict[tuple[DeploymentId, Content], float] = {}
+        """What deploys under way have brought, and until when it is kept."""
+        self._kept: Needed = {}
+        self._sweep_at_s = SWEEP_S
+        self._doubt_until_s = 0.0
+
+    def start(self, *, has_lost_documents: bool) -> None:
+        now = self._node.clock.now
+        self._sweep_at_s = now + (DOUBT_S if has_lost_documents else SWEEP_S)
+        self._doubt_until_s = self._sweep_at_s if has_lost_documents else now
+
+    def stock(self, deployment: DeploymentId) -> Stock:
+        """Of a deployment that is held here."""
+        if deployment not in self._stocks:
+            self._stocks[deployment] = Stock(self._node, self._node.deployments[deployment])
+        self._stocks[deployment].read()
+        return self._stocks[deployment]
+
+    def stage(self, deployment: DeploymentId, contents: Iterable[Content]) -> None:
+        """Keep these for a deploy that is under way, although no document names them yet."""
+        for content in contents:
+            self._staged[deployment, content] = self._node.clock.now + STAGED_S
+        self._staged = dict(list(self._staged.items())[-STAGED_MAX:])
+        self._node.clock.after(STAGED_S + FRESH_S, lambda now: self.look_soon(deployment))
+        self._keep()
+
+    def drop(self, deployment: DeploymentId) -> None:
+        """Its document is held here no longer."""
+        if deployment in self._stocks:
+            self._stocks.pop(deployment).close()
+        if self._node.advertising.is_draining:
+            self._staged = {place: until for place, until in self._staged.items() if place[0] != deployment}
+        self.look_soon(deployment)
+
+    # What deployments ask
+
+    def lack(self, deployment: DeploymentId, service: Service) -> Lack | None:
+        lacks = filter(None, (item.lack() for item in self.stock(deployment).needed_for(service)))
+        return max(lacks, key=lambda lack: lack.is_in_vain, default=None)
+
+    def check(self, deployment: DeploymentId, service: Service) -> bool:
+        items = self.stock(deployment).needed_for(service)
+        if not all(item.is_usable for item in items):
+            return False
+        if items and all(self._node.clock.now > item.seen_at_s + FRESH_S for item in items):
+            for item in items:
+                item.look()
+            return False
+        return True
+
+    def hand_over(self, deployment: DeploymentId) -> bool:
+        is_deploying = not self._node.advertising.is_draining and any(id == deployment for id, _ in self._staged)
+        return not is_deploying and self.stock(deployment).hand_over()
+
+    def stay(self, deployment: DeploymentId) -> None:
+        self.stock(deployment).stay()
+
+    def look_soon(self, deployment: DeploymentId) -> None:
+        self._touched[deployment] = None
+
+    # At the end of each input
+
+    def consider(self) -> None:
+        is_sweep = self._node.clock.now >= self._sweep_at_s
+        if not self._touched and not is_sweep:
+            return
+        stocks = [self.stock(id) for id in self._touched if id in self._node.deployments]
+        self._touched.clear()
+        if is_sweep or self._kept or any(stock.items for stock in stocks):
+            self._keep(is_sweep=is_sweep)
+        for stock in stocks:
+            stock.consider()
+
+    def _keep(self, *, is_sweep: bool = False) -> None:
+        here, now = self._node, self._node.clock.now
+        self._staged = {place: until for place, until in self._staged.items() if now < until and not self._has(*place)}
+        needed = self._needed()
+        if now >= self._doubt_until_s and (is_sweep or needed != self._kept):
+            self._kept, self._sweep_at_s = needed, now + SWEEP_S
+            here.questions.ask(
+                Keep(needed),
+                lambda _: None,
+                lambda reason: here.events.tell("image", f"what is not needed any more stays for now: {reason}"),
+            )
+
+    def _needed(self) -> Needed:
+        """Of containers without a document nothing is known, and nothing of theirs is let go (rule 5)."""
+        needed: Needed = dict.fromkeys(self._node.engines.deployments())
+        for id, deployment in self._node.deployments.items():
+            needed[id] = self.stock(id).contents if is_all_known(deployment.state) else None
+        for id, content in self._staged:
+            if (known := needed.get(id, ())) is not None:
+                needed[id] = (*known, content)
+        return {id: contents for id, contents in needed.items() if contents != ()}
+
+    def _has(self, deployment: DeploymentId, content: Content) -> bool:
+        """Whether the effective spec names it. Before it was pulled, an image was known by its manifest alone."""
+        held = self._node.deployments.get(deployment)
+        named = () if held is None or held.state.spec is None else contents_of(held.state.spec)
+        manifests = {(one.pin.digest, one.platform) for one in named if isinstance(one, Image) and one.pin.digest}
+        is_pulled = isinstance(content, Image) and (content.pin.digest, content.platform) in manifests
+        return is_pulled or key_of(content) in map(key_of, named)
