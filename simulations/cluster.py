@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Protocol
 
 from gary import formats
+from gary.content.base import Content, Ticket
 from gary.core.absentees import WAIT_S
 from gary.core.advertisements import decode_profile
 from gary.core.agent import Agent, Settings
@@ -20,11 +21,12 @@ from gary.core.boot import CLUSTER_ID_SIZE_BYTES, SECRET_SIZE_BYTES, boot, refus
 from gary.core.deployments.epochs import CHANGES_PER_EPOCH
 from gary.core.effects import Effect, Reply
 from gary.core.notary import Founded
+from gary.core.questions import Unanswered
 from gary.core.records import put_cluster, put_epoch, put_seed, put_settled
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of, wireguard_public
 from gary.core.trust.operator import Operator
 from gary.core.trust.standing import found, founding_writes
-from gary.errors import CommandError, StorageFailed, error_in
+from gary.errors import CommandError, ErrorCode, StorageFailed, error_in
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork, MemoryWire
 from gary.runtime.base import Capacity, Container, ContainerState
@@ -99,6 +101,8 @@ class Cluster:
         self._operators_rng = random.Random(f"operators {seed}")
         self.operator_key = KeyPair(self._operators_rng.randbytes(SEED_SIZE_BYTES))
         self.driver = Driver(self.clock, self.network, self.rng, self.counters, partial(self.kill, with_host=False))
+        self.couriers = self.driver.couriers
+        self.registry = self.couriers.registry
         self.hosts: list[Host] = []
         for _ in range(count):
             self.add(capacity)
@@ -384,6 +388,15 @@ class Cluster:
 
     def deploy(self, host: Host, spec: Spec) -> Reply:
         return self.command(host, "deploy", {"spec": to_json(spec)})
+
+    def upload(self, host: Host, ticket: Ticket, content: Content) -> None:
+        """Bring ``content`` through ``host`` to whoever has issued ``ticket``. Raises ``CommandError``."""
+        told: list[object] = []
+        self.couriers.upload(host, ticket, content, told.append)
+        while not told:
+            self.run(0.01)
+        if isinstance(told[0], Unanswered):
+            raise CommandError(ErrorCode.UNAVAILABLE, f"the upload has failed: {told[0].reason}", "try again")
 
     def answer(self, host: Host, operation: str, arguments: Mapping[str, Any] | None = None) -> Any:
         """The answer to a command that has to succeed."""

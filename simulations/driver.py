@@ -58,6 +58,7 @@ from gary.storage.base import Write
 from gossip import CancelTimer, Lane, Peer, Send, SetTimer, Timer
 from simulations import notary
 from simulations.clock import Clock
+from simulations.content.couriers import Couriers
 from simulations.host import WALL_S, AnyAgent, Host, Request
 from simulations.network import SILENT, Endpoint, Network
 
@@ -119,6 +120,7 @@ class Driver:
         kill: Callable[[Host], None],
     ) -> None:
         self.ended: Callable[[Host, Exception], None] | None = None
+        self.couriers = Couriers(clock, network, counters)
         self._clock = clock
         self._network = network
         self._rng = rng
@@ -323,17 +325,17 @@ class Driver:
 
     def _create_container(self, host: Host, life: int, effect: CreateContainer) -> None:
         self._clock.after(
-            host.timing.create(effect.request.service.image),
+            host.timing.create(_pulled(effect.request)),
             self._operate,
             host,
             life,
             effect.operation,
-            lambda: host.engine.create(effect.request, self._clock.now),
+            lambda: self._make(host, effect.request, host.engine.create),
         )
 
     def _start_container(self, host: Host, life: int, effect: StartContainer) -> None:
         self._clock.after(
-            host.timing.start(effect.request.service.image),
+            host.timing.start(_pulled(effect.request)),
             self._operate,
             host,
             life,
@@ -341,8 +343,15 @@ class Driver:
             lambda: self._start(host, effect.request),
         )
 
+    def _make(self, host: Host, request: StartRequest, make: Callable[[StartRequest, float], Container]) -> Container:
+        image = self.couriers.image_for(host, request.service)
+        container = make(request, self._clock.now)
+        if image:
+            host.holdings.runs.setdefault(container.id, image)
+        return container
+
     def _start(self, host: Host, request: StartRequest) -> Container:
-        container = host.engine.start(request, self._clock.now)
+        container = self._make(host, request, host.engine.start)
         if container.started_at_s == self._clock.now:  # Otherwise it has run before.
             for see in self._watching_starts:
                 see(host, request)
@@ -423,6 +432,9 @@ class Driver:
 
     def _ask(self, host: Host, life: int, effect: Ask) -> None:
         number, question = effect.number, effect.question
+        if self.couriers.answers(question):
+            self.couriers.ask(host, question, partial(self._answer, host, life, 0.0, number))
+            return
         match question:
             case Knock():
                 self._knock(host, life, number, question)
@@ -544,6 +556,11 @@ class Driver:
             living = host.engine.living(self._clock.now)
             self.input(host, life, partial(_see_programs, living))
             self._clock.after(PROGRAMS_PAUSE_S, self._look_at_programs, host, life, since)
+
+
+def _pulled(request: StartRequest) -> str | None:
+    """The image that the engine pulls by itself."""
+    return request.service.image if request.service.pin is None else None
 
 
 def _call(agent: AnyAgent, call: Input, now: float) -> list[Effect]:

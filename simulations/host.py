@@ -15,12 +15,14 @@ from gary.storage.base import Write
 from gary.storage.memory import MemoryStorage
 from gossip import VERSIONS, Timer, VersionRange
 from gossip.transport import Credentials
+from simulations.content.holdings import Holdings
 from simulations.releases.agent import ReleasedAgent
 from simulations.timing import Timing
 
 WALL_S = 1_700_000_000.0
 """When virtual time began, in seconds since 1970."""
 NOTHING = Credentials("", "", ())
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 AnyAgent = Agent | ReleasedAgent
 
@@ -48,7 +50,7 @@ class Host:
     and ``far_timers`` when the longest are due. ``mark``: its name in a trace. ``release``: the released version whose
     agent it runs from the next start on; empty: the present one. ``machine`` grows when another one takes its place,
     which has nothing of what was on it. ``private_network``: what connects its containers to others', if anything; it
-    ``lacks_network`` if it cannot have that.
+    ``lacks_network`` if it cannot have that. ``holdings``: its images and blobs.
     """
 
     name: str
@@ -91,6 +93,7 @@ class Host:
     replies: dict[int, list[Reply]] = field(default_factory=dict)
     private_network: MemoryNetwork | None = None
     lacks_network: bool = False
+    holdings: Holdings = field(default_factory=Holdings)
 
     def __post_init__(self) -> None:
         self.mark = self.name.encode()
@@ -99,6 +102,12 @@ class Host:
     def wall_offset_s(self) -> float:
         """What its wall clock adds to its own time to get seconds since 1970."""
         return WALL_S + self.wall_skew_s
+
+    @property
+    def platform(self) -> str:
+        """As images name it."""
+        architecture = self.engine.architecture
+        return f"linux/{_ARCHITECTURES.get(architecture, architecture)}"
 
     def local_s(self, now: float) -> float:
         """What its agent takes for ``now``: its clock may run fast or slow, and never goes back."""

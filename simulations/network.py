@@ -395,12 +395,12 @@ class Network:
         if path.is_cut:
             path.connected_origin = path.connected_target = None
         path.refusal = None
-        path.link = self._link_between(source, to)
+        path.link = self.link_between(source, to)
         path.is_plain = path.link.is_plain
         if not path.is_cut:
             path.refusal = self._refusal(source, path.origin, to, path.origin.node if path.origin else "")
 
-    def _link_between(self, source: str, to: str) -> Link:
+    def link_between(self, source: str, to: str) -> Link:
         link = self._link if self._between is None else self._between(source, to)
         for impairment in self._impairments.values():
             if impairment.worsen is not None and impairment.strikes(source, to):
@@ -429,7 +429,7 @@ class Network:
     def _send_as_guest(self, source: str, sender: str, peer: Peer, lane: Lane, frame: bytes) -> None:
         """A guest's connection has its own endpoint on its side, and frames for it go by its name."""
         to = self._guests[peer.node][0] if peer.node in self._guests else peer.address
-        link = self._link_between(source, to)
+        link = self.link_between(source, to)
         delay_s = self._delay_s(link)
         if self._is_cut(source, to) or to in self._silent:
             self.counters["cut"] += 1

@@ -31,13 +31,15 @@ class Timing:
         stall_s = self.stall_s if self.stalls and self.rng.random() < self.stalls else 0.0
         return self._drawn(self.write_s) * self.write_factor + stall_s
 
-    def create(self, image: str) -> float:
-        """How long it takes to create a container of ``image``, which is there from then on."""
+    def create(self, image: str | None) -> float:
+        """How long it takes to create a container of ``image``, which is there from then on. None: nothing is pulled."""
+        if image is None:
+            return self.engine_late_s
         pull_s = 0.0 if image in self._pulled else self._drawn(self.pull_s)
         self._pulled.add(image)
         return pull_s + self.engine_late_s
 
-    def start(self, image: str) -> float:
+    def start(self, image: str | None) -> float:
         """How long it takes to create and start one."""
         return self.create(image) + self._drawn(self.start_s)
 

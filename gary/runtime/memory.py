@@ -137,6 +137,14 @@ class MemoryEngine:
         self._records[container_id].written.append(chunk)
         self._changed()
 
+    @property
+    def is_down(self) -> bool:
+        return bool(self._down)
+
+    @property
+    def architecture(self) -> str:
+        return self._capacity.architecture
+
     def present(self, now: float) -> tuple[Container, ...]:
         """What there really is, whether the engine answers or not: for whoever judges, never for an agent."""
         return tuple(self._all(now))
@@ -208,7 +216,7 @@ class MemoryEngine:
                 return present
             del self._records[present.container.id]
         service = request.service
-        if service.image in self._missing:
+        if service.pin is None and service.image in self._missing:
             raise ImageMissing(service.image, "the registry does not know it")
         behaviour = self._behaviours.get(service.image, Behaviour())
         if behaviour.refusal:

@@ -1,0 +1,83 @@
+"""Virtual images, and the registry that has some of them."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+
+from gary.content.base import Blob, Content, Image, Login
+from gary.spec import Origin, Pin, Variant
+
+SIZE_BYTES = 50_000_000
+PLATFORM = "linux/amd64"
+LOGIN = Login({"username": "operator", "password": "the password of the simulated registry"})
+"""The only one that the registry takes."""
+
+
+class ContentFailed(Exception):
+    """A virtual registry, engine or courier cannot do what it was asked."""
+
+
+def made(
+    name: str,
+    origin: Origin = Origin.LOCAL,
+    *,
+    version: int = 1,
+    size_bytes: int = SIZE_BYTES,
+    platforms: Sequence[str] = (PLATFORM,),
+) -> Pin:
+    """All that can be known of an image. Each ``version`` of a name is another image."""
+    variants = tuple(Variant(each, _digest(f"{name} {version} {each}"), size_bytes) for each in sorted(platforms))
+    return Pin(origin, variants, "" if origin is Origin.LOCAL else _digest(f"{name} {version}"))
+
+
+def _digest(text: str) -> str:
+    return f"sha256:{hashlib.sha256(text.encode()).hexdigest()}"
+
+
+def variant_of(pin: Pin, platform: str) -> Variant | None:
+    return next((variant for variant in pin.variants if variant.platform == platform), None)
+
+
+@dataclass(eq=False)
+class Registry:
+    """While it ``is_down`` it refuses connections; while it ``is_silent`` its clients wait until they give up."""
+
+    is_down: bool = False
+    is_silent: bool = False
+    bytes_per_s: float = 50e6
+    tags: dict[str, Pin] = field(default_factory=dict)
+    _manifests: dict[str, Pin] = field(default_factory=dict)
+
+    def push(self, name: str, pin: Pin) -> None:
+        """``name`` means ``pin`` from now on. What it meant before can still be pulled by its digest."""
+        self.tags[name] = self._manifests[pin.digest] = pin
+
+    def resolve(self, name: str, login: Login | None) -> Pin:
+        """What it says of ``name``: neither ids nor sizes. Raises ``ContentFailed``."""
+        pin = self._given(name, self.tags.get(name), login)
+        return replace(pin, variants=tuple(Variant(variant.platform) for variant in pin.variants))
+
+    def serve(self, image: Image, login: Login | None) -> Variant:
+        """What a pull by digest gets. Raises ``ContentFailed``."""
+        variant = variant_of(self._given(image.name, self._manifests.get(image.pin.digest), login), image.platform)
+        if variant is None:
+            raise ContentFailed(f"no matching manifest for {image.platform} in the manifest list entries")
+        return variant
+
+    def _given(self, name: str, pin: Pin | None, login: Login | None) -> Pin:
+        if self.is_down or self.is_silent:
+            raise ContentFailed(f"the registry does not answer: {'connection refused' if self.is_down else 'timeout'}")
+        if pin is None:
+            raise ContentFailed(f"manifest for {name} not found: manifest unknown")
+        if pin.origin is Origin.PRIVATE and login != LOGIN:
+            raise ContentFailed("unauthorized: authentication required")
+        return pin
+
+    def identify(self, content: Content) -> Blob:
+        """The id and the size of ``content``, also where its pin has only a digest. Nobody is asked for that."""
+        if isinstance(content, Blob):
+            return content
+        variant = variant_of(self._manifests.get(content.pin.digest, content.pin), content.platform)
+        return Blob(variant.id, variant.size_bytes) if variant else Blob("", 0)
