@@ -37,7 +37,7 @@ def build(scenario: Scenario) -> tuple[Cluster, list[tuple[Host, Hosts]]]:
     zones = scenario.topology.zones
     in_zone = dict.fromkeys(zones, 0)
     for group in scenario.hosts:
-        capacity = Capacity(cpus=group.cpus, memory_bytes=group.memory_bytes, architecture="x86_64")
+        capacity = Capacity(cpus=group.cpus, memory_bytes=group.memory_bytes, architecture=group.architecture)
         for _ in range(group.count):
             zone = group.zone or zones[len(hosts) % len(zones)]
             rack = f"{zone}-r{in_zone[zone] % scenario.topology.racks}"

@@ -96,6 +96,8 @@ class Cluster:
         self._agent_wait_s = agent_wait_s
         self.wire = MemoryWire() if has_private_networks else None
         self._commands = 0
+        self.resolving: set[int] = set()
+        """The commands by which operators have themselves shown a spec to an agent, before they deploy it there."""
         self._sight = Sight()
         # Its own, so that what operators ask changes nothing about what else happens by chance.
         self._operators_rng = random.Random(f"operators {seed}")
@@ -365,6 +367,8 @@ class Cluster:
         self.counters["commands"] += 1
         number = self._commands
         host.replies[number] = []
+        if operation == "resolve":
+            self.resolving.add(number)
         self.driver.input(host, host.life, lambda a, now: a.command(number, operation, arguments, now))
         return number
 
@@ -391,12 +395,26 @@ class Cluster:
 
     def upload(self, host: Host, ticket: Ticket, content: Content) -> None:
         """Bring ``content`` through ``host`` to whoever has issued ``ticket``. Raises ``CommandError``."""
-        told: list[object] = []
-        self.couriers.upload(host, ticket, content, told.append)
-        while not told:
+        ended: list[int] = []
+        number = self.post_upload(host, ticket, content, ended.append)
+        while not ended:
             self.run(0.01)
-        if isinstance(told[0], Unanswered):
-            raise CommandError(ErrorCode.UNAVAILABLE, f"the upload has failed: {told[0].reason}", "try again")
+        list(said_in(host.replies.pop(number)))
+
+    def post_upload(self, host: Host, ticket: Ticket, content: Content, ended: Callable[[int], None]) -> int:
+        """Upload without waiting. ``ended`` is told its number when ``host.replies`` has the outcome."""
+        self._commands += 1
+        number = self._commands
+
+        def tell(outcome: object) -> None:
+            host.replies[number] = []
+            if isinstance(outcome, Unanswered):
+                error = CommandError(ErrorCode.UNAVAILABLE, f"the upload has failed: {outcome.reason}", "try again")
+                host.replies[number].append(Reply(number, error=error.to_json()))
+            self.clock.after(0.0, ended, number)
+
+        self.couriers.upload(host, ticket, content, tell)
+        return number
 
     def answer(self, host: Host, operation: str, arguments: Mapping[str, Any] | None = None) -> Any:
         """The answer to a command that has to succeed."""

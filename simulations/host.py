@@ -11,6 +11,7 @@ from gary.core.policy import Policy
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork
 from gary.runtime.memory import MemoryEngine
+from gary.spec.platforms import platform
 from gary.storage.base import Write
 from gary.storage.memory import MemoryStorage
 from gossip import VERSIONS, Timer, VersionRange
@@ -22,7 +23,6 @@ from simulations.timing import Timing
 WALL_S = 1_700_000_000.0
 """When virtual time began, in seconds since 1970."""
 NOTHING = Credentials("", "", ())
-_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 AnyAgent = Agent | ReleasedAgent
 
@@ -106,8 +106,7 @@ class Host:
     @property
     def platform(self) -> str:
         """As images name it."""
-        architecture = self.engine.architecture
-        return f"linux/{_ARCHITECTURES.get(architecture, architecture)}"
+        return platform(self.engine.architecture)
 
     def local_s(self, now: float) -> float:
         """What its agent takes for ``now``: its clock may run fast or slow, and never goes back."""

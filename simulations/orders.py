@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Protocol
 
+from gary.content.base import Content, Ticket
 from gary.core.effects import Effect, Reply
+from gary.core.trust.cargo import Cargo
 from gary.core.trust.operator import Operator
 from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId
+from gary.spec import Origin, Pin, from_json
 from simulations.cluster import Cluster, said_in
+from simulations.content.images import LOGIN
+from simulations.content.workshop import Workshop
 from simulations.host import Host
 
 _NEXT_S = 0.001
@@ -55,16 +61,27 @@ class Errand:
     It asks that agent several things, one after the other, and each answer takes its time. ``Operator`` waits for
     them, and nobody can wait within a moment of virtual time. So the command begins anew with each answer, with the
     same entropy and by the same clock: it asks the same, has all answers so far at hand, and goes one question further.
+
+    A deploy with declared ``images`` pins them. An upload is one more question; ``uploaded`` is told of its end.
     """
 
     def __init__(
-        self, cluster: Cluster, host: Host, operation: str, arguments: Mapping[str, Any], entropy: str
+        self,
+        cluster: Cluster,
+        host: Host,
+        operation: str,
+        arguments: Mapping[str, Any],
+        entropy: str,
+        images: Mapping[str, Pin],
+        uploaded: Callable[[int], None],
     ) -> None:
         self.host = host
         self._cluster = cluster
         self._operation = operation
         self._arguments = arguments
         self._entropy = entropy
+        self._images = images
+        self._uploaded = uploaded
         self._wall_s = host.wall_offset_s + cluster.clock.now
         self._answers: list[Sequence[Reply]] = []
         self.asked = 0
@@ -79,6 +96,8 @@ class Errand:
             ask=partial(self._ask, at_hand),
         )
         try:
+            if self._images:
+                return [operator.deploy(self._arguments, self._cargo(at_hand))]
             return list(operator.command(self._operation, self._arguments))
         except CommandError as error:
             return error
@@ -89,6 +108,18 @@ class Errand:
         """What it asked last has been answered: go on."""
         self._answers.append(self.host.replies.pop(self.asked))
         return self.go_on()
+
+    def _cargo(self, at_hand: Iterator[Sequence[Reply]]) -> Cargo:
+        built = {name: pin for name, pin in self._images.items() if pin.origin is Origin.LOCAL}
+        logins = {name: LOGIN for name, pin in self._images.items() if pin.origin is Origin.PRIVATE}
+        return Cargo(partial(self._upload, at_hand), lambda line: None, logins, built, frozenset(built))
+
+    def _upload(self, at_hand: Iterator[Sequence[Reply]], node: NodeId, ticket: Ticket, content: Content) -> None:
+        replies = next(at_hand, None)
+        if replies is None:
+            self.asked = self._cluster.post_upload(self.host, ticket, content, self._uploaded)
+            raise _NotAnsweredYet
+        list(said_in(replies))
 
     def _ask(
         self, at_hand: Iterator[Sequence[Reply]], operation: str, arguments: Mapping[str, Any]
@@ -118,6 +149,7 @@ class Orders:
 
     cluster: Cluster
     witness: Witness | None = None
+    workshop: Workshop | None = None
     given: list[Order] = field(default_factory=list)
     _apart_s: float = 0.0
     _waiting: dict[int, tuple[Errand, Order]] = field(default_factory=dict)
@@ -130,7 +162,8 @@ class Orders:
         clocks = [other.wall_skew_s for other in self.cluster.live()]
         self._apart_s = max(self._apart_s, max(clocks, default=0.0) - min(clocks, default=0.0))
         order = Order(operation, app, arguments, host.name, self.cluster.clock.now, clocks_s=self._apart_s)
-        errand = Errand(self.cluster, host, operation, arguments, f"order {self.cluster.seed} {len(self.given)}")
+        entropy = f"order {self.cluster.seed} {len(self.given)}"
+        errand = Errand(self.cluster, host, operation, arguments, entropy, self._images(order), self._answered)
         self.given.append(order)
         if self.witness is not None:
             self.witness.given(order)
@@ -139,6 +172,11 @@ class Orders:
 
     def of(self, app: str) -> Sequence[Order]:
         return [order for order in self.given if order.app == app]
+
+    def _images(self, order: Order) -> Mapping[str, Pin]:
+        if self.workshop is None or order.operation != "deploy":
+            return {}
+        return self.workshop.images_of(from_json(order.arguments["spec"]))
 
     def _hears(self, host: Host, effect: Effect) -> None:
         if isinstance(effect, Reply) and effect.last:

@@ -21,8 +21,11 @@ from simulations.checkers.base import Checker
 from simulations.checkers.bearers import Bearers
 from simulations.checkers.books import Books
 from simulations.checkers.histories import Histories
+from simulations.checkers.images import ContentScope, without_images
 from simulations.checkers.membership import expelled, staying
 from simulations.checkers.steadiness import Steadiness
+from simulations.content.images import LOGIN
+from simulations.content.workshop import Workshop, as_written
 from simulations.faults.base import World
 from simulations.faults.operators import desks
 from simulations.faults.schedule import Schedule
@@ -41,6 +44,7 @@ FORMING_TIMEOUT_S = 120.0
 REST_S = 20.0
 ORDERS_KNOWN_S = 1.0
 RELEASE_AGAIN_S = 10.0
+DEPLOY_AGAIN_S = 30.0
 CANARY_SIZE_MIN = 6
 """Shorter names may be anywhere by chance."""
 
@@ -57,9 +61,11 @@ class Run:
         self._specs = [spec for group in scenario.deployments for spec in _specs(group)]
         books = Books()
         bearers = Bearers(self.cluster, books)
-        self.orders = Orders(self.cluster, bearers)
+        workshop = Workshop(self.cluster, scenario.images)
+        self.orders = Orders(self.cluster, bearers, workshop)
         watching = (*safety(books, _canaries(self._specs)), Histories(self.cluster, self.orders))
-        self.checkers = Checkers(watching, healed(Acknowledged(self.orders, bearers), books), Steadiness(), Answering())
+        judging = (*healed(Acknowledged(self.orders, bearers), books), ContentScope(self.cluster, books))
+        self.checkers = Checkers(watching, judging, Steadiness(), Answering())
         self.cluster.watch(books, *self.checkers.safety)
         self.cluster.driver.ended = lambda host, error: self.checkers.answering.ended(self.cluster, host, error)
         self._schedule = Schedule(
@@ -71,6 +77,7 @@ class Run:
                 self._order,
                 self._apps,
                 self.orders.given,
+                workshop,
             )
         )
         self._observer: Observer | None = None
@@ -201,6 +208,7 @@ class Run:
         problems = self._problems()
         while problems and self.cluster.clock.now < until and not self._is_stopped():
             self._release()
+            self._bring_back_images()
             yield from self._let_happen(1.0)
             problems = self._problems()
         for checker, said in problems:
@@ -213,6 +221,13 @@ class Run:
             if now >= self._released.get((app, slot), -math.inf) + RELEASE_AGAIN_S:
                 self._released[app, slot] = now
                 self.orders.give(self._rng.choice(self._holders(app)), "release", app, {"app": app, "slot": slot})
+
+    def _bring_back_images(self) -> None:
+        """An operator deploys again what has lost an image with all the members that had it."""
+        for spec in without_images(self.cluster):
+            if all(self.cluster.clock.now >= order.at_s + DEPLOY_AGAIN_S for order in self.orders.of(spec.name)):
+                self.cluster.counters["images_lost"] += 1
+                self._deploy(as_written(spec))
 
     def _stranded(self) -> dict[tuple[str, Slot], None]:
         hosts = staying(self.cluster)
@@ -325,4 +340,5 @@ def _connected(services: tuple[Service, ...], group: Deployments) -> tuple[Servi
 
 def _canaries(specs: list[Spec]) -> list[bytes]:
     words = {spec.name for spec in specs} | {service.image for spec in specs for service in spec.services}
+    words.add(LOGIN.fields["password"])
     return [word.encode() for word in sorted(words) if len(word) >= CANARY_SIZE_MIN]

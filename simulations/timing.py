@@ -32,7 +32,7 @@ class Timing:
         return self._drawn(self.write_s) * self.write_factor + stall_s
 
     def create(self, image: str | None) -> float:
-        """How long it takes to create a container of ``image``, which is there from then on. None: nothing is pulled."""
+        """How long it takes to create a container of ``image``, which is there from then on. None: no pull."""
         if image is None:
             return self.engine_late_s
         pull_s = 0.0 if image in self._pulled else self._drawn(self.pull_s)

@@ -18,6 +18,7 @@ from simulations.checkers.bounds import Bounds
 from simulations.checkers.connections import Connections
 from simulations.checkers.decisions import Decisions
 from simulations.checkers.durability import Durability
+from simulations.checkers.images import Copies, SameImage, Supply
 from simulations.checkers.membership import Membership, Trust
 from simulations.checkers.rollout import Rollout
 from simulations.checkers.scope import Scope
@@ -63,6 +64,7 @@ def safety(books: Books, canaries: Iterable[bytes]) -> tuple[Checker, ...]:
         Rollout(books),
         Vacancy(),
         Bounds(),
+        Supply(),
     )
 
 
@@ -75,6 +77,8 @@ def healed(acknowledged: Acknowledged, books: Books | None = None) -> tuple[Chec
         Wholeness(books),
         Promises(),
         Members(),
+        SameImage(),
+        Copies(),
         acknowledged,
         Quiet(),
         Connections(),

@@ -23,6 +23,7 @@ class Acknowledged(Checker):
     relay asked for it a second time, and the first time it was done, which ``bearers`` see.
     One that is on no disk any more that had it when it was acknowledged is lost without anybody's fault: ``bearers``
     know; without them, all are held to be there, and to be about the same.
+    A service that has gone back by itself is as the deploy said, if that has asked for ``failure_action: rollback``.
     """
 
     name = "acknowledged"
@@ -67,4 +68,4 @@ class Acknowledged(Checker):
 def _is_done(order: Order, state: State | None) -> bool:
     if order.operation == "remove" or state is None:
         return order.operation == "remove" and state is None
-    return state.spec is not None and says(order, state.spec)
+    return state.spec is not None and says(order, state.spec, state.gone_back)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.identity import DeploymentId, Generation, NodeId
-from gary.spec import Spec, from_json
+from gary.spec import FailureAction, Spec, from_json
 from gary.storage.base import Table
 from simulations.checkers.books import Books, buried_on
 from simulations.checkers.membership import expelled
@@ -113,14 +113,19 @@ def _node_on(host: Host) -> NodeId:
     return node_id_of(KeyPair(seed).public) if seed else ""
 
 
-def says(order: Order, spec: Spec) -> bool:
-    """Whether ``spec`` is as ``order``, a deploy or a scale, wants the deployment to be."""
+def says(order: Order, spec: Spec, gone_back: Collection[str] = ()) -> bool:
+    """Whether ``spec`` is as ``order``, a deploy or a scale, wants the deployment to be.
+
+    Services that have ``gone_back`` have another image, if ``order`` allows for that.
+    """
     services = {service.name: service for service in spec.services}
     if order.operation == "scale":
         sizes = order.arguments["services"]
         return all(services[name].replicas == size for name, size in sizes.items() if name in services)
     wanted = {service.name: service for service in from_json(order.arguments["spec"]).services}
+    may_go_back = {name for name, one in wanted.items() if one.update.failure_action is FailureAction.ROLLBACK}
+    excused = may_go_back.intersection(gone_back)
     return services.keys() == wanted.keys() and all(
-        (services[name].image, services[name].replicas) == (service.image, service.replicas)
+        services[name].replicas == service.replicas and (services[name].image == service.image or name in excused)
         for name, service in wanted.items()
     )

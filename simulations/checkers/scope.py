@@ -58,7 +58,7 @@ class Scope(Checker):
                 self._sends(cluster, host, effect.peer.node, effect.frame)
             return
         match effect:
-            case Reply(item=item, error=error):
+            case Reply(item=item, error=error) if effect.command not in cluster.resolving:
                 self._tells(cluster, host, "answers at its socket", f"{item} {error}")
             case Notify(event):
                 self._tells(cluster, host, "says in an event", repr(event))

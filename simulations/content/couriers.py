@@ -37,18 +37,22 @@ Steps = Generator[float, None, T]
 
 
 class Couriers:
-    """``bytes_per_s``: what a host sends to all who fetch there together, unless its link is narrower."""
+    """``bytes_per_s``: what a host sends to all who fetch there together, unless its link is narrower.
+
+    ``is_used``: some agent has asked about content.
+    """
 
     def __init__(self, clock: Clock, network: Network, counters: defaultdict[str, int]) -> None:
         self.registry = Registry()
         self.bytes_per_s = 100e6
+        self.is_used = False
         self._clock = clock
         self._network = network
         self._counters = counters
         self._issuers: dict[str, Host] = {}
         self._tags: set[str] = set()
         self._readers: Counter[Host] = Counter()
-        self._watching: list[Callable[[Host, DeploymentId], None]] = []
+        self._watching: list[Callable[[Host, Host, DeploymentId, Blob], None]] = []
         self._answering: dict[type, Callable[[Host, Any], Steps[object]]] = {
             LookAtImage: self._look,
             AskRegistry: self._ask_registry,
@@ -68,8 +72,8 @@ class Couriers:
         """Those of ``hosts`` that have anything of it, in their engines or stores."""
         return [h for h in hosts if id in h.holdings.loaded or any(id == other for _, other in h.holdings.stored)]
 
-    def watch(self, see: Callable[[Host, DeploymentId], None]) -> None:
-        """``see`` each host that has got a deployment's content from another."""
+    def watch(self, see: Callable[[Host, Host, DeploymentId, Blob], None]) -> None:
+        """``see`` sender, receiver and content, at each step of a transfer between nodes."""
         self._watching.append(see)
 
     def answers(self, question: Question[Any]) -> bool:
@@ -77,6 +81,7 @@ class Couriers:
 
     def ask(self, host: Host, question: Question[Any], tell: Callable[[object], None]) -> None:
         """``tell`` the answer or ``Unanswered``, in time."""
+        self.is_used = True
         self._go_on(host, host.life, self._answering[type(question)](host, question), tell)
 
     def upload(self, host: Host, ticket: Ticket, content: Content, tell: Callable[[object], None]) -> None:
@@ -230,15 +235,16 @@ class Couriers:
             if sender.holdings.damages:
                 self._counters["content_damaged"] += 1
                 raise ContentFailed("what it has sent is damaged")
+            for see in self._watching:
+                see(sender, host, deployment, blob)
             is_exported = blob.digest in sender.holdings.loaded and not (sender.engine.is_down or sender.engine_hangs)
             return blob.size_bytes if is_exported else sender.holdings.stored.get(key, 0)
 
         yield from self._carry(sender, host, deployment, blob, offered_bytes)
         self._counters["transfers"] += 1
-        for see in self._watching:
-            see(host, deployment)
 
     def _upload(self, host: Host, ticket: Ticket, content: Content) -> Steps[None]:
+        yield ANSWER_S
         receiver, blob = self._issuer(ticket), self.registry.identify(content)
         deployment = _permit(receiver, ticket, blob, to_upload=True).deployment
         receiver.holdings.stored.setdefault((deployment, blob.digest), 0)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from gary.content.base import Blob, Content, Image, Login
 from gary.spec import Origin, Pin, Variant
+from gary.spec.platforms import platform as normalised
 
 SIZE_BYTES = 50_000_000
 PLATFORM = "linux/amd64"
@@ -28,7 +29,8 @@ def made(
     platforms: Sequence[str] = (PLATFORM,),
 ) -> Pin:
     """All that can be known of an image. Each ``version`` of a name is another image."""
-    variants = tuple(Variant(each, _digest(f"{name} {version} {each}"), size_bytes) for each in sorted(platforms))
+    named = sorted({normalised(each) for each in platforms})
+    variants = tuple(Variant(each, _digest(f"{name} {version} {each}"), size_bytes) for each in named)
     return Pin(origin, variants, "" if origin is Origin.LOCAL else _digest(f"{name} {version}"))
 
 

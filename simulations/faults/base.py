@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Protocol
 
 from simulations.cluster import Cluster
+from simulations.content.workshop import Workshop
 from simulations.host import Host
 from simulations.orders import Order
 
@@ -29,6 +30,7 @@ class World:
     order: Callable[[Host, str, str, dict[str, object]], None]
     apps: Callable[[], list[str]]
     given: Sequence[Order]
+    workshop: Workshop
 
     @property
     def now(self) -> float:

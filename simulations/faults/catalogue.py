@@ -6,20 +6,22 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from simulations.faults import disks, engines, hosts, network, operators, poison
+from simulations.faults import disks, engines, hosts, images, network, operators, poison
 from simulations.faults.base import Fault
 
 
 @dataclass(frozen=True, slots=True)
 class Kind:
     """``weight``: how often it comes by chance, compared to the others. ``hosts_max``: how many it then strikes, and
-    ``takes_away``: whether those are then without an agent.
+    ``takes_away``: whether those are then without an agent. One that ``needs_images`` comes only where the scenario
+    declares some.
     """
 
     make: type[Fault]
     weight: int = 1
     hosts_max: int = 1
     takes_away: bool = False
+    needs_images: bool = False
 
 
 def name_of(fault: Fault | type[Fault]) -> str:
@@ -67,6 +69,11 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(engines.ContainerCrash, 4, hosts_max=3),
     Kind(engines.CrashLoop, 1, hosts_max=2),
     Kind(engines.HealthFlap, 1, hosts_max=2),
+    Kind(images.RegistryDown, 2, needs_images=True),
+    Kind(images.RegistrySilent, 2, needs_images=True),
+    Kind(images.TagMoved, 2, hosts_max=3, needs_images=True),
+    Kind(images.ImagesPruned, 2, hosts_max=3, needs_images=True),
+    Kind(images.ImagesDamaged, 2, hosts_max=2, needs_images=True),
     Kind(poison.Poison, 1),
     Kind(operators.Scale, 4),
     Kind(operators.Update, 3),

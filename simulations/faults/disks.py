@@ -55,7 +55,7 @@ class DiskLost:
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        return without_agents(world, hosts, meanwhile=lambda host: host.storage.wipe())
+        return without_agents(world, hosts, meanwhile=_wipe)
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +128,7 @@ class DiskDamaged:
 
 @dataclass(frozen=True, slots=True)
 class DiskRestored:
-    """The agents end, and start again on disks as they were up to a minute ago."""
+    """The agents end, and start again on disks as they were up to a minute ago, and without stored content."""
 
     about: ClassVar[str] = "disks that are restored from an old copy"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
@@ -137,6 +137,12 @@ class DiskRestored:
         return without_agents(world, [host for host in hosts if host.backup is not None], meanwhile=_restore)
 
 
+def _wipe(host: Host) -> None:
+    host.storage.wipe()
+    host.holdings.stored.clear()
+
+
 def _restore(host: Host) -> None:
     assert host.backup is not None
     host.storage.restore(host.backup)
+    host.holdings.stored.clear()

@@ -9,6 +9,7 @@ from typing import ClassVar
 
 from gary.spec import Spec, fingerprint, to_json
 from simulations.cluster import Cluster
+from simulations.content.workshop import as_written
 from simulations.faults.base import Mend, World, nothing
 from simulations.faults.engines import keep_ending
 from simulations.host import Host
@@ -43,7 +44,7 @@ class Scale:
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """``app`` (empty: one by chance) gets another image, in all its services."""
+    """``app`` (empty: one by chance) gets another image, in all its services; or new versions of declared ones."""
 
     app: str = ""
     image: str = ""
@@ -57,8 +58,13 @@ class Update:
         spec = _spec(world, app, holders)
         if spec is None:
             return None
-        image = self.image or f"{spec.services[0].image.partition('@')[0]}@{world.rng.randrange(10**6)}"
-        world.order(_desk(world, holders), "deploy", app, {"spec": to_json(_with_image(spec, image))})
+        declared = {} if self.image else world.workshop.images_of(spec)
+        for name in declared:
+            world.workshop.make(name)
+        if not declared:
+            image = self.image or f"{spec.services[0].image.partition('@')[0]}@{world.rng.randrange(10**6)}"
+            spec = _with_image(spec, image)
+        world.order(_desk(world, holders), "deploy", app, {"spec": to_json(spec)})
         return nothing
 
 
@@ -255,7 +261,8 @@ def _spec(world: World, app: str, holders: Sequence[Host]) -> Spec | None:
     """What one of ``holders`` knows ``app`` to be."""
     host = world.rng.choice(holders)
     assert host.agent is not None
-    return next(d.state.spec for d in host.agent.deployments.values() if d.state.name == app)
+    spec = next(d.state.spec for d in host.agent.deployments.values() if d.state.name == app)
+    return None if spec is None else as_written(spec)
 
 
 def _with_image(spec: Spec, image: str) -> Spec:

@@ -73,7 +73,8 @@ class Schedule:
         world = self._world
         if self._stopped or world.now >= until_s:
             return
-        weights = chance.kinds or {name: kind.weight for name, kind in KINDS.items()}
+        usual = {name: kind.weight for name, kind in KINDS.items() if world.workshop.latest or not kind.needs_images}
+        weights = chance.kinds or usual
         kind = KINDS[world.rng.choices(list(weights), list(weights.values()))[0]]
         live = world.cluster.live()
         spare = len(live) - LIVE_MIN if kind.takes_away else len(live)

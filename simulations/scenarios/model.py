@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from gary.spec import Spec
 from gossip import VERSIONS
+from simulations.content.workshop import Declared
 from simulations.faults.base import Fault
 from simulations.units import Bytes, BytesPerSecond, Seconds, Share, Span
 
@@ -38,6 +39,7 @@ class Hosts:
     version: str = "simulated"
     speaks: int = VERSIONS.highest
     vouch: bool = True
+    architecture: str = "x86_64"
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,6 +214,7 @@ class Scenario:
     faults: tuple[Planned, ...] = ()
     chance: Chance = Chance()
     expect: Expect = Expect()
+    images: tuple[Declared, ...] = ()
 
     @property
     def nodes(self) -> int:

@@ -15,11 +15,13 @@ from types import UnionType
 from typing import Annotated, Any, Final, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from gary.compose import ComposeErrors, load
-from gary.spec import Spec
+from gary.spec import Origin, Spec
+from gary.spec.platforms import platform
 from simulations import units
 from simulations.faults.base import Fault
 from simulations.faults.catalogue import KINDS
 from simulations.faults.hosts import Upgrade
+from simulations.faults.images import TagMoved
 from simulations.releases.archive import releases
 from simulations.scenarios import places
 from simulations.scenarios.model import Hosts, Planned, Scenario
@@ -176,11 +178,13 @@ class _Reader:
         for number, hosts in _right(scenario.hosts):
             self._known("zone", hosts.zone, zones, ("hosts", number, "zone"))
             self._released(hosts, ("hosts", number))
+            self._parsed(_platform, f"linux/{hosts.architecture}", ("hosts", number, "architecture"))
         for number, between in _right(scenario.topology.between):
             if len(between.zones) != 2:
                 self.wrong(("topology", "between", number, "zones"), "names two zones")
             for zone in between.zones:
                 self._known("zone", zone, zones, ("topology", "between", number, "zones"))
+        images = self._images(scenario)
         apps: dict[str, int] = {}
         for number, deployments in _right(scenario.deployments):
             if deployments.title in apps:
@@ -197,10 +201,9 @@ class _Reader:
             self._deployed(getattr(planned.fault, "app", ""), apps, (*path, "app"))
             if isinstance(planned.fault, Upgrade):
                 self._released(planned.fault, path)
-            for host in planned.where.hosts:
-                if not _is_numbered(host, "n", 0, scenario.nodes):
-                    said = f"there is no host {host!r}; they are n0 to n{scenario.nodes - 1}"
-                    self.wrong((*path, "where", "hosts"), said)
+            if isinstance(planned.fault, TagMoved):
+                self._known("image", planned.fault.image, images, (*path, "image"))
+            self._hosts(planned.where.hosts, scenario, (*path, "where", "hosts"))
             if planned.times > 1 and not planned.every_s:
                 self.wrong((*path, "times"), "needs every")
             if planned.at_s > scenario.for_s:
@@ -208,9 +211,33 @@ class _Reader:
 
     # Inside
 
+    def _images(self, scenario: Scenario) -> set[str]:
+        """Judge them, and give their names."""
+        names: set[str] = set()
+        for number, image in _right(scenario.images):
+            path = ("images", number)
+            if image.name in names:
+                self.wrong((*path, "name"), f"another image is called {image.name!r}, too")
+            names.add(image.name)
+            if image.origin not in tuple(Origin):
+                self.wrong((*path, "origin"), f"{image.origin!r} is none of {', '.join(Origin)}")
+            if not image.size_bytes:
+                self.wrong((*path, "size"), "an image has at least one byte")
+            if not image.platforms:
+                self.wrong((*path, "platforms"), "names at least one, such as linux/amd64")
+            for _, written in _right(image.platforms):
+                self._parsed(_platform, written, (*path, "platforms"))
+            self._hosts(image.hosts, scenario, (*path, "hosts"))
+        return names
+
+    def _hosts(self, names: Sequence[str], scenario: Scenario, path: places.Path) -> None:
+        for _, host in _right(names):
+            if not _is_numbered(host, "n", 0, scenario.nodes):
+                self.wrong(path, f"there is no host {host!r}; they are n0 to n{scenario.nodes - 1}")
+
     def _known(self, what: str, name: str, names: set[str], path: places.Path) -> None:
         if name and name not in names:
-            self.wrong(path, f"there is no {what} {name!r}; there are {', '.join(sorted(names))}")
+            self.wrong(path, f"there is no {what} {name!r}; there are {', '.join(sorted(names)) or 'none'}")
 
     def _released(self, agents: Hosts | Upgrade, path: places.Path) -> None:
         self._known("release", agents.release, set(releases()), (*path, "release"))
@@ -285,6 +312,10 @@ _WRONG: Final = object()
 def _right(items: Sequence[T]) -> Iterator[tuple[int, T]]:
     """Those that could be read, with their places."""
     return ((number, item) for number, item in enumerate(items) if item is not _WRONG)
+
+
+def _platform(given: object) -> str:
+    return platform(units.word(given))
 
 
 def _is_numbered(name: str, prefix: str, first: int, count: int) -> bool:

@@ -16,7 +16,8 @@ from gary.core.trust.standing import Standing
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Slot
 from gary.runtime.base import Health, StartRequest
-from gary.spec import Service, to_json
+from gary.runtime.memory import Behaviour
+from gary.spec import FailureAction, Service, Update, to_json
 from gary.storage.base import AppendChanges, DeleteRecord, DropDocument, PutRecord, PutSnapshot, Table
 from gossip import Advertisement, Claim, Incarnation, Lane, Member, Peer, Send, Status, Swim, messages
 from gossip.messages import Payload
@@ -440,6 +441,20 @@ def test_a_removal_stands_against_a_later_order_on_the_side_that_has_not_heard_o
     cluster.heal()
     assert cluster.run_until(lambda: not cluster.running(), 60.0)
     assert list(Acknowledged(orders, bearers).judge(cluster)) == []
+
+
+def test_a_deploy_that_has_gone_back_by_itself_is_done_if_it_has_asked_for_that() -> None:
+    cluster = settled(cluster_of(3, 1), app(2))
+    for host in cluster.hosts:
+        host.engine.behave("bad", Behaviour(ends_after_s=0.3))
+    orders, back = Orders(cluster), Update(failure_action=FailureAction.ROLLBACK)
+    order = orders.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(2, image="bad", update=back))})
+    cluster.run(30.0)
+    assert order.is_acknowledged
+    assert list(Acknowledged(orders).judge(cluster)) == []
+    for other in (app(2, image="bad"), app(3, image="bad", update=back)):
+        order.arguments = {"spec": to_json(other)}
+        assert ["deploy " in said for said in Acknowledged(orders).judge(cluster)] == [True]
 
 
 def test_an_order_is_answered_and_noted_and_an_error_is_no_acknowledgement() -> None:

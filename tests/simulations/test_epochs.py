@@ -233,7 +233,7 @@ def test_on_a_bad_day_with_an_epoch_every_few_changes_all_recovers(seed: int) ->
             for_s=180.0,
             from_s=10.0,
             lasts_s=(1.0, 15.0),
-            kinds={name: kind.weight for name, kind in KINDS.items() if name != "remove"},
+            kinds={name: kind.weight for name, kind in KINDS.items() if name != "remove" and not kind.needs_images},
         ),
     )
     run = Run(scenario)

@@ -130,6 +130,17 @@ def test_what_is_heard_after_a_start_was_asked_for_comes_too_late() -> None:
     assert world.start("db/2", 1)
 
 
+def test_a_restart_beside_a_second_set_of_data_does_not_make_that_the_home() -> None:
+    world = Engines()
+    world.ask("db/1", 1)
+    assert not world.start("db/1", 0)
+    assert not world.start("db/1", 1), "it could not know of the first"
+    world.ask("db/1", 1)
+    assert not world.start("db/1", 1), "now it could, but its document does not"
+    assert not world.start("db/1", 0)
+    assert world.start("db/1", 2) == "n2 starts db/1 without what it wrote to shop_data on n0"
+
+
 def test_a_cache_and_what_every_host_has_of_its_own_may_start_anywhere() -> None:
     world = Engines()
     for host in range(3):

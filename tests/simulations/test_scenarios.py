@@ -155,7 +155,8 @@ def test_the_scenarios_that_were_promised_are_there() -> None:
         *("bad-day", "clock-chaos", "flapping-links", "majority-loss", "mixed-versions", "one-left-standing"),
         *(
             "poison-document",
-            "restored-disks",
+            "registry-loss",
+        "restored-disks",
             "rolling-restart",
             "scale-x10-and-back",
             "slow-disks",
