@@ -6,6 +6,7 @@ Nothing else leaves a runtime: what an engine, a socket or the disk throws is tr
 from __future__ import annotations
 
 from collections.abc import Sequence
+from enum import StrEnum
 
 
 class RuntimeFailure(Exception):
@@ -36,6 +37,38 @@ class ImageMissing(RuntimeFailure):
     def __init__(self, image: str, detail: str) -> None:
         super().__init__(f"the image {image!r} is not on this host and cannot be pulled: {detail}")
         self.image = image
+        self.detail = detail
+
+
+class RegistryTrouble(StrEnum):
+    """Why a registry does not give an image, in the words of ``RegistryFailure``."""
+
+    OUT_OF_REACH = "the registry is out of reach"
+    LOGIN_REFUSED = "the registry refuses access"
+    NO_IMAGE = "the registry has no such image"
+    NO_PLATFORM = "the registry has no image for this platform"
+
+    @classmethod
+    def of(cls, reason: str) -> RegistryTrouble | None:
+        """The one that the text of a failure tells of."""
+        return next((trouble for trouble in cls if trouble in reason), None)
+
+
+_CURES = {
+    RegistryTrouble.OUT_OF_REACH: "try 'docker pull' on that host",
+    RegistryTrouble.LOGIN_REFUSED: "check the name, and run 'docker login' where you deploy",
+    RegistryTrouble.NO_IMAGE: "check its name and tag",
+    RegistryTrouble.NO_PLATFORM: "build it for this platform, or place the service elsewhere",
+}
+
+
+class RegistryFailure(RuntimeFailure):
+    """The registry does not give the image; ``detail`` is what the engine said, without credentials."""
+
+    def __init__(self, image: str, trouble: RegistryTrouble, detail: str) -> None:
+        super().__init__(f"{image}: {trouble} ({detail}); {_CURES[trouble]}")
+        self.image = image
+        self.trouble = trouble
         self.detail = detail
 
 

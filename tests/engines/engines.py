@@ -7,10 +7,12 @@ library alone, so that what the tests count does not depend on the client that G
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import http.client
 import io
 import json
 import os
+import platform
 import re
 import shutil
 import signal
@@ -18,15 +20,16 @@ import socket
 import subprocess
 import tarfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote, urlencode
+from urllib.parse import urlencode
 
-from tests.engines.namespaces import Machine, Process, Switch, workspace
+from tests.engines.namespaces import NETWORK, Machine, Process, Switch, workspace
 
 IMAGE = "busybox:gary"
+ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
 POSTGRES_UID = 101
 START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 20.0
@@ -105,7 +108,7 @@ class Engine:
     """One ``dockerd`` in a machine. ``directory`` keeps its disk over restarts of engine and machine."""
 
     def __init__(self, machine: Machine, directory: Path, cgroup: str) -> None:
-        self._machine = machine
+        self.machine = machine
         self._directory = directory
         self._cgroup = cgroup
         self._process: Process | None = None
@@ -118,7 +121,7 @@ class Engine:
     @property
     def proc(self) -> Path:
         """Where its machine's ``/proc`` is found from outside, with the pids that the engine knows."""
-        return self._machine.outside(Path("/proc"))
+        return self.machine.outside(Path("/proc"))
 
     @property
     def log(self) -> Path:
@@ -128,7 +131,7 @@ class Engine:
         """Start ``dockerd`` and wait until it answers. Raises ``EngineError`` with the end of its log."""
         self._directory.mkdir(parents=True, exist_ok=True)
         with self.log.open("ab") as log:
-            self._process = self._machine.spawn(
+            self._process = self.machine.spawn(
                 [
                     "dockerd",
                     f"--host={self.url}",
@@ -146,9 +149,9 @@ class Engine:
         self.wait_until_it_answers()
 
     def _configuration(self) -> Path:
-        """An empty file: the real machine's /etc/docker/daemon.json is none of these engines' business."""
+        """A file of its own: the real machine's /etc/docker/daemon.json is none of these engines' business."""
         path = self._directory / "daemon.json"
-        path.write_text("{}")
+        path.write_text(json.dumps({"insecure-registries": [f"{NETWORK}.0/24"]}))
         return path
 
     def wait_until_it_answers(self) -> None:
@@ -243,29 +246,72 @@ class Engine:
         return sorted(volume["Name"] for volume in found)
 
     def remove_everything(self) -> None:
-        """Remove all containers and volumes, and Gary's networks."""
+        """Remove all containers and volumes, Gary's networks, and the images that Gary or a registry brought."""
         for container in self.containers(running=False):
             with contextlib.suppress(EngineError):  # one that another removal is at work on
                 self.ask("DELETE", f"/containers/{container.id}?force=1&v=1")
         for volume in self.volumes():
             self.ask("DELETE", f"/volumes/{volume}?force=1")
         self.ask("POST", "/networks/prune?" + urlencode({"filters": json.dumps({"label": ["gary.network"]})}))
+        for name in self.image_names():
+            if name.startswith(("gary.local/", f"{NETWORK}.")):
+                request(self.socket, "DELETE", f"/images/{name}?force=1")  # a digest may have gone with its tag
 
-    def import_image(self, archive: bytes, tag: str = IMAGE) -> None:
-        """Make an image of a tar archive of a root file system."""
-        name, _, version = tag.partition(":")
-        target = f"/images/create?fromSrc=-&repo={quote(name, safe='')}&tag={version}"
-        status, answer = request(self.socket, "POST", target, archive, "application/x-tar")
+    def image_names(self) -> list[str]:
+        """All tags and digests."""
+        listed = self.ask("GET", "/images/json")
+        return sorted(name for image in listed for key in ("RepoTags", "RepoDigests") for name in image[key] or ())
+
+    def import_image(self, archive: bytes, tag: str = IMAGE, *, above: Sequence[bytes] = ()) -> None:
+        """Make an image of a tar archive of a root file system, and of layers ``above`` it: the same on each engine."""
+        saved = saved_image([archive, *above], tag)
+        status, answer = request(self.socket, "POST", "/images/load?quiet=1", saved, "application/x-tar")
         if status >= 400 or b'"error"' in answer:
             raise EngineError(f"importing {tag}: {status} {answer.decode(errors='replace')}")
 
     def tag_image(self, tag: str, image: str = IMAGE) -> None:
         """Give an image another name."""
-        name, _, version = tag.partition(":")
+        name, _, version = _tagged(tag).rpartition(":")
         self.ask("POST", f"/images/{image}/tag?" + urlencode({"repo": name, "tag": version}))
 
     def remove_tag(self, tag: str) -> None:
         self.ask("DELETE", f"/images/{tag}")
+
+
+def _tagged(name: str) -> str:
+    return name if ":" in name.rpartition("/")[2] else f"{name}:latest"
+
+
+def tar_of(files: Mapping[str, bytes]) -> bytes:
+    """A tar archive, which may serve as a layer."""
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w") as archive:
+        for name, content in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(content)
+            archive.addfile(entry, io.BytesIO(content))
+    return buffer.getvalue()
+
+
+def digest_of(content: bytes) -> str:
+    return f"sha256:{hashlib.sha256(content).hexdigest()}"
+
+
+def configuration_of(layers: Sequence[bytes], architecture: str = ARCHITECTURE) -> bytes:
+    """That of an image which says nothing but its layers."""
+    created = {"created": "2024-01-01T00:00:00Z"}
+    contents = {"type": "layers", "diff_ids": [digest_of(layer) for layer in layers]}
+    said = {"architecture": architecture, "os": "linux", "config": {}, "history": [created] * len(layers)}
+    return json.dumps({**created, **said, "rootfs": contents}).encode()
+
+
+def saved_image(layers: Sequence[bytes], tag: str, architecture: str = ARCHITECTURE) -> bytes:
+    """What ``docker save`` gives of that image."""
+    configuration = configuration_of(layers, architecture)
+    name = f"{hashlib.sha256(configuration).hexdigest()}.json"
+    files = {f"{index}/layer.tar": layer for index, layer in enumerate(layers)}
+    manifest = [{"Config": name, "RepoTags": [_tagged(tag)], "Layers": list(files)}]
+    return tar_of({**files, name: configuration, "manifest.json": json.dumps(manifest).encode()})
 
 
 def image_archive(*installed: str) -> bytes:

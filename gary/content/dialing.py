@@ -1,0 +1,63 @@
+"""A blocking connection to an engine's API, at any address that the runtime takes."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import ssl
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+from urllib.parse import SplitResult, urlsplit
+
+CONNECT_S_MAX: Final = 10
+
+
+@contextlib.contextmanager
+def dial(url: str) -> Iterator[socket.socket]:
+    """Raises ``OSError``, or ``ValueError`` for what is no address."""
+    address = urlsplit(url)
+    if address.scheme == "unix":
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(CONNECT_S_MAX)
+            connection.connect(url.removeprefix("unix://"))
+            yield connection
+    elif address.scheme == "ssh" and address.hostname:
+        with _over_ssh(address) as connection:
+            yield connection
+    elif address.scheme in ("tcp", "http", "https") and address.hostname:
+        with _over_tcp(address) as connection:
+            yield connection
+    else:
+        raise ValueError("its address has to begin with unix://, tcp:// or ssh://")
+
+
+def _over_tcp(address: SplitResult) -> socket.socket:
+    is_verified = os.environ.get("DOCKER_TLS_VERIFY") == "1"
+    if not is_verified and address.scheme != "https":
+        return socket.create_connection((address.hostname, address.port or 2375), CONNECT_S_MAX)
+    context = ssl.create_default_context()
+    if is_verified:
+        directory = Path(os.environ.get("DOCKER_CERT_PATH") or Path.home() / ".docker")
+        context.load_verify_locations(directory / "ca.pem")
+        context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
+    with socket.create_connection((address.hostname, address.port or 2376), CONNECT_S_MAX) as plain:
+        return context.wrap_socket(plain, server_hostname=address.hostname)
+
+
+@contextlib.contextmanager
+def _over_ssh(address: SplitResult) -> Iterator[socket.socket]:
+    """As Docker's own client does it."""
+    command = ["ssh", "-T", "-o", "BatchMode=yes", "-o", f"ConnectTimeout={CONNECT_S_MAX}"]
+    command += ["-l", address.username] if address.username else []
+    command += ["-p", str(address.port)] if address.port else []
+    command += ["--", str(address.hostname), "docker", "system", "dial-stdio"]
+    ours, theirs = socket.socketpair()
+    with ours, theirs, subprocess.Popen(command, stdin=theirs.fileno(), stdout=theirs.fileno()) as ssh:
+        theirs.close()
+        try:
+            yield ours
+        finally:
+            ssh.kill()

@@ -1,0 +1,266 @@
+"""Images into and out of an engine. All of it blocks, and needs nothing but the standard library."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import hashlib
+import http.client
+import json
+import socket
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+from urllib.parse import quote
+
+from gary.content import archives, identity
+from gary.content.base import Image
+from gary.content.dialing import dial
+from gary.spec.pins import Origin, Pin, Variant
+
+REQUEST_S_MAX: Final = 30.0
+SILENCE_S_MAX: Final = 1800.0
+"""An engine says nothing while it packs or unpacks an image."""
+COMPARED_MAX: Final = 200
+"""So many of an engine's images, the newest, are searched for layers."""
+_ANSWER_BYTES_MAX: Final = 32 << 20
+
+
+class EngineError(Exception):
+    """The engine does not answer, or says no. ``status``: of its answer; 0 without one."""
+
+    def __init__(self, words: str, status: int = 0) -> None:
+        super().__init__(words)
+        self.status = status
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """An image in an engine: the most readable name that means it there, and what the engine says of it."""
+
+    name: str
+    inspected: Mapping[str, Any]
+
+
+@contextlib.contextmanager
+def _translated() -> Iterator[None]:
+    try:
+        yield
+    except (OSError, http.client.HTTPException) as error:
+        raise EngineError(f"the connection to the engine failed: {error}; see if it runs") from error
+    except (ValueError, LookupError, TypeError, AttributeError) as error:
+        raise EngineError(f"what was asked is no engine: {error}") from error
+
+
+class _Answer:
+    def __init__(self, response: http.client.HTTPResponse) -> None:
+        self._response = response
+
+    def read(self, size: int = archives.CHUNK_BYTES, /) -> bytes:
+        with _translated():
+            return self._response.read(size)
+
+    def whole(self) -> bytes:
+        data = b""
+        while len(data) < _ANSWER_BYTES_MAX and (part := self.read()):
+            data += part
+        return data
+
+
+class Engine:
+    """The engine at ``url``. Threads may share it. All methods raise ``EngineError``."""
+
+    def __init__(self, url: str) -> None:
+        self._url = url
+        self._connections: set[socket.socket] = set()
+        self._surveys = functools.lru_cache(COMPARED_MAX)(self._survey)
+        self._layers = functools.lru_cache(COMPARED_MAX)(self._layers_of)
+
+    def interrupt(self) -> None:
+        """Have the calls fail that other threads are in."""
+        for connection in self._connections.copy():
+            with contextlib.suppress(OSError):  # It has just been closed.
+                connection.shutdown(socket.SHUT_RDWR)
+
+    @_translated()
+    def look(self, name: str) -> Pin | None:
+        """What the name means here. What came from a registry counts as private."""
+        inspected = self._inspect(name)
+        if inspected is None:
+            return None
+        if id := identity.id_in(inspected):
+            return identity.pin_of(name, inspected, id)
+        survey, size = self._surveyed(inspected), int(inspected.get("Size") or 0)
+        digest = identity.digest_in(name, inspected) if survey.has_source else ""
+        variants = tuple(Variant(platform, id, size) for platform, id in sorted(survey.ids.items()))
+        return Pin(Origin.PRIVATE if digest else Origin.LOCAL, variants, digest) if variants else None
+
+    @_translated()
+    def find(self, image: Image) -> Found | None:
+        for name in self._candidates(image):
+            if (inspected := self._inspect(name)) is not None:
+                is_meant = identity.is_meant(image, inspected)
+                if is_meant is None:
+                    is_meant = identity.variant_of(image).id in self._surveyed(inspected).ids.values()
+                if is_meant:
+                    return Found(name, inspected)
+        return None
+
+    def _candidates(self, image: Image) -> Iterator[str]:
+        yield from identity.names_of(image)
+        size = identity.variant_of(image).size_bytes
+        if size and self._has_containerds_store:
+            # It may have lost its name to a later build. Only its size tells which archive is worth reading.
+            yield from (id for id in self._newest() if (self._inspect(id) or {}).get("Size") == size)
+
+    def has(self, image: Image) -> bool:
+        return self.find(image) is not None
+
+    @_translated()
+    def id_of(self, image: Image) -> str:
+        """The digest of its configuration, also if its pin has none; empty if it is not here."""
+        found = self.find(image)
+        if found is None:
+            return ""
+        if id := identity.variant_of(image).id or identity.id_in(found.inspected):
+            return id
+        ids = self._surveyed(found.inspected).ids
+        alike = (id for platform, id in ids.items() if identity.is_same_platform(platform, image.platform))
+        return ids.get(image.platform) or next(alike, "")
+
+    @_translated()
+    def layers(self, image: Image) -> tuple[str, ...]:
+        """Its diff ids, the lowest first."""
+        inspected = self._require(image).inspected
+        if identity.id_in(inspected) or identity.platform_of(inspected) == image.platform:
+            return identity.layers_in(inspected)
+        id = self.id_of(image)  # The engine has described another platform's.
+        with self.export(image) as stream:
+            found = (b"".join(piece.chunks) for piece in archives.pieces(stream) if piece.digest == id)
+            return archives.layers_of(next(found, b""))
+
+    def export(self, image: Image) -> contextlib.AbstractContextManager[archives.Readable]:
+        """An archive that has it, for ``archives.pieces``."""
+        return self._save(self._require(image).inspected["Id"])
+
+    @_translated()
+    def present_layers(self, layers: Sequence[str]) -> int:
+        """How many of the lowest of these diff ids ``load`` can leave out. Only Docker's classic store allows any."""
+        if self._has_containerds_store or self._is_podman:
+            return 0
+        most = 0
+        for id in self._newest():
+            theirs = self._layers(id)
+            while most < len(layers) and theirs[: most + 1] == tuple(layers[: most + 1]):
+                most += 1
+        return most
+
+    def load(self, image: Image, configuration: bytes, layer: archives.OpenLayer, present: int = 0) -> None:
+        """Load it under Gary's own name. If ``layer`` raises, that passes, and nothing is loaded.
+
+        The caller has to verify the layers: containerd's store would keep an image that it cannot unpack.
+        """
+        if identity.variant_of(image).id not in ("", f"sha256:{hashlib.sha256(configuration).hexdigest()}"):
+            raise EngineError(f"this is not the configuration of {image.name} as it was deployed")
+        name = identity.own_name(image)
+        body = archives.archive(name, configuration, layer, present)
+        with self._request("POST", "/images/load?quiet=1", SILENCE_S_MAX, body) as answer:
+            lines = answer.whole().splitlines()
+        for line in lines:
+            if b"Error unpacking image" in line:  # as containerd's store says it, which keeps the name
+                self._ask(f"/images/{name}", "DELETE")
+            elif b'"errorDetail"' not in line and b'"error"' not in line:
+                continue
+            raise EngineError(f"the engine cannot load {image.name}: {_words(line)}")
+
+    def _require(self, image: Image) -> Found:
+        found = self.find(image)
+        if found is None:
+            raise EngineError(f"the engine has not got {image.name} for {image.platform} as it was deployed")
+        return found
+
+    @functools.cached_property
+    def _has_containerds_store(self) -> bool:
+        return not self._is_podman and "io.containerd.snapshotter" in str(self._ask("/info").get("DriverStatus"))
+
+    @functools.cached_property
+    def _is_podman(self) -> bool:
+        return any(part.get("Name") == "Podman Engine" for part in self._ask("/version").get("Components") or ())
+
+    def _newest(self) -> list[str]:
+        listed = sorted(self._ask("/images/json"), key=lambda entry: -entry.get("Created", 0))
+        return [entry["Id"] for entry in listed[:COMPARED_MAX]]
+
+    def _layers_of(self, id: str) -> tuple[str, ...]:
+        inspected = self._inspect(id)
+        return () if inspected is None else identity.layers_in(inspected)
+
+    def _surveyed(self, inspected: Mapping[str, Any]) -> archives.Survey:
+        return self._surveys(inspected["Id"], str(inspected.get("Metadata")))
+
+    def _survey(self, id: str, _changed: str) -> archives.Survey:
+        """``_changed`` is for the cache: another platform may have been pulled under the same id."""
+        try:
+            with self._save(id) as stream:
+                return archives.survey(stream)
+        except archives.ArchiveError as error:
+            raise EngineError(str(error)) from error
+
+    def _save(self, id: str) -> contextlib.AbstractContextManager[_Answer]:
+        return self._request("GET", f"/images/{id}/get", SILENCE_S_MAX)
+
+    def _inspect(self, name: str) -> Mapping[str, Any] | None:
+        try:
+            return dict(self._ask(f"/images/{quote(name, safe='/:@')}/json"))
+        except EngineError as error:
+            if error.status != 404:
+                raise
+            return None
+
+    def _ask(self, target: str, method: str = "GET") -> Any:
+        with self._request(method, target, REQUEST_S_MAX) as answer, _translated():
+            return json.loads(answer.whole())
+
+    @contextlib.contextmanager
+    def _request(
+        self, method: str, target: str, silence_s: float, body: Iterable[bytes] | None = None
+    ) -> Iterator[_Answer]:
+        """What ``body`` or the caller raises passes as it is."""
+        kind = "" if body is None else "Content-Type: application/x-tar\r\nTransfer-Encoding: chunked\r\n"
+        with contextlib.ExitStack() as stack:
+            with _translated():
+                connection = stack.enter_context(dial(self._url))
+                self._connections.add(connection)
+                stack.callback(self._connections.discard, connection)
+                connection.settimeout(silence_s)
+                connection.sendall(f"{method} {target} HTTP/1.1\r\nHost: localhost\r\n{kind}\r\n".encode())
+            if body is not None and all(_send(connection, chunk) for chunk in body if chunk):
+                _send(connection, b"")
+            with _translated():
+                response = stack.enter_context(http.client.HTTPResponse(connection))
+                response.begin()
+            answer = _Answer(response)
+            if response.status >= 300:
+                raise EngineError(f"the engine says: {_words(answer.read())}", response.status)
+            yield answer
+
+
+@_translated()
+def _send(connection: socket.socket, chunk: bytes) -> bool:
+    """False: the engine listens no more, as when its disk is full. Its answer says why."""
+    try:
+        connection.sendall(b"%x\r\n%b\r\n" % (len(chunk), chunk))
+    except ConnectionError:
+        return False
+    return True
+
+
+def _words(said: bytes) -> str:
+    try:
+        value = json.loads(said)
+    except ValueError:
+        value = None
+    match value:
+        case {"errorDetail": {"message": words}} | {"error": words} | {"message": words} | {"stream": words}:
+            return str(words).strip()[-300:]
+    return said.decode(errors="replace").strip()[-300:]

@@ -1,0 +1,115 @@
+"""By which names an image is found in an engine, and what an engine's description says of it. No IO.
+
+``docs/internals/images.md`` has the reasons.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from gary.content.base import Image
+from gary.spec.pins import Origin, Pin, Variant
+
+OWN_PREFIX: Final = "gary.local/"
+"""An image has a name that begins so if Gary brought it. Nothing is ever pulled by such a name."""
+_ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
+_IMPLIED: Final = {("arm64", "v8"), ("amd64", "v1")}
+
+
+def repository_of(name: str) -> str:
+    """The name without tag and digest."""
+    return re.sub(r":[^/]*$", "", name.partition("@")[0])
+
+
+def _familiar(name: str) -> str:
+    """Docker leaves out its own registry, and Podman does not."""
+    return re.sub(r"^((index\.)?docker\.io/)?(library/)?", "", repository_of(name))
+
+
+def variant_of(image: Image) -> Variant:
+    return next((one for one in image.pin.variants if one.platform == image.platform), Variant(image.platform))
+
+
+def own_name(image: Image) -> str:
+    """Such as ``gary.local/web:1.2-0123456789abcdef``. It stays the same when a public image's id becomes known."""
+    repository = repository_of(image.name)
+    tag = re.sub(r"[^\w.-]|^\W+", "", image.name.partition("@")[0].removeprefix(repository), flags=re.ASCII)
+    words = re.findall(r"[a-z0-9]+", repository.rpartition("/")[2].lower()[:100])
+    if image.pin.digest:
+        mark = hashlib.sha256(f"{image.pin.digest} {image.platform}".encode()).hexdigest()
+    else:
+        mark = variant_of(image).id.removeprefix("sha256:")
+    return f"{OWN_PREFIX}{'-'.join(words) or 'image'}:{tag[:100] or 'latest'}-{mark[:16]}"
+
+
+def name_at_registry(image: Image) -> str:
+    """Empty if it is in none."""
+    return f"{repository_of(image.name)}@{image.pin.digest}" if image.pin.digest else ""
+
+
+def names_of(image: Image) -> list[str]:
+    """All by which an engine may know it, the most readable first. The first one may mean another image there."""
+    names = (image.name, own_name(image), name_at_registry(image), variant_of(image).id)
+    return [name for name in dict.fromkeys(names) if name]
+
+
+def platform_of(described: Mapping[str, Any]) -> str:
+    """Of a configuration, an inspected image or an entry of a list of manifests: ``linux/amd64``, ``linux/arm/v7``."""
+    os, architecture, variant = (
+        str(described.get(key) or described.get(key.capitalize()) or "") for key in ("os", "architecture", "variant")
+    )
+    architecture = _ARCHITECTURES.get(architecture, architecture)
+    is_said = variant and (architecture, variant) not in _IMPLIED
+    return f"{os}/{architecture}/{variant}" if is_said else f"{os}/{architecture}"
+
+
+def is_same_platform(one: str, other: str) -> bool:
+    """A configuration often lacks the variant that the list of manifests names."""
+    return all(left == right for left, right in zip(one.split("/"), other.split("/"), strict=False))
+
+
+def id_in(inspected: Mapping[str, Any]) -> str:
+    """The digest of its configuration; empty in containerd's store, whose ids are digests of manifests."""
+    id = "sha256:" + inspected["Id"].removeprefix("sha256:")
+    is_of_manifest = inspected.get("Descriptor") or any(name.endswith(id) for name in digests_in(inspected))
+    return "" if is_of_manifest else id
+
+
+def digests_in(inspected: Mapping[str, Any]) -> list[str]:
+    """Its names of the form ``REPOSITORY@sha256:…``."""
+    return [str(name) for name in inspected.get("RepoDigests") or () if "@sha256:" in name]
+
+
+def layers_in(inspected: Mapping[str, Any]) -> tuple[str, ...]:
+    return tuple(inspected["RootFS"].get("Layers") or ())
+
+
+def is_meant(image: Image, inspected: Mapping[str, Any]) -> bool | None:
+    """Whether the inspected image is this one. None: only its archive can tell."""
+    wanted, found = variant_of(image).id, id_in(inspected)
+    if wanted and found:
+        return wanted == found
+    if own_name(image) in (inspected.get("RepoTags") or ()):
+        return True
+    has_digest = any(name.partition("@")[2] == image.pin.digest for name in digests_in(inspected))
+    if has_digest and is_same_platform(platform_of(inspected), image.platform):
+        return True
+    return None if wanted else False
+
+
+def digest_in(name: str, inspected: Mapping[str, Any]) -> str:
+    """What the registry of ``name`` called it; empty if it was never there."""
+    digests = [one for one in digests_in(inspected) if _familiar(one) == _familiar(name)]
+    # Podman puts what was built or loaded under localhost/, and gives it a digest all the same.
+    known = [one for one in (name, *digests) if "@" in one and not one.startswith("localhost/")]
+    return known[0].partition("@")[2] if known else ""
+
+
+def pin_of(name: str, inspected: Mapping[str, Any], id: str) -> Pin:
+    """What ``name`` means in a store that has one platform under each name."""
+    digest = digest_in(name, inspected)
+    variant = Variant(platform_of(inspected), id, int(inspected.get("Size") or 0))
+    return Pin(Origin.PRIVATE if digest else Origin.LOCAL, (variant,), digest)
