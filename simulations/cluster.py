@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Protocol
 
 from gary import formats
+from gary.content.base import Content, Ticket
 from gary.core.absentees import WAIT_S
 from gary.core.advertisements import decode_profile
 from gary.core.agent import Agent, Settings
@@ -20,11 +21,12 @@ from gary.core.boot import CLUSTER_ID_SIZE_BYTES, SECRET_SIZE_BYTES, boot, refus
 from gary.core.deployments.epochs import CHANGES_PER_EPOCH
 from gary.core.effects import Effect, Reply
 from gary.core.notary import Founded
+from gary.core.questions import Unanswered
 from gary.core.records import put_cluster, put_epoch, put_seed, put_settled
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of, wireguard_public
 from gary.core.trust.operator import Operator
 from gary.core.trust.standing import found, founding_writes
-from gary.errors import CommandError, StorageFailed, error_in
+from gary.errors import CommandError, ErrorCode, StorageFailed, error_in
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork, MemoryWire
 from gary.runtime.base import Capacity, Container, ContainerState
@@ -94,11 +96,15 @@ class Cluster:
         self._agent_wait_s = agent_wait_s
         self.wire = MemoryWire() if has_private_networks else None
         self._commands = 0
+        self.resolving: set[int] = set()
+        """The commands by which operators have themselves shown a spec to an agent, before they deploy it there."""
         self._sight = Sight()
         # Its own, so that what operators ask changes nothing about what else happens by chance.
         self._operators_rng = random.Random(f"operators {seed}")
         self.operator_key = KeyPair(self._operators_rng.randbytes(SEED_SIZE_BYTES))
         self.driver = Driver(self.clock, self.network, self.rng, self.counters, partial(self.kill, with_host=False))
+        self.couriers = self.driver.couriers
+        self.registry = self.couriers.registry
         self.hosts: list[Host] = []
         for _ in range(count):
             self.add(capacity)
@@ -361,6 +367,8 @@ class Cluster:
         self.counters["commands"] += 1
         number = self._commands
         host.replies[number] = []
+        if operation == "resolve":
+            self.resolving.add(number)
         self.driver.input(host, host.life, lambda a, now: a.command(number, operation, arguments, now))
         return number
 
@@ -384,6 +392,29 @@ class Cluster:
 
     def deploy(self, host: Host, spec: Spec) -> Reply:
         return self.command(host, "deploy", {"spec": to_json(spec)})
+
+    def upload(self, host: Host, ticket: Ticket, content: Content) -> None:
+        """Bring ``content`` through ``host`` to whoever has issued ``ticket``. Raises ``CommandError``."""
+        ended: list[int] = []
+        number = self.post_upload(host, ticket, content, ended.append)
+        while not ended:
+            self.run(0.01)
+        list(said_in(host.replies.pop(number)))
+
+    def post_upload(self, host: Host, ticket: Ticket, content: Content, ended: Callable[[int], None]) -> int:
+        """Upload without waiting. ``ended`` is told its number when ``host.replies`` has the outcome."""
+        self._commands += 1
+        number = self._commands
+
+        def tell(outcome: object) -> None:
+            host.replies[number] = []
+            if isinstance(outcome, Unanswered):
+                error = CommandError(ErrorCode.UNAVAILABLE, f"the upload has failed: {outcome.reason}", "try again")
+                host.replies[number].append(Reply(number, error=error.to_json()))
+            self.clock.after(0.0, ended, number)
+
+        self.couriers.upload(host, ticket, content, tell)
+        return number
 
     def answer(self, host: Host, operation: str, arguments: Mapping[str, Any] | None = None) -> Any:
         """The answer to a command that has to succeed."""
