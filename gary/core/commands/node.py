@@ -10,6 +10,7 @@ from typing import Protocol
 from gary.core.advertising import Advertising, Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
+from gary.core.content.supply import Supply
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document
 from gary.core.effects import Effect
@@ -60,6 +61,7 @@ class CommandedNode(Protocol):
     tombstones: Tombstones
     retained_data: RetainedData
     networks: Networking
+    supply: Supply
 
     @property
     def is_expelled(self) -> bool:

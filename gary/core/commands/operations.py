@@ -9,6 +9,7 @@ from typing import Any
 from gary.core.commands.checks import held_deployment, is_fellow
 from gary.core.commands.cluster import ClusterCommands
 from gary.core.commands.command import Command, LocalResponder
+from gary.core.commands.content import ContentCommands
 from gary.core.commands.data import DataCommands
 from gary.core.commands.deployments import DeploymentCommands
 from gary.core.commands.doctor import Doctor
@@ -89,6 +90,7 @@ class Commands:
         self._of_fellows: Mapping[str, DeploymentOperation] = {
             "report": status.report,
             "local_logs": logs.local_logs,
+            **ContentCommands(here).operations,
         }
         self._of_deployments: Mapping[str, DeploymentOperation] = {
             "status": status.status,

@@ -23,7 +23,7 @@ from gary.core.deployments.assignment import (
 )
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.dependencies import STARTED, awaited, awaited_before_start, is_start_awaited
-from gary.core.deployments.document import Draft
+from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.homes import HOMES_SINCE, after_others, home_of, places, uses_data
 from gary.core.deployments.monitor import Monitor
 from gary.core.deployments.node import Lack, MemberNode
@@ -426,11 +426,11 @@ class Keeper:
             return replace(stated, state=said, yielding=True, reason=unconnected)
         lack = self._node.supply.lack(self._id, service) if is_to_start else None
         if lack is not None and lack.is_in_vain:
-            return replace(stated, state=PromiseState.FAILING, yielding=True, reason=lack.reason)
+            return replace(stated, state=PromiseState.FAILING, yielding=True, reason=lack.reason[:REASON_LENGTH_MAX])
         if is_to_start and (missing := self._missing(state, view, promise, service)):
             return replace(stated, state=PromiseState.STARTING, reason=missing)
         if lack is not None:
-            return replace(stated, state=PromiseState.STARTING, reason=lack.reason)
+            return replace(stated, state=PromiseState.STARTING, reason=lack.reason[:REASON_LENGTH_MAX])
         if stated.state is not PromiseState.STARTING:
             return stated
         has_started = container is not None and container.state is not ContainerState.CREATED
@@ -511,7 +511,7 @@ class Keeper:
     def _delay_for(self, lack: Lack, state: State, slot: Slot) -> _UpdateDelay:
         """If no other host would get the successor's image either, it is the update that has failed."""
         if not lack.is_in_vain:
-            return _UpdateDelay(note=f"before its update {lack.reason}")
+            return _UpdateDelay(note=f"before its update {lack.reason}"[:REASON_LENGTH_MAX])
         is_local = lack.is_local and not state.failed_at(slot)
         if not is_local:
             self._monitor.successor_failed(slot, lack.reason)
