@@ -85,7 +85,7 @@ class Engine:
     @_translated()
     def look(self, name: str) -> Pin | None:
         """What the name means here. What came from a registry counts as private."""
-        inspected = self._inspect(name)
+        inspected = self.inspect(name)
         if inspected is None:
             return None
         if id := identity.id_in(inspected):
@@ -98,7 +98,7 @@ class Engine:
     @_translated()
     def find(self, image: Image) -> Found | None:
         for name in self._candidates(image):
-            if (inspected := self._inspect(name)) is not None:
+            if (inspected := self.inspect(name)) is not None:
                 is_meant = identity.is_meant(image, inspected)
                 if is_meant is None:
                     is_meant = identity.variant_of(image).id in self._surveyed(inspected).ids.values()
@@ -111,7 +111,7 @@ class Engine:
         size = identity.variant_of(image).size_bytes
         if size and self._has_containerds_store:
             # It may have lost its name to a later build. Only its size tells which archive is worth reading.
-            yield from (id for id in self._newest() if (self._inspect(id) or {}).get("Size") == size)
+            yield from (id for id in self._newest() if (self.inspect(id) or {}).get("Size") == size)
 
     def has(self, image: Image) -> bool:
         return self.find(image) is not None
@@ -192,7 +192,7 @@ class Engine:
         return [entry["Id"] for entry in listed[:COMPARED_MAX]]
 
     def _layers_of(self, id: str) -> tuple[str, ...]:
-        inspected = self._inspect(id)
+        inspected = self.inspect(id)
         return () if inspected is None else identity.layers_in(inspected)
 
     def _surveyed(self, inspected: Mapping[str, Any]) -> archives.Survey:
@@ -209,7 +209,8 @@ class Engine:
     def _save(self, id: str) -> contextlib.AbstractContextManager[_Answer]:
         return self._request("GET", f"/images/{id}/get", SILENCE_S_MAX)
 
-    def _inspect(self, name: str) -> Mapping[str, Any] | None:
+    def inspect(self, name: str) -> Mapping[str, Any] | None:
+        """What the engine says of the image with this name or id; None if it has none."""
         try:
             return dict(self._ask(f"/images/{quote(name, safe='/:@')}/json"))
         except EngineError as error:

@@ -5,9 +5,8 @@
 
 from __future__ import annotations
 
-import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from gary.content.base import Image
@@ -34,15 +33,28 @@ def variant_of(image: Image) -> Variant:
 
 
 def own_name(image: Image) -> str:
-    """Such as ``gary.local/web:1.2-0123456789abcdef``. It stays the same when a public image's id becomes known."""
+    """Such as ``gary.local/web:1.2-amd64-0123456789abcdef``, whether a public image's id is known or not."""
     repository = repository_of(image.name)
     tag = re.sub(r"[^\w.-]|^\W+", "", image.name.partition("@")[0].removeprefix(repository), flags=re.ASCII)
     words = re.findall(r"[a-z0-9]+", repository.rpartition("/")[2].lower()[:100])
-    if image.pin.digest:
-        mark = hashlib.sha256(f"{image.pin.digest} {image.platform}".encode()).hexdigest()
-    else:
-        mark = variant_of(image).id.removeprefix("sha256:")
-    return f"{OWN_PREFIX}{'-'.join(words) or 'image'}:{tag[:100] or 'latest'}-{mark[:16]}"
+    architecture = "".join(image.platform.split("/")[1:])[:24]
+    mark = _mark(image.pin.digest or variant_of(image).id)
+    return f"{OWN_PREFIX}{'-'.join(words) or 'image'}:{tag[:80] or 'latest'}-{architecture}-{mark}"
+
+
+def _mark(digest: str) -> str:
+    return digest.rpartition(":")[2][:16]
+
+
+def own_names_in(described: Mapping[str, Any]) -> list[str]:
+    """Those of a listed or inspected image that Gary has given."""
+    return [name for name in described.get("RepoTags") or () if name.startswith(OWN_PREFIX)]
+
+
+def brought_digests(described: Mapping[str, Any], names: Iterable[str]) -> list[str]:
+    """Those of ``names`` (``REPOSITORY@sha256:…``) by which Gary has pulled the image."""
+    marks = {name.rpartition("-")[2] for name in own_names_in(described)}
+    return [name for name in names if _mark(name) in marks and not name.startswith(OWN_PREFIX)]
 
 
 def name_at_registry(image: Image) -> str:

@@ -20,19 +20,21 @@ import logging
 import math
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterator, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, TypeVar
-from urllib.parse import quote
+from urllib.parse import parse_qsl, quote
 
 import aiodocker
 import aiohttp
 from aiodocker.exceptions import DockerError
 
+from gary.content.base import Image, Login
+from gary.content.engine import EngineError, Found
 from gary.network.base import bridge
 from gary.runtime import docker_api as api
-from gary.runtime import docker_hooks, docker_mounts, docker_networks, docker_volumes
+from gary.runtime import docker_hooks, docker_mounts, docker_networks, docker_registries, docker_volumes
 from gary.runtime.base import (
     Attachment,
     Capacity,
@@ -44,6 +46,7 @@ from gary.runtime.base import (
     VolumeLabels,
 )
 from gary.runtime.docker_errors import in_short
+from gary.runtime.docker_images import REGISTRY_S_MAX, DockerImages
 from gary.runtime.docker_pulls import PullProgress
 from gary.runtime.errors import (
     ContainerMissing,
@@ -57,7 +60,7 @@ from gary.runtime.errors import (
     VolumeKept,
 )
 from gary.runtime.host import is_in_container, listening_ports, search_domains
-from gary.spec import Mount, MountType, PullPolicy, Service
+from gary.spec import Mount, MountType, Pin, PullPolicy, Service
 
 CONNECT_S_MAX: Final = 5.0
 REQUEST_S_MAX: Final = 30.0
@@ -97,7 +100,14 @@ class DockerRuntime:
     processes of the engine's host, if that is this one.
     """
 
-    def __init__(self, url: str, *, pull_silence_s_max: float = PULL_SILENCE_S_MAX, proc: Path = Path("/proc")) -> None:
+    def __init__(
+        self,
+        url: str,
+        *,
+        pull_silence_s_max: float = PULL_SILENCE_S_MAX,
+        registry_s_max: float = REGISTRY_S_MAX,
+        proc: Path = Path("/proc"),
+    ) -> None:
         self._url = url
         self._pull_silence_s_max = pull_silence_s_max
         self._proc = proc
@@ -107,6 +117,8 @@ class DockerRuntime:
         self._pulls: dict[tuple[str, str], asyncio.Task[None]] = {}
         self._reading = asyncio.Semaphore(LOGS_MAX)
         self._is_podman = False
+        self._platform = ""
+        self._images = DockerImages(url, self._ask_of_images, self._pull_now, registry_s_max)
         # Where a slot's last container had which anonymous volumes. Those that Gary 0.1 made have no labels to tell it.
         self._left: dict[VolumeLabels, dict[str, str]] = {}
         self._removing = asyncio.Lock()
@@ -195,12 +207,15 @@ class DockerRuntime:
 
     async def _attempt(self, request: StartRequest, *, runs: bool) -> Container:
         service = request.service
-        pulled = service.pull_policy is PullPolicy.ALWAYS and not await self._has(request.name)
+        found = None if service.pin is None else await self._pinned(service, service.pin)
+        if service.pin is not None and found is None:
+            return await self._without_image(request, runs=runs)
+        pulled = not found and service.pull_policy is PullPolicy.ALWAYS and not await self._has(request.name)
         if pulled:
             await self._pull(service.image, service.platform)
         for attempt in range(START_ATTEMPTS):
             try:
-                container_id = await self._create(request)
+                container_id = await (self._create_from(found, request) if found else self._create(request))
             except DockerError as error:
                 if api.says_name_taken(error.message):
                     present = await self._present(request, runs=runs)
@@ -210,9 +225,9 @@ class DockerRuntime:
                     await asyncio.sleep(attempt * REMOVAL_PAUSE_S)
                 elif not api.says_image_missing(error.message):
                     raise StartRefused(in_short(error.message)) from error
-                elif service.pull_policy is PullPolicy.NEVER:
+                elif not found and service.pull_policy is PullPolicy.NEVER:
                     raise ImageMissing(service.image, "pull_policy is never; load it on this node") from error
-                elif pulled:
+                elif found or pulled:
                     raise ImageMissing(request.service.image, in_short(error.message)) from error
                 else:
                     await self._pull(service.image, service.platform)
@@ -220,6 +235,30 @@ class DockerRuntime:
             else:
                 return await (self._run(container_id, request) if runs else self._look_at(container_id))
         raise StartRefused(f"the engine is still making or removing another container called {request.name!r}")
+
+    async def _pinned(self, service: Service, pin: Pin) -> Found | None:
+        await self._greet()
+        with self._translated():
+            return await self._images.find_for(service, pin, self._platform)
+
+    async def _without_image(self, request: StartRequest, *, runs: bool) -> Container:
+        """A container that is there needs none. One of another generation is left alone."""
+        with suppress(ContainerMissing):
+            container = await self._inspect(request.name)
+            is_wanted = container is not None and request.labels.satisfied_by(container.labels)
+            if is_wanted and (present := await self._present(request, runs=runs)):
+                return present
+        raise ImageMissing(request.service.image, "the engine has not got the one that was deployed")
+
+    async def _create_from(self, image: Found, request: StartRequest) -> str:
+        """Under a name that people know; by the image's id if somebody moves that name at this very moment."""
+        container_id = await self._create(replace(request, service=replace(request.service, image=image.name)))
+        async with self._engine(START_S_MAX) as docker:
+            container, id = docker.containers.container(container_id), image.inspected["Id"]
+            if (await container.show())["Image"].removeprefix("sha256:") == id.removeprefix("sha256:"):
+                return container_id
+            await container.delete()
+        return await self._create(replace(request, service=replace(request.service, image=id)))
 
     async def _has(self, name: str) -> bool:
         try:
@@ -464,23 +503,63 @@ class DockerRuntime:
         if not pull.cancelled():
             pull.exception()  # taken note of, even if nobody waits for it any more
 
-    async def _pull_now(self, image: str, platform: str) -> None:
+    async def _pull_now(self, image: str, platform: str, login: Login | None = None) -> None:
         progress = PullProgress(self._pull_silence_s_max)
         try:
             async with asyncio.timeout(progress.silence_s_max) as silence:
                 loop = asyncio.get_running_loop()
                 parameters = {"fromImage": api.tagged(image)} | ({"platform": platform} if platform else {})
-                async with self._stream("images/create", parameters, "POST", math.inf) as content:
+                headers = docker_registries.headers(login)
+                async with self._stream("images/create", parameters, "POST", math.inf, headers) as content:
                     async for line in self._lines(content):
                         progress.hear(line)
                         silence.reschedule(loop.time() + progress.silence_s_max)
                         error = api.progress_error(line)
                         if error:
-                            raise ImageMissing(image, in_short(error))
+                            raise ImageMissing(image, in_short(docker_registries.without_secrets(error, login)))
         except TimeoutError as error:
             raise ImageMissing(image, progress.reason_to_give_up()) from error
         except DockerError as error:
-            raise ImageMissing(image, in_short(error.message)) from error
+            raise ImageMissing(image, in_short(docker_registries.without_secrets(error.message, login))) from None
+
+    @property
+    def engine_url(self) -> str:
+        return self._url
+
+    async def look_at_image(self, name: str) -> Pin | None:
+        with self._translated():
+            return await self._images.look_at(name)
+
+    async def ask_registry(self, name: str, login: Login | None) -> Pin:
+        await self._greet()
+        with self._translated():
+            return await self._images.ask_registry(name, login, self._platform, is_podman=self._is_podman)
+
+    async def pull(self, image: Image, login: Login | None) -> Pin:
+        with self._translated():
+            return await self._images.pull(image, login)
+
+    async def has_image(self, image: Image) -> bool:
+        with self._translated():
+            return await self._images.find(image) is not None
+
+    async def keep_images(self, needed: Collection[Image]) -> None:
+        with self._translated():
+            await self._images.keep(needed)
+
+    async def _ask_of_images(self, method: str, target: str, headers: Mapping[str, str]) -> Any:
+        """A target that begins with a slash names its own version of the API."""
+        path, _, query = target.removeprefix("/").partition("?")
+        try:
+            async with (
+                self._engine(START_S_MAX) as docker,
+                docker._query(
+                    path, method, params=dict(parse_qsl(query)), headers=headers, versioned_api=target[0] != "/"
+                ) as answer,
+            ):
+                return json.loads((await answer.read()).strip() or "null")
+        except DockerError as error:
+            raise EngineError(error.message, error.status) from None
 
     async def stop(self, container_id: str, grace_s: float) -> None:
         grace = math.ceil(grace_s)
@@ -608,6 +687,7 @@ class DockerRuntime:
             raise
 
     async def close(self) -> None:
+        self._images.close()
         pulls = list(self._pulls.values())
         for pull in pulls:
             pull.cancel()
@@ -631,13 +711,18 @@ class DockerRuntime:
 
     @asynccontextmanager
     async def _stream(
-        self, path: str, parameters: Mapping[str, Any], method: str = "GET", limit_s: float = REQUEST_S_MAX
+        self,
+        path: str,
+        parameters: Mapping[str, Any],
+        method: str = "GET",
+        limit_s: float = REQUEST_S_MAX,
+        headers: Mapping[str, str] | None = None,
     ) -> AsyncIterator[aiohttp.StreamReader]:
         """An answer that has no end yet; ``limit_s`` is for its beginning."""
         async with AsyncExitStack() as stack:
             async with self._engine(limit_s) as docker:
                 endless = aiohttp.ClientTimeout(sock_connect=CONNECT_S_MAX)
-                query = docker._query(path, method, params=dict(parameters), timeout=endless)
+                query = docker._query(path, method, params=dict(parameters), headers=headers, timeout=endless)
                 response = await stack.enter_async_context(query)
                 stack.callback(response.close)
             yield response.content
@@ -655,6 +740,11 @@ class DockerRuntime:
             for line in lines:
                 yield line
 
+    async def _greet(self) -> None:
+        """Learn what kind of engine it is."""
+        async with self._engine(REQUEST_S_MAX):
+            pass
+
     async def _greeted(self) -> aiodocker.Docker:
         """The client, once the engine has said which API it speaks."""
         async with self._greeting:
@@ -668,7 +758,9 @@ class DockerRuntime:
                 self._docker.connector._limit = 0
             if self._docker.api_version == "auto":
                 try:
-                    self._is_podman = api.is_podman(await self._docker.version())
+                    version = await self._docker.version()
+                    self._is_podman = api.is_podman(version)
+                    self._platform = f"{version.get('Os')}/{version.get('Arch')}"
                 except DockerError as error:
                     if error.status == _NO_CONNECTION:
                         raise
@@ -685,7 +777,7 @@ class DockerRuntime:
             raise EngineUnavailable(self.name, error.message) from error
         except aiohttp.ClientPayloadError as error:
             raise EngineUnavailable(self.name, "it broke off in the middle of an answer") from error
-        except (aiohttp.ClientError, OSError) as error:
+        except (aiohttp.ClientError, OSError, EngineError) as error:
             raise EngineUnavailable(self.name, str(error) or type(error).__name__) from error
         except api.MALFORMED as error:
             raise EngineUnavailable(self.name, f"what answers does not speak the engine API ({error!r})") from error

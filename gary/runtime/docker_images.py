@@ -1,0 +1,201 @@
+"""The pinned images of a Docker engine: asking registries, pulling, finding and removing.
+
+Finding is left to ``gary.content.engine``, in threads, so that agent and courier agree on what the engine has.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from typing import Any, Final, TypeVar
+from urllib.parse import quote, urlencode
+
+from gary.content import identity
+from gary.content.base import Image, Login
+from gary.content.engine import Engine, EngineError, Found
+from gary.runtime import docker_api as api
+from gary.runtime import docker_registries as registries
+from gary.runtime.docker_errors import in_short
+from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
+from gary.spec import Origin, Pin, Service, Variant
+
+REGISTRY_S_MAX: Final = 8.0
+"""For a question, which is four or five requests to a registry. An engine by itself would wait for half a minute."""
+THREADS_MAX: Final = 4
+
+logger = logging.getLogger(__name__)
+
+T = TypeVar("T")
+Ask = Callable[[str, str, Mapping[str, str]], Awaitable[Any]]
+"""Takes method, target and headers, and gives the decoded answer. Raises ``EngineError`` if the engine says no."""
+PullByName = Callable[[str, str, Login | None], Awaitable[None]]
+"""Takes name, platform and login. Raises ``ImageMissing``."""
+
+
+class DockerImages:
+    """See ``gary.runtime.images`` for the contracts. ``EngineError`` is left to the runtime to translate."""
+
+    def __init__(self, url: str, ask: Ask, pull: PullByName, registry_s_max: float) -> None:
+        self._engine = Engine(url)
+        self._ask = ask
+        self._pull = pull
+        self._registry_s_max = registry_s_max
+        self._threads: ThreadPoolExecutor | None = None
+        self._borrowing = asyncio.Lock()
+
+    def close(self) -> None:
+        threads, self._threads = self._threads, None
+        if threads is not None:
+            threads.shutdown(wait=False, cancel_futures=True)
+            self._engine.interrupt()
+
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        # Not the loop's own threads: an engine that hangs would take them all.
+        self._threads = self._threads or ThreadPoolExecutor(THREADS_MAX, "images")
+        return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+
+    async def look_at(self, name: str) -> Pin | None:
+        return await self._in_thread(lambda: self._engine.look(name))
+
+    async def find(self, image: Image) -> Found | None:
+        return await self._in_thread(lambda: self._engine.find(image))
+
+    async def find_for(self, service: Service, pin: Pin, own_platform: str) -> Found | None:
+        """The variant for the service's platform, else for the engine's. If the pin has none, another is emulated."""
+        platforms = [variant.platform for variant in reversed(pin.variants)]
+        wanted = service.platform if "/" in service.platform else own_platform
+        alike = [platform for platform in platforms if identity.is_same_platform(platform, wanted)]
+        for platform in sorted(alike or platforms, key=lambda platform: platform != wanted):
+            if found := await self.find(Image(service.image, pin, platform)):
+                return found
+        return None
+
+    async def ask_registry(self, name: str, login: Login | None, own_platform: str, *, is_podman: bool) -> Pin:
+        async def ask(login: Login | None) -> Pin:
+            if is_podman:
+                return await self._ask_by_pulling(name, login)
+            told = await self._ask_in_time(name, f"distribution/{_quoted(api.tagged(name))}/json", login)
+            # Older engines name no platform for a single manifest of OCI's. The pull shows whether it is this one.
+            variants = registries.variants_of(told.get("Platforms") or ()) or (Variant(own_platform),)
+            return Pin(Origin.PUBLIC, variants, str(told["Descriptor"]["digest"]))
+
+        try:
+            return await ask(None)
+        except RegistryFailure as failure:
+            if login is None or failure.trouble is RegistryTrouble.OUT_OF_REACH:
+                raise
+        return replace(await ask(login), origin=Origin.PRIVATE)
+
+    async def _ask_in_time(self, name: str, target: str, login: Login | None) -> Any:
+        try:
+            async with asyncio.timeout(self._registry_s_max):
+                return await self._ask("GET", target, registries.headers(login))
+        except TimeoutError:
+            trouble, words = None, f"no answer within {self._registry_s_max:g} s"
+        except EngineError as error:
+            is_refused = error.status in (401, 403)
+            trouble = RegistryTrouble.LOGIN_REFUSED if is_refused else registries.trouble_in(str(error))
+            words = in_short(registries.without_secrets(str(error), login))
+        raise RegistryFailure(name, trouble or RegistryTrouble.OUT_OF_REACH, words)
+
+    async def _ask_by_pulling(self, name: str, login: Login | None) -> Pin:
+        """Podman tells a tag's digest only by pulling it. So the tag is borrowed, if nobody has it."""
+        async with self._borrowing:
+            if await self.look_at(name) is not None:
+                raise RegistryFailure(name, RegistryTrouble.OUT_OF_REACH, "Podman cannot ask without moving your tag")
+            listed = await self._listed_by_podman(name, login)
+            await self._pull_from_registry(name, name, "", login)
+            inspected = await self._ask("GET", f"images/{_quoted(name)}/json", {})
+            # It has the digest of the list, and that of its own entry.
+            entries = tuple(entry["digest"] for entry in listed)
+            of_list = [one for one in identity.digests_in(inspected) if not one.endswith(entries)]
+            pulled = identity.pin_of(name, {**inspected, "RepoDigests": of_list}, identity.id_in(inspected))
+            variants = registries.variants_of(entry.get("platform") or {} for entry in listed)
+            pin = Pin(Origin.PUBLIC, variants or pulled.variants, pulled.digest)
+            await self._name(inspected["Id"], Image(name, pin, pulled.variants[0].platform))
+            if "@" not in name:
+                await self._remove(api.tagged(name))
+            return pin
+
+    async def _listed_by_podman(self, name: str, login: Login | None) -> list[Mapping[str, Any]]:
+        """The entries of its list of manifests; none if it is no list, or if Podman cannot read it."""
+        try:
+            told = await self._ask_in_time(name, f"/v4.0.0/libpod/manifests/{_quoted(name)}/json", login)
+        except RegistryFailure as failure:
+            if failure.detail.startswith("no answer") or "dial tcp" in failure.detail:
+                raise  # A pull would try several times.
+            return []
+        return list(told.get("manifests") or ())
+
+    async def pull(self, image: Image, login: Login | None) -> Pin:
+        found = await self.find(image) or await self._bring(image, login)
+        id = await self._in_thread(lambda: self._engine.id_of(image))
+        pulled = Variant(image.platform, id, int(found.inspected.get("Size") or 0))
+        variants = (pulled if one.platform == image.platform and not one.id else one for one in image.pin.variants)
+        return replace(image.pin, variants=tuple(variants))
+
+    async def _bring(self, image: Image, login: Login | None) -> Found:
+        source = identity.name_at_registry(image)
+        if not source:
+            raise ImageMissing(image.name, "it is in no registry; deploy it again from where it was built")
+        await self._free(source)
+        await self._pull_from_registry(image.name, source, image.platform, login)
+        inspected = await self._ask("GET", f"images/{_quoted(source)}/json", {})
+        platform = identity.platform_of(inspected)
+        if identity.id_in(inspected) and not identity.is_same_platform(platform, image.platform):
+            await self._name(source, replace(image, platform=platform))  # by which it is removed
+            raise RegistryFailure(image.name, RegistryTrouble.NO_PLATFORM, f"it is {platform}, not {image.platform}")
+        await self._name(source, image)
+        if (found := await self.find(image)) is None:
+            raise ImageMissing(image.name, "the registry gives another image than was deployed; deploy it again")
+        return found
+
+    async def _free(self, source: str) -> None:
+        """In the classic store a digest names one platform's image, and a pull of another fails until it is let go."""
+        inspected = await self._in_thread(lambda: self._engine.inspect(source))
+        if inspected and identity.id_in(inspected) and source in identity.brought_digests(inspected, (source,)):
+            await self._remove(source)
+
+    async def _pull_from_registry(self, name: str, source: str, platform: str, login: Login | None) -> None:
+        try:
+            await self._pull(source, platform, login)
+        except ImageMissing as error:
+            if trouble := registries.trouble_in(error.detail):
+                raise RegistryFailure(name, trouble, error.detail) from None
+            raise ImageMissing(name, error.detail) from None
+
+    async def _name(self, source: str, image: Image) -> None:
+        repository, _, tag = identity.own_name(image).rpartition(":")
+        await self._ask("POST", f"images/{_quoted(source)}/tag?{urlencode({'repo': repository, 'tag': tag})}", {})
+
+    async def keep(self, needed: Collection[Image]) -> None:
+        names = {identity.own_name(image) for image in needed}
+        listed = await self._ask("GET", "images/json", {})
+        spare = [entry for entry in listed if (own := identity.own_names_in(entry)) and names.isdisjoint(own)]
+        if not spare:
+            return
+        used = {found.inspected["Id"] for image in needed if (found := await self.find(image))}
+        used |= {container["ImageID"] for container in await self._ask("GET", "containers/json?all=1", {})}
+        for entry in spare:
+            if entry["Id"] not in used:
+                own = identity.own_names_in(entry)
+                is_shared = any(tag not in own and "@" not in tag for tag in entry["RepoTags"])
+                digests = [] if is_shared else identity.brought_digests(entry, identity.digests_in(entry))
+                for name in (*digests, *own):
+                    await self._remove(name)
+
+    async def _remove(self, name: str) -> None:
+        """The name, and the image if that was its last one. Never by force."""
+        try:
+            await self._ask("DELETE", f"images/{_quoted(name)}?noprune=1", {})
+        except EngineError as error:
+            if error.status not in (404, 409):
+                raise
+            logger.debug("%s is gone already, or in use: %s", name, error)
+
+
+def _quoted(name: str) -> str:
+    return quote(name, safe="/:@")
