@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from gary.content.base import Blob, Content, Image, Login
+from gary.runtime.errors import RegistryFailure, RegistryTrouble
 from gary.spec import Origin, Pin, Variant
 from gary.spec.platforms import platform as normalised
 
@@ -38,6 +39,10 @@ def _digest(text: str) -> str:
     return f"sha256:{hashlib.sha256(text.encode()).hexdigest()}"
 
 
+def _refusal(name: str, trouble: RegistryTrouble, detail: str) -> ContentFailed:
+    return ContentFailed(str(RegistryFailure(name, trouble, detail)))
+
+
 def variant_of(pin: Pin, platform: str) -> Variant | None:
     return next((variant for variant in pin.variants if variant.platform == platform), None)
 
@@ -65,16 +70,16 @@ class Registry:
         """What a pull by digest gets. Raises ``ContentFailed``."""
         variant = variant_of(self._given(image.name, self._manifests.get(image.pin.digest), login), image.platform)
         if variant is None:
-            raise ContentFailed(f"no matching manifest for {image.platform} in the manifest list entries")
+            raise _refusal(image.name, RegistryTrouble.NO_PLATFORM, f"no matching manifest for {image.platform}")
         return variant
 
     def _given(self, name: str, pin: Pin | None, login: Login | None) -> Pin:
         if self.is_down or self.is_silent:
-            raise ContentFailed(f"the registry does not answer: {'connection refused' if self.is_down else 'timeout'}")
+            raise _refusal(name, RegistryTrouble.OUT_OF_REACH, "connection refused" if self.is_down else "timeout")
         if pin is None:
-            raise ContentFailed(f"manifest for {name} not found: manifest unknown")
+            raise _refusal(name, RegistryTrouble.NO_IMAGE, "manifest unknown")
         if pin.origin is Origin.PRIVATE and login != LOGIN:
-            raise ContentFailed("unauthorized: authentication required")
+            raise _refusal(name, RegistryTrouble.LOGIN_REFUSED, "unauthorized: authentication required")
         return pin
 
     def identify(self, content: Content) -> Blob:
