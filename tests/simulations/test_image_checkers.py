@@ -1,0 +1,104 @@
+"""Scenarios with images; each of their checkers is seen to fail."""
+
+from __future__ import annotations
+
+import pytest
+
+from gary.content.base import Image
+from gary.core.content.questions import Fetch
+from gary.spec import to_json
+from simulations.checkers.books import Books
+from simulations.checkers.images import ContentScope, Copies, SameImage, Supply
+from simulations.cluster import Cluster
+from simulations.content.images import PLATFORM, made
+from simulations.content.workshop import Declared, Workshop
+from simulations.orders import Orders
+from simulations.run import Run
+from simulations.scenarios.library import Source, find
+from simulations.scenarios.reader import ScenarioError
+from tests.simulations.content import answer, source_of
+from tests.simulations.support import app, settled
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    cluster = Cluster(4, 1)
+    cluster.form()
+    return cluster
+
+
+def deploy(cluster: Cluster) -> None:
+    orders = Orders(cluster, workshop=Workshop(cluster, [Declared("img")]))
+    order = orders.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(3))})
+    cluster.run(10.0)
+    assert order.is_acknowledged
+
+
+def test_applications_heal_and_are_updated_without_their_registry() -> None:
+    result = Run(find("registry-loss").read()).to_the_end()
+    assert result.findings == []
+    assert all(result.counters[name] for name in ("uploads", "transfers", "images_pulled", "registry_failed"))
+    assert "images_lost" not in result.counters
+
+
+@pytest.mark.parametrize("is_excused", [False, True])
+def test_members_that_do_not_get_what_a_fellow_has_are_found(cluster: Cluster, is_excused: bool) -> None:
+    supply = Supply()
+    cluster.couriers.watch(lambda sender, host, id, blob: host.holdings.stored.clear())
+    cluster.hosts[0].holdings.damages = is_excused
+    deploy(cluster)
+    for _ in range(90):
+        cluster.run(1.0)
+        supply.look(cluster)
+    assert any(finding.said.endswith("for an image that n0 has") for finding in supply.findings) is not is_excused
+    (said,) = Copies().judge(cluster)
+    assert said.startswith("1 of the")
+
+
+def test_replicas_of_a_tag_that_means_two_images_are_found_unless_it_is_pinned(cluster: Cluster) -> None:
+    for version, host in enumerate(cluster.hosts, 2):
+        cluster.couriers.give(host, "img", made("img", version=version))
+    settled(cluster, app(3))
+    assert ["than other replicas do" in said for said in SameImage().judge(cluster)] == [True, True]
+    deploy(cluster)
+    cluster.run(30.0)
+    assert list(SameImage().judge(cluster)) == []
+    for host in cluster.hosts:
+        host.holdings.runs = dict.fromkeys(host.holdings.runs, "another")
+    assert ["than was pinned" in said for said in SameImage().judge(cluster)] == [True] * 3
+
+
+def test_a_stranger_that_gets_an_image_and_keeps_it_is_found(cluster: Cluster) -> None:
+    books = Books()
+    cluster.watch(books)
+    scope = ContentScope(cluster, books)
+    deploy(cluster)
+    assert scope.findings == []
+    (id,) = books.hosts
+    stranger = cluster.add()
+    cluster.start(stranger)
+    cluster.run(1.0)
+    assert cluster.join(stranger, cluster.hosts[0]).error is None
+    member = next(host for host in cluster.hosts if host.holdings.loaded)
+    image = Image("img", made("img"), PLATFORM)
+    assert answer(cluster, stranger, Fetch(id, image, (source_of(cluster, member, id, image),))) is None
+    assert [finding.said.endswith("to n4, whom no member has named") for finding in scope.findings] == [True]
+    assert list(scope.judge(cluster)) == [f"n4 keeps content of {id[:6]}, and is no member"]
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ('[[images]]\norigin = "hub"', "none of public, private, local"),
+        ('[[images]]\nsize = "0B"', "at least one byte"),
+        ("[[images]]\nplatforms = []", "names at least one"),
+        ('[[images]]\nplatforms = ["a b", 1]', "must be a platform"),
+        ('[[images]]\nhosts = ["n99", 1]', "there is no host 'n99'"),
+        ("[[images]]\n[[images]]", "another image is called"),
+        ('[[hosts]]\narchitecture = ""', "must be a platform"),
+        ('[[faults]]\nkind = "tag-moved"\nimage = "img"', "there is no image 'img'; there are none"),
+    ],
+)
+def test_what_is_wrong_with_the_images_of_a_scenario_is_said(text: str, said: str) -> None:
+    with pytest.raises(ScenarioError, match=said):
+        Source("my.toml", text).read()
