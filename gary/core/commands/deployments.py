@@ -200,7 +200,7 @@ class DeploymentCommands:
         check_succession(deployment, spec, command)
         with _refusing_bad_specs(_PINS):
             generations = deployment.state.specs
-            latest_first = sorted(generations, key=lambda one: (one.clock, one.node), reverse=True)
+            latest_first = sorted(generations, key=lambda one: one.order, reverse=True)
             spec = with_pins_of([old, *(generations[one] for one in latest_first)], spec)
             specs.encode(spec)
         with _refusing_bad_specs():

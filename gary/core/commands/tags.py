@@ -23,7 +23,7 @@ from gary.core.content.needs import variant_for
 from gary.core.questions import Unanswered
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
-from gary.runtime.base import RegistryTrouble
+from gary.runtime.errors import RegistryTrouble
 from gary.spec import Origin, Pin, PullPolicy, Service, Variant
 from gary.spec.pinning import is_same_image
 
@@ -122,7 +122,8 @@ def _choice(wish: Wish, found: Findings) -> Meaning | Unasked:
 def _what_is_there(wish: Wish, found: Findings) -> Pin | Unasked | None:
     own, former = found.own, wish.former
     if former is not None and former.origin is not Origin.LOCAL:
-        if own is None or is_same_image(own, former) or (own.origin is not Origin.LOCAL and _lacking(wish, own)):
+        is_partial = own is not None and own.origin is not Origin.LOCAL and _lacking(wish, own)
+        if own is None or is_partial or is_same_image(own, former):
             return former
     if own is not None and not _lacking(wish, own):
         return own

@@ -220,7 +220,7 @@ class Operator:
     def _of_deployer(
         self, found: Mapping[str, Any], operation: str, app: str, name: str, arguments: Mapping[str, Any]
     ) -> Iterator[Mapping[str, Any]]:
-        """The local agent takes this step of a deploy if it holds the deployment, or if nobody does. Else a holder does.
+        """The local agent takes this step if it holds the deployment, or if nobody does. Else a holder does.
 
         In that case the local agent sees neither the spec nor any login.
         """
