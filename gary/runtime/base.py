@@ -16,6 +16,7 @@ from enum import StrEnum
 from importlib.metadata import entry_points
 from typing import Protocol, runtime_checkable
 
+from gary.runtime.errors import RegistryTrouble as RegistryTrouble
 from gary.runtime.errors import UnknownRuntime
 from gary.spec import Mount, Service
 

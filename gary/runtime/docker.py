@@ -117,7 +117,6 @@ class DockerRuntime:
         self._pulls: dict[tuple[str, str], asyncio.Task[None]] = {}
         self._reading = asyncio.Semaphore(LOGS_MAX)
         self._is_podman = False
-        self._platform = ""
         self._images = DockerImages(url, self._ask_of_images, self._pull_now, registry_s_max)
         # Where a slot's last container had which anonymous volumes. Those that Gary 0.1 made have no labels to tell it.
         self._left: dict[VolumeLabels, dict[str, str]] = {}
@@ -239,7 +238,7 @@ class DockerRuntime:
     async def _pinned(self, service: Service, pin: Pin) -> Found | None:
         await self._greet()
         with self._translated():
-            return await self._images.find_for(service, pin, self._platform)
+            return await self._images.find_for(service, pin)
 
     async def _without_image(self, request: StartRequest, *, runs: bool) -> Container:
         """A container that is there needs none. One of another generation is left alone."""
@@ -533,9 +532,10 @@ class DockerRuntime:
     async def ask_registry(self, name: str, login: Login | None) -> Pin:
         await self._greet()
         with self._translated():
-            return await self._images.ask_registry(name, login, self._platform, is_podman=self._is_podman)
+            return await self._images.ask_registry(name, login)
 
     async def pull(self, image: Image, login: Login | None) -> Pin:
+        await self._greet()
         with self._translated():
             return await self._images.pull(image, login)
 
@@ -760,7 +760,7 @@ class DockerRuntime:
                 try:
                     version = await self._docker.version()
                     self._is_podman = api.is_podman(version)
-                    self._platform = f"{version.get('Os')}/{version.get('Arch')}"
+                    self._images.learn(version)
                 except DockerError as error:
                     if error.status == _NO_CONNECTION:
                         raise

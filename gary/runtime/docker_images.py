@@ -45,6 +45,13 @@ class DockerImages:
         self._registry_s_max = registry_s_max
         self._threads: ThreadPoolExecutor | None = None
         self._borrowing = asyncio.Lock()
+        self._is_podman = False
+        self._platform = ""
+
+    def learn(self, version: Mapping[str, Any]) -> None:
+        """What the engine has said of itself."""
+        self._is_podman = api.is_podman(version)
+        self._platform = f"{version.get('Os')}/{version.get('Arch')}"
 
     def close(self) -> None:
         threads, self._threads = self._threads, None
@@ -63,23 +70,23 @@ class DockerImages:
     async def find(self, image: Image) -> Found | None:
         return await self._in_thread(lambda: self._engine.find(image))
 
-    async def find_for(self, service: Service, pin: Pin, own_platform: str) -> Found | None:
+    async def find_for(self, service: Service, pin: Pin) -> Found | None:
         """The variant for the service's platform, else for the engine's. If the pin has none, another is emulated."""
         platforms = [variant.platform for variant in reversed(pin.variants)]
-        wanted = service.platform if "/" in service.platform else own_platform
+        wanted = service.platform if "/" in service.platform else self._platform
         alike = [platform for platform in platforms if identity.is_same_platform(platform, wanted)]
         for platform in sorted(alike or platforms, key=lambda platform: platform != wanted):
             if found := await self.find(Image(service.image, pin, platform)):
                 return found
         return None
 
-    async def ask_registry(self, name: str, login: Login | None, own_platform: str, *, is_podman: bool) -> Pin:
+    async def ask_registry(self, name: str, login: Login | None) -> Pin:
         async def ask(login: Login | None) -> Pin:
-            if is_podman:
+            if self._is_podman:
                 return await self._ask_by_pulling(name, login)
             told = await self._ask_in_time(name, f"distribution/{_quoted(api.tagged(name))}/json", login)
             # Older engines name no platform for a single manifest of OCI's. The pull shows whether it is this one.
-            variants = registries.variants_of(told.get("Platforms") or ()) or (Variant(own_platform),)
+            variants = registries.variants_of(told.get("Platforms") or ()) or (Variant(self._platform),)
             return Pin(Origin.PUBLIC, variants, str(told["Descriptor"]["digest"]))
 
         try:
@@ -156,7 +163,8 @@ class DockerImages:
     async def _free(self, source: str) -> None:
         """In the classic store a digest names one platform's image, and a pull of another fails until it is let go."""
         inspected = await self._in_thread(lambda: self._engine.inspect(source))
-        if inspected and identity.id_in(inspected) and source in identity.brought_digests(inspected, (source,)):
+        is_classic = inspected and identity.id_in(inspected) and not self._is_podman
+        if inspected and is_classic and identity.brought_digests(inspected, (source,)):
             await self._remove(source)
 
     async def _pull_from_registry(self, name: str, source: str, platform: str, login: Login | None) -> None:
@@ -184,7 +192,8 @@ class DockerImages:
                 own = identity.own_names_in(entry)
                 is_shared = any(tag not in own and "@" not in tag for tag in entry["RepoTags"])
                 digests = [] if is_shared else identity.brought_digests(entry, identity.digests_in(entry))
-                for name in (*digests, *own):
+                # Podman takes a digest for the whole image, and perhaps for another platform's.
+                for name in (*own, entry["Id"]) if digests and self._is_podman else (*digests, *own):
                     await self._remove(name)
 
     async def _remove(self, name: str) -> None:

@@ -1,0 +1,90 @@
+"""Podman and a bare containerd in a machine, and an image as newer builders make it."""
+
+from __future__ import annotations
+
+import contextlib
+import gzip
+import json
+import signal
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from tests.engines.engines import STOP_TIMEOUT_S, Engine, configuration_of, digest_of, tar_of
+from tests.engines.namespaces import Machine, address
+
+_OCI = "application/vnd.oci.image"
+# Podman keeps locks and caches at fixed places, which are to be this process's own.
+_APART = 'for place in /run /dev/shm /var/lib; do mount -t tmpfs tmpfs $place; done; exec "$@"'
+
+
+class Podman(Engine):
+    """Its service, which speaks Docker's API. It trusts registries in the first machine."""
+
+    def start(self) -> None:
+        self._directory.mkdir(parents=True, exist_ok=True)
+        registries = self._directory / "registries.conf"
+        registries.write_text(
+            "".join(f'[[registry]]\nlocation = "{address(1)}:{port}"\ninsecure = true\n' for port in (5000, 5001))
+        )
+        options = [f"--root={self._directory / 'data'}", "--storage-driver=vfs", "--cgroup-manager=cgroupfs"]
+        command = ["podman", *options, "--events-backend=none", "system", "service", "--time=0", self.url]
+        environment = {"CONTAINERS_REGISTRIES_CONF": str(registries), "HOME": str(self._directory)}
+        with self.log.open("ab") as log:
+            self._process = self.machine.spawn(["unshare", "-m", "sh", "-ec", _APART, "-", *command], log, environment)
+        self.wait_until_it_answers()
+
+
+@contextlib.contextmanager
+def containerd(machine: Machine, directory: Path) -> Iterator[Callable[..., str]]:
+    """Gives ``ctr images``, which takes its arguments and gives what it prints."""
+    directory.mkdir()
+    settings, socket = directory / "settings.toml", f"--address={directory / 'sock'}"
+    settings.write_text(
+        'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]'
+    )
+    places = [f"--config={settings}", f"--root={directory / 'root'}", f"--state={directory / 'state'}", socket]
+    with (directory / "log").open("ab") as log:
+        process = machine.spawn(["containerd", *places], log)
+    try:
+        yield lambda *words: machine.run(["ctr", socket, "--connect-timeout=60s", "images", *words], timeout_s=120)
+    finally:
+        process.send(signal.SIGKILL)
+        process.wait(STOP_TIMEOUT_S)
+
+
+def oci_layout(name: str, images: Mapping[str, Sequence[bytes]], source: str = "") -> dict[str, bytes]:
+    """The files of a list of manifests with compressed layers and an attestation. ``images``: by architecture."""
+    files = {"oci-layout": b'{"imageLayoutVersion": "1.0.0"}'}
+
+    def blob(kind: str, data: bytes) -> dict[str, Any]:
+        files[f"blobs/{digest_of(data).replace(':', '/')}"] = data
+        return {"mediaType": kind, "digest": digest_of(data), "size": len(data)}
+
+    def document(kind: str, **fields: object) -> dict[str, Any]:
+        kind = f"{_OCI}.{kind}.v1+json"
+        return blob(kind, json.dumps({"schemaVersion": 2, "mediaType": kind, **fields}).encode())
+
+    def manifest(configuration: bytes, layers: Sequence[object]) -> dict[str, Any]:
+        platform = {key: json.loads(configuration)[key] for key in ("os", "architecture")}
+        made = document("manifest", config=blob(f"{_OCI}.config.v1+json", configuration), layers=layers)
+        return {**made, "platform": platform}
+
+    manifests = [
+        manifest(
+            configuration_of(layers, architecture),
+            [blob(f"{_OCI}.layer.v1.tar+gzip", gzip.compress(layer, mtime=0)) for layer in layers],
+        )
+        for architecture, layers in images.items()
+    ]
+    statement = b'{"predicateType": "provenance"}'
+    unknown = configuration_of([statement], "unknown").replace(b"linux", b"unknown")
+    manifests.append(manifest(unknown, [blob("application/vnd.in-toto+json", statement)]))
+    notes = {"io.containerd.image.name": name} | ({f"containerd.io/distribution.source.{source}": ""} if source else {})
+    listed = {**document("index", manifests=manifests), "annotations": notes}
+    return {**files, "index.json": json.dumps({"schemaVersion": 2, "manifests": [listed]}).encode()}
+
+
+def layers_saying(*words: str) -> list[bytes]:
+    """A small layer for each word."""
+    return [tar_of({word: word.encode()}) for word in words]

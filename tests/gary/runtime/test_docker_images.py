@@ -1,0 +1,230 @@
+"""An image is the same in Docker, containerd and Podman, and Gary touches no name but its own: on real ones."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from gary.content import archives
+from gary.content.base import Image, Login
+from gary.content.engine import Engine as Client
+from gary.content.engine import EngineError
+from gary.content.identity import own_name
+from gary.runtime.base import Labels, StartRequest
+from gary.runtime.docker import DockerRuntime
+from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
+from gary.runtime.images import ImageRuntime
+from gary.spec import Origin, Pin, PullPolicy, Service, Variant
+from tests.engines.engines import ARCHITECTURE, Engine, configuration_of, digest_of, tar_of
+from tests.engines.other_engines import Podman, containerd, layers_saying, oci_layout
+from tests.engines.registries import PASSWORD, Registry, registry
+from tests.engines.requirement import require_programs
+
+pytestmark = pytest.mark.engine
+
+PLATFORM = f"linux/{ARCHITECTURE}"
+LISTED = {ARCHITECTURE: layers_saying("listed", "here"), "s390x": layers_saying("listed", "there")}
+Ctr = Callable[..., str]
+
+
+@pytest.fixture(scope="module")
+def podman(engine: Engine) -> Iterator[Engine]:
+    require_programs("podman")
+    podman = Podman(engine.machine, engine.socket.parent / "podman", "")
+    podman.start()
+    yield podman
+    podman.stop()
+
+
+@pytest.fixture(scope="module")
+def ctr(engine: Engine) -> Iterator[Ctr]:
+    with containerd(engine.machine, engine.socket.parent / "bare") as ctr:
+        yield ctr
+
+
+@pytest.fixture(scope="module")
+def listed(engine: Engine, ctr: Ctr) -> Iterator[str]:
+    """The name of a public image for two platforms."""
+    with registry(engine.machine, 1) as public:
+        name, path = f"{public.address}/listed:1", engine.socket.parent / "listed.tar"
+        path.write_bytes(tar_of(oci_layout(name, LISTED)))
+        ctr("import", "--all-platforms", "--no-unpack", str(path))
+        ctr("push", "--plain-http", name)
+        yield name
+
+
+@pytest.fixture
+def private(engine: Engine) -> Iterator[Registry]:
+    with registry(engine.machine, 1, password=PASSWORD, port=5001) as private:
+        yield private
+
+
+@pytest.fixture(params=["engine", "podman"])
+def either(request: pytest.FixtureRequest) -> Engine:
+    found: Engine = request.getfixturevalue(request.param)
+    return found
+
+
+@pytest.fixture
+async def runtime(either: Engine) -> AsyncIterator[DockerRuntime]:
+    runtime = DockerRuntime(either.url, registry_s_max=100)
+    assert isinstance(runtime, ImageRuntime)
+    yield runtime
+    await runtime.keep_images([])
+    await runtime.close()
+
+
+def local(name: str, layers: Sequence[bytes]) -> Image:
+    return Image(name, Pin(Origin.LOCAL, (Variant(PLATFORM, digest_of(configuration_of(layers))),)), PLATFORM)
+
+
+def opener(layers: Sequence[bytes]) -> archives.OpenLayer:
+    return {digest_of(layer): (len(layer), [layer]) for layer in layers}.__getitem__
+
+
+def load(engine: Engine, name: str, layers: Sequence[bytes]) -> Image:
+    Client(engine.url).load(local(name, layers), configuration_of(layers), opener(layers))
+    return local(name, layers)
+
+
+def has_all(stream: archives.Readable, layers: Sequence[bytes], architecture: str = ARCHITECTURE) -> bool:
+    found = {b"".join(piece.chunks) for piece in archives.pieces(stream)}
+    return found >= {configuration_of(layers, architecture), *layers}
+
+
+def request_for(image: Image) -> StartRequest:
+    service = Service(
+        "web", image=image.name, pin=image.pin, command=("true",), network_mode="none", pull_policy=PullPolicy.ALWAYS
+    )
+    return StartRequest("pinned", "shop", Labels("d", "web/1", "1", "f", "images"), service, "1")
+
+
+async def test_what_is_loaded_comes_out_the_same_and_goes_when_nobody_needs_it(
+    either: Engine, runtime: DockerRuntime
+) -> None:
+    before, layers = either.image_names(), layers_saying("twice", "once", "twice")
+    image = load(either, "shop/web:1", layers)
+    assert Client(either.url).layers(image) == tuple(map(digest_of, layers))
+    with Client(either.url).export(image) as stream:
+        assert has_all(stream, layers)
+    await runtime.keep_images([replace(image, name="another")])
+    assert await runtime.has_image(image)
+    await runtime.keep_images([])
+    assert not await runtime.has_image(image)
+    assert either.image_names() == before
+
+
+def test_containerd_keeps_an_images_identity_and_its_archives_are_read(ctr: Ctr, listed: str, tmp_path: Path) -> None:
+    layers, path = layers_saying("twice", "once", "twice"), tmp_path / "image.tar"
+    name = own_name(local("web", layers))
+    path.write_bytes(b"".join(archives.archive(name, configuration_of(layers), opener(layers))))
+    ctr("import", "--snapshotter=native", str(path))
+    ctr("export", str(path), name)
+    assert has_all(io.BytesIO(path.read_bytes()), layers)
+    ctr("export", "--all-platforms", str(path), listed)
+    assert has_all(io.BytesIO(path.read_bytes()), LISTED["s390x"], "s390x")
+    ids = {f"linux/{key}": digest_of(configuration_of(layers, key)) for key, layers in LISTED.items()}
+    assert archives.survey(io.BytesIO(path.read_bytes())).ids == ids
+
+
+async def test_layers_that_docker_has_are_left_out_if_they_lie_on_the_same_ones(
+    either: Engine, runtime: DockerRuntime
+) -> None:
+    load(either, "web", layers_saying("base", "old", "top"))
+    client, layers = Client(either.url), layers_saying("base", "new", "top")
+    present = client.present_layers([digest_of(layer) for layer in layers])
+    assert present == (0 if isinstance(either, Podman) else 1)
+    client.load(local("web", layers), configuration_of(layers), opener(layers[present:]), present)
+    with client.export(local("web", layers)) as stream:
+        assert has_all(stream, layers)
+
+
+def test_nothing_is_loaded_of_an_image_with_a_missing_or_damaged_layer(either: Engine) -> None:
+    client, layers, (other,) = Client(either.url), layers_saying("good", "bad"), layers_saying("other")
+    image = local("web", layers)
+    with pytest.raises(KeyError):
+        client.load(image, configuration_of(layers), opener(layers[:1]))
+    with pytest.raises(EngineError):
+        client.load(image, configuration_of(layers), lambda _: (len(other), [other]))
+    assert not client.has(image)
+
+
+async def test_a_container_has_the_pinned_image_whatever_the_tag_means_here(
+    either: Engine, runtime: DockerRuntime
+) -> None:
+    users, deployed = layers_saying("users"), layers_saying("deployed")
+    either.import_image(users[0], "mine:1")
+    pin = await runtime.look_at_image("mine:1")
+    assert pin is not None
+    assert (pin.origin, pin.variants[0].id) == (Origin.LOCAL, digest_of(configuration_of(users)))
+    with pytest.raises(ImageMissing, match="that was deployed"):
+        await runtime.create(request_for(local("mine:1", deployed)))
+    brought = load(either, "mine:1", deployed)
+    for image, name in ((brought, own_name(brought)), (load(either, "mine:1", users), "mine:1")):
+        container = await runtime.create(request_for(image))
+        assert either.ask("GET", f"/containers/{container.id}/json")["Config"]["Image"].endswith(name)
+        await runtime.keep_images([])
+        assert await runtime.has_image(image)
+        await runtime.stop(container.id, 0)
+    await runtime.keep_images([])
+    assert await runtime.look_at_image("mine:1") == pin
+
+
+async def test_each_platform_of_a_public_list_is_pulled_by_digest_and_can_be_passed_on(
+    either: Engine, runtime: DockerRuntime, listed: str
+) -> None:
+    before = either.image_names()
+    pin = await runtime.ask_registry(listed, Login({"username": "nobody", "password": "unasked"}))
+    assert (pin.origin, pin.variants) == (Origin.PUBLIC, (Variant(PLATFORM), Variant("linux/s390x")))
+    for index, (architecture, layers) in enumerate(LISTED.items()):
+        image = Image(listed, pin, f"linux/{architecture}")
+        pulled = await runtime.pull(image, None)
+        assert pulled.variants[index].id == digest_of(configuration_of(layers, architecture))
+        with Client(either.url).export(image) as stream:
+            assert has_all(stream, layers, architecture)
+    assert await runtime.look_at_image(listed) is None, "the tag is the user's to give"
+    with pytest.raises(RegistryFailure, match=RegistryTrouble.NO_PLATFORM):
+        await runtime.pull(Image(listed, pin, "linux/riscv64"), None)
+    container = await runtime.create(request_for(Image(listed, pin, PLATFORM)))
+    assert either.ask("GET", f"/containers/{container.id}/json")["Image"] == digest_of(
+        configuration_of(LISTED[ARCHITECTURE])
+    )
+    await runtime.stop(container.id, 0)
+    await runtime.keep_images([])
+    assert either.image_names() == before
+
+
+async def test_a_private_registry_wants_a_login_and_its_troubles_are_told_apart(
+    engine: Engine, either: Engine, runtime: DockerRuntime, private: Registry
+) -> None:
+    engine.import_image(layers_saying("private")[0], "pushed:1")
+    name, login = private.push(engine, "web:1", "pushed:1"), Login(private.login)
+    engine.remove_tag("pushed:1")
+    for wrong in (None, Login({**private.login, "password": "mistyped"})):
+        with pytest.raises(RegistryFailure, match=RegistryTrouble.LOGIN_REFUSED):
+            await runtime.ask_registry(name, wrong)
+    with pytest.raises(RegistryFailure, match=RegistryTrouble.NO_IMAGE):
+        await runtime.ask_registry(f"{name}0", login)
+    image = Image(name, await runtime.ask_registry(name, login), PLATFORM)
+    assert image.pin.origin is Origin.PRIVATE
+    await runtime.keep_images([])
+    with pytest.raises(RegistryFailure, match=RegistryTrouble.LOGIN_REFUSED):
+        await runtime.pull(image, None)
+    with pytest.raises(RegistryFailure, match=RegistryTrouble.NO_PLATFORM):
+        await runtime.pull(replace(image, platform="linux/s390x"), login)
+    pulled = await runtime.pull(image, login)
+    assert PASSWORD not in either.log.read_text()
+
+    private.hang()
+    impatient = DockerRuntime(either.url, registry_s_max=0.1)
+    with pytest.raises(RegistryFailure, match=r"out of reach \(no answer within"):
+        await impatient.ask_registry(name, login)
+    await impatient.close()
+    private.stop()
+    with pytest.raises(RegistryFailure, match=RegistryTrouble.OUT_OF_REACH):
+        await runtime.ask_registry(name, login)
+    assert await runtime.pull(image, None) == pulled
