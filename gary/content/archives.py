@@ -20,7 +20,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import IO, Any, Final, Protocol, cast
 
-from gary.content.identity import platform_of
+from gary.content.identity import digest_in, platform_of
+from gary.spec.pins import Origin, Pin, Variant
 
 CHUNK_BYTES: Final = 256 << 10
 DOCUMENT_BYTES_MAX: Final = 4 << 20
@@ -170,6 +171,12 @@ class Survey:
     ids: Mapping[str, str]
     has_source: bool
 
+    def pin(self, name: str, inspected: Mapping[str, Any]) -> Pin | None:
+        """What ``name`` means in containerd's store, which gives a digest also to what was built there."""
+        digest, size = digest_in(name, inspected) if self.has_source else "", int(inspected.get("Size") or 0)
+        variants = tuple(Variant(platform, id, size) for platform, id in sorted(self.ids.items()))
+        return Pin(Origin.PRIVATE if digest else Origin.LOCAL, variants, digest) if variants else None
+
 
 def survey(stream: Readable) -> Survey:
     """The images that an archive has in full. Attestations are none. Raises ``ArchiveError``."""
@@ -190,11 +197,6 @@ def survey(stream: Readable) -> Survey:
                 case {"config": {"digest": str(id)}, "layers": list(layers)}:
                     needs[id] = {str(layer.get("digest")) for layer in layers if isinstance(layer, dict)}
     return Survey({platform: id for id, platform in platforms.items() if needs.get(id, set()) <= present}, has_source)
-
-
-def variants_in(stream: Readable) -> Mapping[str, str]:
-    """The digests of an archive's configurations, by platform. Raises ``ArchiveError``."""
-    return survey(stream).ids
 
 
 def archive(name: str, configuration: bytes, layer: OpenLayer, present: int = 0) -> Iterator[bytes]:

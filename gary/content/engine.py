@@ -8,6 +8,7 @@ import hashlib
 import http.client
 import json
 import socket
+import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -16,7 +17,7 @@ from urllib.parse import quote
 from gary.content import archives, identity
 from gary.content.base import Image
 from gary.content.dialing import dial
-from gary.spec.pins import Origin, Pin, Variant
+from gary.spec.pins import Pin
 
 REQUEST_S_MAX: Final = 30.0
 SILENCE_S_MAX: Final = 1800.0
@@ -74,6 +75,9 @@ class Engine:
         self._url = url
         self._connections: set[socket.socket] = set()
         self._surveys = functools.lru_cache(COMPARED_MAX)(self._survey)
+        self._surveying = threading.Lock()
+        self._manifests: dict[str, str] = {}
+        """The ids in containerd's store, by the digests of the configurations that were seen there."""
         self._layers = functools.lru_cache(COMPARED_MAX)(self._layers_of)
 
     def interrupt(self) -> None:
@@ -90,10 +94,7 @@ class Engine:
             return None
         if id := identity.id_in(inspected):
             return identity.pin_of(name, inspected, id)
-        survey, size = self._surveyed(inspected), int(inspected.get("Size") or 0)
-        digest = identity.digest_in(name, inspected) if survey.has_source else ""
-        variants = tuple(Variant(platform, id, size) for platform, id in sorted(survey.ids.items()))
-        return Pin(Origin.PRIVATE if digest else Origin.LOCAL, variants, digest) if variants else None
+        return self._surveyed(inspected).pin(name, inspected)
 
     @_translated()
     def find(self, image: Image) -> Found | None:
@@ -108,9 +109,12 @@ class Engine:
 
     def _candidates(self, image: Image) -> Iterator[str]:
         yield from identity.names_of(image)
+        # It may have lost its name to a later build.
+        if seen := self._manifests.get(identity.variant_of(image).id):
+            yield seen
         size = identity.variant_of(image).size_bytes
         if size and self._has_containerds_store:
-            # It may have lost its name to a later build. Only its size tells which archive is worth reading.
+            # Only its size tells which archive is worth reading.
             yield from (id for id in self._newest() if (self.inspect(id) or {}).get("Size") == size)
 
     def has(self, image: Image) -> bool:
@@ -196,7 +200,11 @@ class Engine:
         return () if inspected is None else identity.layers_in(inspected)
 
     def _surveyed(self, inspected: Mapping[str, Any]) -> archives.Survey:
-        return self._surveys(inspected["Id"], str(inspected.get("Metadata")))
+        with self._surveying:  # Replicas ask for one image at the same time.
+            survey = self._surveys(inspected["Id"], str(inspected.get("Metadata")))
+            known = list(self._manifests.items())[-COMPARED_MAX:]
+            self._manifests = dict(known) | dict.fromkeys(survey.ids.values(), inspected["Id"])
+        return survey
 
     def _survey(self, id: str, _changed: str) -> archives.Survey:
         """``_changed`` is for the cache: another platform may have been pulled under the same id."""
@@ -214,7 +222,7 @@ class Engine:
         try:
             return dict(self._ask(f"/images/{quote(name, safe='/:@')}/json"))
         except EngineError as error:
-            if error.status != 404:
+            if error.status not in (301, 400, 404):  # The first two are for what cannot be a name.
                 raise
             return None
 

@@ -35,7 +35,7 @@ def variant_of(image: Image) -> Variant:
 def own_name(image: Image) -> str:
     """Such as ``gary.local/web:1.2-amd64-0123456789abcdef``, whether a public image's id is known or not."""
     repository = repository_of(image.name)
-    tag = re.sub(r"[^\w.-]|^\W+", "", image.name.partition("@")[0].removeprefix(repository), flags=re.ASCII)
+    tag = re.sub(r"^\W+|[^\w.-]", "", image.name.partition("@")[0].removeprefix(repository), flags=re.ASCII)
     words = re.findall(r"[a-z0-9]+", repository.rpartition("/")[2].lower()[:100])
     architecture = "".join(image.platform.split("/")[1:])[:24]
     mark = _mark(image.pin.digest or variant_of(image).id)

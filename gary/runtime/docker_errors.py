@@ -28,6 +28,7 @@ _CAUSES: Final = (
         r'mounting "([^"]*)" to rootfs at "([^"]*)".*not a directory',
         "'{}' cannot be mounted at '{}': one is a file and the other a directory",
     ),
+    (r"(?i)cannot overwrite digest", "the engine has it for another platform; remove that there with 'docker rmi'"),
     (
         r"(?i)toomanyrequests|too many requests",
         "the registry limits pulls (429, too many requests); wait, or give the engine a mirror",

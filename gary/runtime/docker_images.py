@@ -148,24 +148,21 @@ class DockerImages:
         source = identity.name_at_registry(image)
         if not source:
             raise ImageMissing(image.name, "it is in no registry; deploy it again from where it was built")
-        await self._free(source)
+        other = await self._in_thread(lambda: self._engine.inspect(source))
+        is_ours = other is None or bool(identity.brought_digests(other, (source,)))
+        if other and is_ours and identity.id_in(other) and not self._is_podman:
+            await self._remove(source)  # In the classic store a digest names one platform's image at a time.
         await self._pull_from_registry(image.name, source, image.platform, login)
         inspected = await self._ask("GET", f"images/{_quoted(source)}/json", {})
         platform = identity.platform_of(inspected)
         if identity.id_in(inspected) and not identity.is_same_platform(platform, image.platform):
-            await self._name(source, replace(image, platform=platform))  # by which it is removed
+            if is_ours:
+                await self._name(source, replace(image, platform=platform))  # by which it is removed
             raise RegistryFailure(image.name, RegistryTrouble.NO_PLATFORM, f"it is {platform}, not {image.platform}")
         await self._name(source, image)
         if (found := await self.find(image)) is None:
             raise ImageMissing(image.name, "the registry gives another image than was deployed; deploy it again")
         return found
-
-    async def _free(self, source: str) -> None:
-        """In the classic store a digest names one platform's image, and a pull of another fails until it is let go."""
-        inspected = await self._in_thread(lambda: self._engine.inspect(source))
-        is_classic = inspected and identity.id_in(inspected) and not self._is_podman
-        if inspected and is_classic and identity.brought_digests(inspected, (source,)):
-            await self._remove(source)
 
     async def _pull_from_registry(self, name: str, source: str, platform: str, login: Login | None) -> None:
         try:

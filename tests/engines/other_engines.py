@@ -29,7 +29,7 @@ class Podman(Engine):
         )
         options = [f"--root={self._directory / 'data'}", "--storage-driver=vfs", "--cgroup-manager=cgroupfs"]
         command = ["podman", *options, "--events-backend=none", "system", "service", "--time=0", self.url]
-        environment = {"CONTAINERS_REGISTRIES_CONF": str(registries), "HOME": str(self._directory)}
+        environment = {"CONTAINERS_REGISTRIES_CONF": str(registries), "HOME": str(self._directory), "TMPDIR": "/run"}
         with self.log.open("ab") as log:
             self._process = self.machine.spawn(["unshare", "-m", "sh", "-ec", _APART, "-", *command], log, environment)
         self.wait_until_it_answers()
