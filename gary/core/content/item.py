@@ -25,7 +25,7 @@ HEAD_START_S = 1.0
 """How long a registry has before the fellows are asked, too."""
 PAUSE_S_MIN = 0.25
 PAUSE_S_MAX = 30.0
-FAILURES_TO_GIVE_WAY = 3
+FAILURES_TO_GIVE_WAY = 2
 PATIENCE_S = 5.0
 """Attempts have to fail for so long, without getting any further, before this host gives way."""
 QUEUE_S = 10.0
@@ -69,7 +69,7 @@ class Item:
         self._is_trying = False
         self._is_pulling = False
         self._blindness = ""
-        """Why the last look has told nothing."""
+        """Why the last look has told nothing. What was seen before counts meanwhile."""
         self._after_look: list[Callable[[], None]] = []
         self._after_search: list[Callable[[], None]] | None = None
         """None while no source is looked for."""
@@ -120,7 +120,7 @@ class Item:
         """Find out whether it is here. Without ``then`` the deployment is evaluated."""
         if not self._after_look:
             question = Find(self._deployment.id, self.content)
-            self._node.questions.ask(question, self._saw, lambda reason: self._saw(Presence(), reason))
+            self._node.questions.ask(question, self._saw, lambda reason: self._saw(self.presence or Presence(), reason))
         if (then or self._changed) not in self._after_look:
             self._after_look.append(then or self._changed)
 
@@ -208,7 +208,7 @@ class Item:
             if not self._effort.registry_reason:
                 self.hurry()
             self._effort.registry_reason = reason_if_missing
-            if not self._is_trying:
+            if not self._is_trying or self._after_search is not None:
                 self._count_failure()
         self._changed()
 
