@@ -26,11 +26,23 @@ from tests.simulations.support import app, asked, cluster_of, settled
 
 ANSWER_WAIT_S = 45.0
 STREAMS = ("logs", "events", "local_logs", "local_events")
-OF_NODES = ("version", "clock", "dial_back", "local_events", "report", "local_logs", "order", "summary", "hello")
+OF_NODES = (
+    "version",
+    "clock",
+    "dial_back",
+    "local_events",
+    "report",
+    "local_logs",
+    "order",
+    "summary",
+    "hello",
+    "ask_engine",
+)
 KEYS_OF_NODES = {
     "report": ("deployment",),
     "local_logs": ("deployment", "service", "index", "follow", "tail"),
     "local_events": ("app", "follow"),
+    "ask_engine": ("deployment", "name", "of_registry", "login", "pin", "platform"),
     "order": ("envelope",),
 }
 PATH_KEYS = ("app", "node", "invitation")

@@ -98,7 +98,9 @@ def _wish(service: Service, hosts: tuple[Abilities, ...], deployment: Deployment
     namesakes = (
         one for one in state.services.values() if (one.image, one.platform) == (service.image, service.platform)
     )
-    return Wish(service, hosts, former_pin(state.spec, service) or next((one.pin for one in namesakes), None))
+    former = former_pin(state.spec, service) or next((one.pin for one in namesakes), None)
+    earlier = filter(None, (former_pin(spec, service) for spec in state.specs.values()))
+    return Wish(service, hosts, former, superseded=tuple(earlier))
 
 
 class _Resolution:

@@ -23,19 +23,23 @@ from gary.core.content.needs import variant_for
 from gary.core.questions import Unanswered
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
-from gary.runtime.errors import RegistryTrouble
+from gary.runtime.base import RegistryTrouble
 from gary.spec import Origin, Pin, PullPolicy, Service, Variant
 from gary.spec.pinning import is_same_image
 
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """``hosts``: the cluster's engines. ``former``: its pin so far. ``unpinned_at``: who runs it without one."""
+    """``hosts``: the cluster's engines. ``former``: its pin so far. ``unpinned_at``: who runs it without one.
+
+    ``superseded``: its pins before that.
+    """
 
     service: Service
     hosts: tuple[Abilities, ...]
     former: Pin | None = None
     unpinned_at: frozenset[NodeId] = frozenset()
+    superseded: tuple[Pin, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +133,7 @@ def _what_is_there(wish: Wish, found: Findings) -> Pin | Unasked | None:
         return own
     if found.members is None:
         return Unasked.MEMBERS
-    theirs = [pin for _, pin in sorted(found.members.items()) if _runs(wish, pin)]
+    theirs = [pin for _, pin in sorted(found.members.items()) if _runs(wish, pin) and not _is_stale(wish, pin)]
     # Where members differ, those are right that have what runs: the outcome must not depend on who is asked.
     theirs.sort(key=lambda pin: not (former and is_same_image(pin, former)))
     if own is not None and (_runs(wish, own) or (own.origin is Origin.LOCAL and not theirs)):
@@ -138,6 +142,13 @@ def _what_is_there(wish: Wish, found: Findings) -> Pin | Unasked | None:
         return former
     alike = (pin for pin in reversed(theirs) if pin.digest == theirs[0].digest)
     return _with(theirs[0], {variant.platform: variant for pin in alike for variant in pin.variants})
+
+
+def _is_stale(wish: Wish, pin: Pin) -> bool:
+    """Gary moves no tags, so a member's may still mean what a later deploy has replaced."""
+    if wish.former is None or is_same_image(pin, wish.former):
+        return False
+    return any(is_same_image(pin, one) for one in wish.superseded)
 
 
 def _by_registry(wish: Wish, found: Findings, there: Pin | None) -> Meaning | Unasked:
@@ -173,6 +184,9 @@ def _without_engine(wish: Wish, found: Findings) -> Meaning:
     is_needed = own is not None and (own.origin is Origin.LOCAL or found.has_login) and _runs(wish, own)
     if is_needed and wish.hosts and wish.service.pull_policy is not PullPolicy.ALWAYS:
         return Meaning(own, "in your engine")
+    if wish.former is not None and wish.service.pull_policy is PullPolicy.ALWAYS:
+        message = f"{name} has pull_policy always, and no member's engine answers"
+        raise CommandError(ErrorCode.UNAVAILABLE, message, "'gary doctor' on a member says why; nothing was deployed")
     if wish.former is not None:
         note = f"{name} keeps the image that is there, {wish.former.identity}: no member's engine answers"
         return Meaning(wish.former, notes=(note,))

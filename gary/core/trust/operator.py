@@ -110,16 +110,10 @@ class Operator:
         else:
             yield from self._about_cluster(operation, arguments)
 
-    def platforms(self) -> list[str]:
-        """Those of the live nodes' engines, as ``linux/amd64``. Gary 0.1 tells none."""
-        (answer,) = self._ask("nodes", {})
-        live = (node for node in answer.get("nodes", ()) if node.get("status") in ("alive", "suspect"))
-        return sorted({node["platform"] for node in live if node.get("platform") and "docker" in node["runtimes"]})
-
     def deploy(self, arguments: Mapping[str, Any], cargo: Cargo) -> Mapping[str, Any]:
         """Have a member pin the images, upload what it lacks, and deploy there. Raises ``CommandError``.
 
-        ``command`` deploys a spec as it is.
+        The answer lists the pinned ``images``. ``command`` deploys a spec as it is.
         """
         name, spec = _name_in(DEPLOY, arguments), arguments["spec"]
         app = pseudonym(name, self.cluster)
@@ -137,7 +131,9 @@ class Operator:
             cargo.check_can_stay()
         spec, notes = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
         *_, answer = self._of_deployer(found, DEPLOY, app, name, {**arguments, "spec": spec})
-        return {**answer, "notes": [*answer.get("notes", ()), *resolved.get("notes", ()), *notes]}
+        pinned = {one["image"]: one["pin"]["origin"] for one in spec["services"].values() if "pin" in one}
+        images = {"images": [{"name": image, "origin": pinned[image]} for image in sorted(pinned)]} if pinned else {}
+        return {**answer, **images, "notes": [*answer.get("notes", ()), *resolved.get("notes", ()), *notes]}
 
     def _knows_pins(self, found: Mapping[str, Any]) -> bool:
         """Whether the upgrade from Gary 0.1 has ended, and none who may take the deploy has that still."""

@@ -28,7 +28,9 @@ from gary.spec import (
     MountType,
     Network,
     Order,
+    Origin,
     Partition,
+    Pin,
     Port,
     PullPolicy,
     Resources,
@@ -40,6 +42,7 @@ from gary.spec import (
     SpecError,
     Ulimit,
     Update,
+    Variant,
     decode,
     encode,
     fingerprint,
@@ -133,6 +136,8 @@ EVERYTHING = replace(
     pull_policy=PullPolicy.NEVER,
     post_start=(Hook(("warm",), "root", True, "/srv", (("A", "1"),)),),
     pre_stop=(Hook(("drain",)),),
+    pin=Pin(Origin.PRIVATE, (Variant("linux/amd64", "sha256:" + "a" * 64, 1024),), "sha256:" + "b" * 64),
+    edition="0123456789ab",
 )
 
 names = st.from_regex(r"[a-z0-9][a-z0-9_-]{0,20}", fullmatch=True).filter(lambda name: name != "witness")

@@ -1,0 +1,60 @@
+"""Which containers a pin replaces."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gary.spec import Action, Dependency, Origin, Pin, Service, Spec, SpecError, changes, fingerprint, pin_from_json
+from gary.spec.pinning import with_followers, with_pins_of
+from simulations.content.images import made
+
+ONE, TWO = made("db"), made("db", version=2)
+DB = Service("db", "db")
+API = Service("api", "api", depends_on=(Dependency("db"),), replaced_with=(fingerprint(DB),))
+WEB = Service("web", "web", depends_on=(Dependency("api"),), replaced_with=(fingerprint(API),))
+OTHER = Service("other", "other", depends_on=(Dependency("db"),))
+
+
+def deployed(pin: Pin | None, *earlier: Spec, edition: str = "") -> Spec:
+    return with_pins_of(earlier, Spec("shop", (API, replace(DB, pin=pin, edition=edition), OTHER, WEB)))
+
+
+def replaced(old: Spec, new: Spec) -> set[str]:
+    return {change.service for change in changes(old, new) if change.action is Action.REPLACE}
+
+
+def test_another_image_replaces_its_containers_and_those_that_follow_them() -> None:
+    old = deployed(ONE)
+    assert replaced(old, deployed(TWO, old)) == with_followers(old, ["db"]) == {"db", "api", "web"}
+
+
+def test_the_same_image_replaces_none_when_it_was_pushed_or_got_another_platform() -> None:
+    old = deployed(ONE)
+    for pin in (made("db", Origin.PUBLIC), made("db", platforms=("amd64", "arm64"))):
+        new = deployed(pin, old)
+        assert not replaced(old, new)
+        assert deployed(pin, new) == with_pins_of([new], new) == new
+
+
+def test_a_first_pin_replaces_none_unless_the_tag_has_moved() -> None:
+    old = deployed(None)
+    pinned = deployed(ONE, old)
+    assert not replaced(old, pinned)
+    assert "db" in replaced(old, deployed(ONE, old, edition=ONE.identity))
+    updated = deployed(TWO, pinned, old)
+    assert "db" in replaced(pinned, updated)
+    assert deployed(ONE, updated, pinned, old) == pinned
+
+
+def test_a_spec_without_pins_keeps_those_of_the_same_names() -> None:
+    old = deployed(ONE)
+    assert deployed(None, old) == old
+    assert with_pins_of([old], Spec("shop", (replace(DB, image="db:2"),))).services[0].pin is None
+
+
+@pytest.mark.parametrize("variants", [[], [{"platform": "linux/amd64"}], [{"platform": "linux/amd64", "id": "abc"}]])
+def test_a_pin_that_names_no_image_is_refused(variants: object) -> None:
+    with pytest.raises(SpecError, match="pin"):
+        pin_from_json({"origin": "local", "variants": variants})

@@ -1,0 +1,176 @@
+"""A deploy resolves the names of its images: from the operator to the containers that run."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary.content.base import Blob, Login
+from gary.core.trust.cargo import Cargo, content_out
+from gary.errors import CommandError
+from gary.runtime.memory import DEFAULT_CAPACITY
+from gary.spec import Origin, Pin, PullPolicy, Spec, to_json
+from simulations.cluster import Cluster
+from simulations.content.images import LOGIN, made
+from simulations.host import Host
+from tests.simulations import test_upgrading_gary as upgrading
+from tests.simulations.support import app, cluster_of, runs, settled
+
+SHOP = app(2, resilience=2)
+BUILT = {"at_hand": {"img": made("img")}, "built": frozenset({"img"})}
+BLOB = Blob("sha256:" + "b" * 64, 1000)
+
+
+def deploy(cluster: Cluster, host: Host, spec: Spec = SHOP, *, dry_run: bool = False, **has: Any) -> Mapping[str, Any]:
+    cargo = Cargo(lambda node, ticket, content: cluster.upload(host, ticket, content), lambda line: None, **has)
+    answer = cluster.operator(host, wait_s=300.0).deploy({"spec": to_json(spec), "dry_run": dry_run}, cargo)
+    cluster.run(20.0)
+    return answer
+
+
+def members(cluster: Cluster) -> list[Host]:
+    return [host for host in cluster.hosts if host.agent is not None and host.agent.deployments]
+
+
+def outsider(cluster: Cluster) -> Host:
+    return next(host for host in cluster.hosts if host not in members(cluster))
+
+
+def pinned(cluster: Cluster) -> Pin | None:
+    held = (one for host in cluster.hosts if host.agent for one in host.agent.deployments.values())
+    pin: Pin | None = next(held).state.services["web"].pin
+    return pin
+
+
+def pushed(cluster: Cluster, origin: Origin, **more: Any) -> Pin:
+    cluster.registry.push("img", made("img", origin, **more))
+    return cluster.registry.tags["img"]
+
+
+def test_containers_follow_the_tag_and_stay_when_the_registry_is_away() -> None:
+    cluster = cluster_of(3, 1)
+    pushed(cluster, Origin.PUBLIC)
+    deploy(cluster, cluster.hosts[0])
+    before = cluster.started()
+    assert {deploy(cluster, host)["generation"] for host in cluster.hosts} == {1}
+    moved = pushed(cluster, Origin.PUBLIC, version=2)
+    cluster.registry.is_down = True
+    assert "keeps the image that is there" in deploy(cluster, outsider(cluster))["notes"][0]
+    assert cluster.started() == before
+    cluster.registry.is_down = False
+    assert deploy(cluster, outsider(cluster))["changes"][0]["action"] == "replace"
+    assert runs(cluster, 2)
+    assert cluster.started() != before
+    cluster.answer(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 3}})
+    cluster.answer(cluster.hosts[0], "restart", {"app": "shop"})
+    assert (pin := pinned(cluster)) is not None
+    assert pin.digest == moved.digest
+
+
+def test_a_dry_run_says_what_the_tag_means_and_moves_nothing() -> None:
+    cluster = cluster_of(2, 1)
+    pin = pushed(cluster, Origin.PRIVATE)
+    notes = deploy(cluster, cluster.hosts[0], dry_run=True, logins={"img": LOGIN})["notes"]
+    assert notes == [f"img now means {pin.identity}, at its registry"]
+    deploy(cluster, cluster.hosts[0], dry_run=True, blobs=(BLOB,), **BUILT)
+    assert not any(cluster.counters[name] for name in ("images_pulled", "tickets", "uploads"))
+    assert not members(cluster)
+
+
+def test_a_private_image_is_pulled_once_for_each_platform_of_the_cluster() -> None:
+    cluster = Cluster(3, 1)
+    cluster.add(replace(DEFAULT_CAPACITY, architecture="arm64"))
+    cluster.form()
+    cluster.run(3.0)
+    pushed(cluster, Origin.PRIVATE, platforms=("amd64", "arm64", "s390x"))
+    deploy(cluster, cluster.hosts[0], app(4, replicas_per_node_max=1), logins={"img": LOGIN})
+    assert runs(cluster, 4)
+    assert cluster.counters["images_pulled"] == 2
+
+
+def test_a_refused_login_deploys_nothing() -> None:
+    cluster = cluster_of(2, 1)
+    pushed(cluster, Origin.PRIVATE)
+    with pytest.raises(CommandError, match="docker login"):
+        deploy(cluster, cluster.hosts[0], logins={"img": Login({"password": "wrong"})})
+    assert not members(cluster)
+
+
+def test_an_outsider_is_told_neither_spec_nor_login_and_no_member_keeps_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    def logins() -> int:
+        gc.collect()
+        return sum(type(one) is Login for one in gc.get_objects())
+
+    cluster = settled(cluster_of(4, 1), SHOP)
+    pin, post, told = pushed(cluster, Origin.PRIVATE), cluster.post, []
+
+    def telling(host: Host, operation: str, arguments: Mapping[str, Any]) -> int:
+        told.append(repr(arguments))
+        return post(host, operation, arguments)
+
+    monkeypatch.setattr(cluster, "post", telling)
+    before = logins()
+    deploy(cluster, outsider(cluster), logins={"img": LOGIN})
+    assert pinned(cluster) == pin
+    assert not [one for one in told if "'img'" in one or LOGIN.fields["password"] in one]
+    assert logins() <= before
+
+
+def test_a_member_whose_engine_is_away_has_a_fellow_pull() -> None:
+    cluster = settled(cluster_of(2, 1), SHOP)
+    pin = pushed(cluster, Origin.PRIVATE)
+    cluster.hosts[0].engine.go_down(cluster.clock.now)
+    cluster.run(10.0)
+    deploy(cluster, cluster.hosts[0], logins={"img": LOGIN})
+    assert pinned(cluster) == pin
+
+
+def test_only_what_the_member_lacks_is_uploaded() -> None:
+    cluster = settled(cluster_of(4, 1), SHOP)
+    deploy(cluster, outsider(cluster), blobs=(BLOB,), **BUILT)
+    assert cluster.counters["uploads"] == 2
+    assert deploy(cluster, outsider(cluster), **BUILT)["images"] == [{"name": "img", "origin": "local"}]
+    assert cluster.counters["uploads"] == 2
+    assert pinned(cluster) == made("img")
+    assert runs(cluster, 2)
+
+
+def test_nothing_is_uploaded_that_was_not_offered() -> None:
+    cargo = Cargo(lambda node, ticket, content: pytest.fail("it was uploaded"), lambda line: None)
+    with pytest.raises(CommandError, match="nothing that this deploy has offered"):
+        cargo.deliver({"uploads": [content_out(BLOB)], "ticket": {"port": 1, "certificate": "c", "secret": "s"}})
+
+
+def test_a_local_image_is_found_at_a_fellow_and_no_registry_is_asked() -> None:
+    cluster = settled(cluster_of(2, 1), SHOP)
+    cluster.registry.is_silent = True
+    cluster.couriers.give(cluster.hosts[1], "img", made("img"))
+    deploy(cluster, cluster.hosts[0])
+    assert pinned(cluster) == made("img")
+    assert not cluster.counters["registry_failed"]
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_the_first_pin_replaces_containers_only_if_the_tag_has_moved(version: int) -> None:
+    cluster = cluster_of(2, 1)
+    pushed(cluster, Origin.PUBLIC)
+    before = settled(cluster, SHOP).started()
+    pushed(cluster, Origin.PUBLIC, version=version)
+    deploy(cluster, cluster.hosts[0])
+    assert pinned(cluster) is not None
+    assert runs(cluster, 2)
+    assert (cluster.started() == before) is (version == 1)
+
+
+def test_before_the_upgrade_has_ended_nothing_is_pinned_and_nothing_can_be_uploaded() -> None:
+    cluster = upgrading.cluster_of(3, upgraded=1)
+    for host in reversed(cluster.hosts):
+        assert deploy(cluster, host, app(2, resilience=2, pull_policy=PullPolicy.MISSING))["generation"] == 1
+        with pytest.raises(CommandError, match="img would have to be uploaded") as refused:
+            deploy(cluster, host, **BUILT)
+        assert "gary upgrade --finish" in refused.value.hint
+    assert runs(cluster, 2)
