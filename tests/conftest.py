@@ -35,3 +35,14 @@ def operator_key() -> Iterator[Path]:
         os.environ[VARIABLE] = str(Path(directory) / "operator.key")
         yield Path(directory) / "operator.key"
         del os.environ[VARIABLE]
+
+
+@pytest.fixture(scope="session", autouse=True)
+def no_docker_of_the_user() -> Iterator[None]:
+    """Commands of the tests find neither the engine nor the logins of whoever runs them."""
+    with tempfile.TemporaryDirectory() as directory, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("DOCKER_HOST", f"unix://{directory}/docker.sock")
+        patch.setenv("DOCKER_CONFIG", directory)
+        patch.delenv("DOCKER_CONTEXT", raising=False)
+        patch.delenv("BUILDX_BUILDER", raising=False)
+        yield

@@ -121,6 +121,17 @@ def agent(
     network: Annotated[
         str | None, typer.Option(metavar="NAME", help="What makes private networks on this host. Default: linux.")
     ] = None,
+    content_port: Annotated[
+        str | None,
+        typer.Option(
+            metavar="PORT",
+            help="The TCP port at which images travel between hosts. Default: two above that of --bind, else any.",
+        ),
+    ] = None,
+    disk_free_mb: Annotated[
+        str | None,
+        typer.Option(metavar="MB", help="How much of the state directory's disk images leave free. Default: 256."),
+    ] = None,
     metrics_bind: Annotated[
         str | None,
         typer.Option(metavar="HOST:PORT", help="Serve /metrics over TCP as well. Default: only on the socket."),
@@ -163,6 +174,8 @@ def agent(
         "network_mtu": network_mtu,
         "network_range": network_range,
         "network": network,
+        "content_port": content_port,
+        "disk_free_mb": disk_free_mb,
         "metrics_bind": metrics_bind,
         "vouch": vouch,
         "log_format": log_format,

@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
 
 from gary.api.routes import ROUTES
@@ -22,6 +22,9 @@ from gary.cli.key_file import load_key
 from gary.config import SHARED_SOCKET
 from gary.core.trust.operator import Operator
 from gary.errors import CommandError, ErrorCode, error_in
+
+if TYPE_CHECKING:
+    from gary.core.trust.cargo import Cargo
 
 ANSWER_TIMEOUT_S = 120.0
 
@@ -58,6 +61,10 @@ class Client:
         If the operation is about a deployment, a node that holds it answers.
         """
         return (dict(item) for item in self._operator.command(operation, arguments))
+
+    def deploy(self, arguments: Mapping[str, Any], cargo: Cargo) -> Answer:
+        """The answer to ``deploy``, before which the images are resolved, and sent if need be."""
+        return self._operator.deploy(arguments, cargo)
 
     def credential(self, app: str) -> str:
         """What somebody needs to grant this operator that deployment."""

@@ -44,7 +44,7 @@ class Choice:
         return [str(self.files[0]), *words] if is_single else words
 
 
-def chosen_spec(choice: Choice, agent: Client) -> Spec:
+def chosen(choice: Choice, agent: Client) -> Application:
     """Raises ``BadInput`` with every error at once."""
     warnings: list[ComposeError] = []
     try:
@@ -59,7 +59,9 @@ def chosen_spec(choice: Choice, agent: Client) -> Spec:
         message = f"{', '.join(names)} {'have' if names[1:] else 'has'} {count} error{'s' if count > 1 else ''}"
         raise BadInput(f"{message}; nothing was deployed", tuple(map(str, wrong.as_told))) from wrong
     _tell(warnings)
-    return found.spec if choice.name or found.own_name == found.spec.name else _named_by_variable(found, agent)
+    if choice.name or found.own_name == found.spec.name:
+        return found
+    return replace(found, spec=_named_by_variable(found, agent))
 
 
 def _tell(warnings: Sequence[ComposeError]) -> None:

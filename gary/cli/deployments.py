@@ -38,6 +38,7 @@ def add_to(app: typer.Typer) -> None:
         epilog=example(
             "gary deploy",
             "gary deploy app.yaml --dry-run",
+            "gary deploy --no-build",
             "gary deploy app.yaml --name shop-test",
             "gary deploy -f compose.yaml -f production.yaml --profile metrics",
         )
@@ -74,8 +75,16 @@ def deploy(
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Say what would change, and change nothing.")] = False,
     detach: Annotated[
-        bool, typer.Option("--detach", "-d", help="End as soon as the deployment is durable on enough nodes.")
+        bool, typer.Option("--detach", "-d", help="End as soon as the deployment and its images are on enough nodes.")
     ] = False,
+    build: Annotated[
+        bool | None,
+        typer.Option(
+            "--build/--no-build",
+            help="Build all that has 'build', or nothing. Default: all, unless its pull_policy says otherwise.",
+            show_default=False,
+        ),
+    ] = None,
     name: Annotated[str | None, typer.Option(help="The deployment's name, instead of the file's.")] = None,
     env_files: Annotated[
         list[Path] | None,
@@ -96,17 +105,19 @@ def deploy(
     as_json: AsJson = False,
 ) -> None:
     """Run a Compose file on the cluster, or update what runs."""
-    from gary.cli.compose_files import Choice, chosen_spec
+    from gary.cli.compose_files import Choice, chosen
+    from gary.cli.images.cargo import prepared
     from gary.spec import to_json
 
     choice = Choice(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
-    spec = chosen_spec(choice, client(context))
+    found = chosen(choice, client(context))
+    spec, cargo = found.spec, prepared(found, client(context), build=build, dry_run=dry_run)
     body = {"spec": to_json(spec), "dry_run": dry_run, "replace": replace}
     if no_way_back:
         body["no_way_back"] = True  # Left out otherwise: an agent that is not upgraded yet would refuse it.
     outcome = "nothing was to be changed" if dry_run else MAY_BE_DONE
     with working(f"asking the cluster to take on {spec.name}"), _explaining_ctrl_c(outcome, spec.name):
-        answer = client(context).call("deploy", **body)
+        answer = client(context).deploy(body, cargo)
     _tell_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
     if answer.get("waits_for"):
         _wait_for_upgrade(answer, detach=detach)
@@ -115,6 +126,8 @@ def deploy(
         way = "To change it, mend the file" if answer.get("created") else "To go back, deploy the file as it was before"
         _wait(client(context), answer, timeout_s, as_json, f"{way}: {again}")
     else:
+        if not dry_run:
+            _wait_for_copies(client(context), answer, timeout_s)
         _warn_of_networks(answer)
 
 
@@ -386,6 +399,14 @@ def _wait_for_upgrade(answer: Answer, *, detach: bool) -> None:
     say(message)
 
 
+def _wait_for_copies(client: Client, answer: Answer, timeout_s: float) -> None:
+    from gary.cli.images.copies import wait_for_copies
+
+    if any(image.get("origin") != "public" for image in answer.get("images", ())):
+        with _explaining_ctrl_c("the deployment goes on", str(answer.get("name"))):
+            wait_for_copies(client, answer, timeout_s)
+
+
 def _wait(client: Client, answer: Answer, timeout_s: float, as_json: bool, way_back: str) -> None:
     from gary.cli.progress import wait_until_whole
 
@@ -394,6 +415,7 @@ def _wait(client: Client, answer: Answer, timeout_s: float, as_json: bool, way_b
         status = wait_until_whole(
             client, name, answer.get("generation"), timeout_s, stamp=answer.get("stamp"), way_back=way_back
         )
+    _wait_for_copies(client, answer, timeout_s - (time.monotonic() - started))
     _warn_of_networks(status)
     healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
     completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))

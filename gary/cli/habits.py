@@ -36,7 +36,7 @@ _INSTEAD = {
     ("start", "unpause", "scale"): "'gary scale APP SERVICE=N' runs N replicas, 'gary deploy FILE' those of the file",
     ("restart",): "'gary restart APP/SERVICE' replaces its containers one after the other",
     ("exec", "attach", "cp", "top", "stats"): "'gary status APP' says on which host a container is; use docker there",
-    ("build", "push", "pull"): "build and push images with docker; after 'gary deploy FILE' hosts pull what they lack",
+    ("build", "push", "pull"): "'gary deploy FILE' builds and pulls images, and brings them to the hosts",
     ("rollback", "undo"): "to go back, deploy the file as it was before: 'gary deploy FILE'",
     ("config",): "'gary deploy FILE --dry-run' checks a file and says what it would change",
     ("port",): "'gary endpoints APP' lists the addresses",

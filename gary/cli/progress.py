@@ -58,7 +58,7 @@ class Watch:
         """``status`` None: there was no answer. If that does not change either, the deployment counts as stuck."""
         if status is not None and status.get("state") == "whole" and self.is_awaited(status):
             return Progress.WHOLE
-        if status is not None and not self.is_awaited(status) and self._is_later(status.get("generation")):
+        if status is not None and not self.is_awaited(status) and self.is_later(status.get("generation")):
             return Progress.REPLACED
         if status is not None and self.is_awaited(status) and _jobs(status, "failed"):
             return Progress.JOB_FAILED
@@ -75,7 +75,7 @@ class Watch:
             return status["stamp"] == self._stamp or updates.has_gone_back(status, self._stamp)
         return status.get("generation") == self._generation
 
-    def _is_later(self, generation: object) -> bool:
+    def is_later(self, generation: object) -> bool:
         return isinstance(generation, int) and isinstance(self._generation, int) and generation > self._generation
 
 
@@ -168,7 +168,7 @@ def wait_until_whole(
     view: ProgressView = ProgressTable(talk_console()) if is_watched() else ProgressLines()
     try:
         while True:
-            answer = _ask(client, app)
+            answer = status_or_error(client, app)
             status = None if isinstance(answer, GaryError) else answer
             if status is not None:
                 view.update(status)
@@ -183,7 +183,7 @@ def wait_until_whole(
     finally:
         view.close()
     if isinstance(answer, GaryError):
-        raise _why_unknown(app, answer, unchanged_s)
+        raise why_unknown(app, answer, unchanged_s)
     if updates.has_gone_back(answer, stamp):
         raise NotWhole(updates.what_has_gone_back(app, answer))
     if not watch.is_awaited(answer):
@@ -198,7 +198,7 @@ def _not_whole(status: Answer, message: str) -> NotWhole:
     return NotWhole(message)
 
 
-def _ask(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
+def status_or_error(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
     """The status, or an error that may pass."""
     try:
         return brief_status(client, app)
@@ -210,7 +210,7 @@ def _ask(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
         raise
 
 
-def _why_unknown(app: str, error: GaryError, silent_s: float) -> GaryError:
+def why_unknown(app: str, error: GaryError, silent_s: float) -> GaryError:
     if isinstance(error, AgentUnreachable):
         hint = f"the deployment goes on without it: 'gary status {app}' on another node"
         return AgentUnreachable("the agent here does not answer any more", hint)

@@ -174,6 +174,8 @@ def status(answer: Answer) -> RenderableType:
     table = slots(answer, _SLOTS_SHOWN if _unlisted(answer) else None)
     content = [guests(answer)] if answer.get("network") else [services(answer), "", table]
     parts: list[RenderableType] = [head, "", *content, "", members(answer)]
+    if _rows(answer, "images"):
+        parts += ["", images(answer)]
     if _rows(answer, "networks"):
         parts += ["", own_networks(answer)]
     if _rows(answer, "data"):
@@ -186,7 +188,7 @@ def status(answer: Answer) -> RenderableType:
         parts += ["", Text("Waiting for an upgrade", _UNDERWAY), *(Text(f"  {line}") for line in lines)]
     if lines := updates.lines(answer):
         parts += ["", Text("Updates", _UNDERWAY), *map(_indented, lines)]
-    if lines := missing(answer):
+    if lines := [*missing(answer), *map(scarcity, scarce_images(answer))]:
         parts += ["", Text("Missing", _BAD), *map(_indented, lines)]
     return Group(*parts)
 
@@ -197,6 +199,37 @@ def _service_labels(answer: Answer) -> list[str]:
         for row in _rows(answer, "services")
         for key, value in _mapping(row.get("labels")).items()
     ]
+
+
+def images(answer: Answer) -> RenderableType:
+    """What each name stands for, and who has it."""
+    table = TextTable(
+        *("IMAGE", "ID", "PLATFORM", "ORIGIN", "HELD BY"), prose=("IMAGE", "HELD BY"), spare=("ORIGIN", "PLATFORM")
+    )
+    pins = {_cell(row.get("image")): _mapping(row["pin"]) for row in _rows(answer, "services") if row.get("pin")}
+    for row in _rows(answer, "images"):
+        pin = pins.get(_cell(row.get("name")), {})
+        ids = [pin["digest"]] if pin.get("digest") else [one.get("id") for one in _rows(pin, "variants")]
+        platforms = [_cell(one.get("platform")) for one in _rows(pin, "variants")]
+        table.add(
+            _cell(row.get("name")),
+            "\n".join(_cell(id).removeprefix("sha256:")[:12] for id in ids),
+            f"{len(platforms)} platforms" if len(platforms) > max(1, len(ids)) else "\n".join(platforms),
+            _cell(row.get("origin")),
+            ", ".join(_list(row.get("held_by"))) or "-",
+        )
+    return table
+
+
+def scarce_images(answer: Answer) -> list[Answer]:
+    """Those that fewer members have than should."""
+    counted = [row for row in _rows(answer, "images") if isinstance(row.get("wanted"), int)]
+    return [row for row in counted if len(list(_list(row.get("held_by")))) < row["wanted"]]
+
+
+def scarcity(image: Answer) -> str:
+    copies = f"{len(list(_list(image.get('held_by'))))} of {_cell(image.get('wanted'))} copies"
+    return f"image {_cell(image.get('name'))}: {copies}: {_cell(image.get('reason')) or 'more are on their way'}"
 
 
 def own_networks(answer: Answer) -> RenderableType:

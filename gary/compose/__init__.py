@@ -20,7 +20,8 @@ key is read (``sources``, ``assembly``, ``merge``).
 """
 
 from gary.compose.application import Application, default_name, load, read
+from gary.compose.builds import Build
 from gary.compose.errors import ComposeError, ComposeErrors
 from gary.compose.sources import Source
 
-__all__ = ["Application", "ComposeError", "ComposeErrors", "Source", "default_name", "load", "read"]
+__all__ = ["Application", "Build", "ComposeError", "ComposeErrors", "Source", "default_name", "load", "read"]

@@ -10,6 +10,7 @@ from pathlib import Path, PurePath
 
 from gary.compose import keys, values
 from gary.compose.assembly import Assembly
+from gary.compose.builds import Build, in_order, read_build
 from gary.compose.dependencies import with_dependencies
 from gary.compose.errors import ComposeError, ComposeErrors, Place, Problems, Tell, Wrong, problem
 from gary.compose.interpolation import Lookup
@@ -41,10 +42,14 @@ _NAME_VARIABLE = "COMPOSE_PROJECT_NAME"
 
 @dataclass(frozen=True, slots=True)
 class Application:
-    """``own_name``: what its files or their directory call it; the spec may have been given another name."""
+    """``own_name``: what its files or their directory call it; the spec may have been given another name.
+
+    ``builds``: in the order in which to make them.
+    """
 
     spec: Spec
     own_name: str
+    builds: tuple[Build, ...] = ()
 
 
 def load(
@@ -91,13 +96,13 @@ def read(
         tree, renamed = with_plain_names(assembly.tree(sources, lookup), problems, assembly.warn)
         asked = profiles or [one.strip() for one in (lookup("COMPOSE_PROFILES") or "").split(",")]
         left_out = _left_out(tree.entries, set(asked), problems, warn)
-        spec = _application(chosen, tree, assembly, lookup, left_out, renamed)
+        spec, builds = _application(chosen, tree, assembly, lookup, left_out, renamed)
     except Wrong as wrong:
         problems.add(wrong.place, wrong.reason, wrong.hint)
         raise ComposeErrors(explained(problems.errors, assembly.texts)) from wrong
     if problems.errors:
         raise ComposeErrors(explained(problems.errors, assembly.texts))
-    return Application(_canonical(spec, tree), own_name)
+    return Application(_canonical(spec, tree), own_name, builds)
 
 
 def default_name(directory: Path) -> str:
@@ -123,7 +128,7 @@ def _once(warn: Warn) -> Tell:
 
 def _application(
     name: str, tree: Table, assembly: Assembly, lookup: Lookup, left_out: frozenset[str], renamed: Mapping[str, str]
-) -> Spec:
+) -> tuple[Spec, tuple[Build, ...]]:
     directory, problems, warn = assembly.directory, assembly.problems, assembly.warn
     entries = keys.honoured(tree, keys.TOP, problems)
     if "version" in entries:
@@ -142,7 +147,7 @@ def _application(
     everywhere = _everywhere(gary, directory, volumes, problems)
     names = Names((), networks)
     around = Surroundings(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {})
-    services = _services(entries, left_out, tree, around, renamed, assembly.lookups)
+    services, builds = _services(name, entries, left_out, tree, around, renamed, assembly.lookups)
     used = {source for service in services for source in service.same_everywhere}
     for source, place in everywhere.items():
         if not left_out and not any(PurePath(one).is_relative_to(source) for one in used):
@@ -151,7 +156,7 @@ def _application(
     special = tuple(networks[one] for one in sorted(joined & networks.keys()) if is_special(networks[one]))
     spec = Spec(name, services, resilience, special)
     check_together(spec, tree, problems)
-    return spec
+    return spec, in_order(builds, services, problems)
 
 
 def _everywhere(
@@ -188,16 +193,17 @@ def _left_out(entries: Mapping[str, Entry], asked: set[str], problems: Problems,
 
 
 def _services(
+    app: str,
     entries: Mapping[str, Entry],
     left_out: frozenset[str],
     tree: Table,
     around: Surroundings,
     renamed: Mapping[str, str],
     lookups: Mapping[str, Lookup],
-) -> tuple[Service, ...]:
+) -> tuple[tuple[Service, ...], list[Build]]:
     if "services" not in entries:
         raise Wrong(tree.place, "has no services", "Add services: with at least one service")
-    found = []
+    found, builds = [], []
     written = {name: one for name, one in table(entries["services"].value).entries.items() if name not in left_out}
     around = replace(around, names=replace(around.names, services=written.keys()), services=written)
     for name, entry in written.items():
@@ -209,7 +215,11 @@ def _services(
         elif name in RESERVED_SERVICES:
             around.problems.add(entry.place, f"is no name that a service can have: {name} is Gary's own", "Rename it")
         called = renamed.get(name, name)
-        service = read_service(name, entry, replace(around, lookup=lookups.get(called, around.lookup)))
+        own = replace(around, lookup=lookups.get(called, around.lookup))
+        service = read_service(name, entry, own)
+        if build := read_build(service, entry, f"{app}-{called}", own):
+            builds.append(build)
+            service = replace(service, image=build.image)
         found.append(also_called(service, called))
     if not found:
         hint = "Name one of their profiles with --profile" if left_out else "Add at least one"
@@ -217,7 +227,7 @@ def _services(
     if len(found) > SERVICES_MAX:
         raise Wrong(entries["services"].place, f"has {len(found)} services; at most {SERVICES_MAX} are taken")
     _check_ingress(found, written, around.problems)
-    return with_dependencies(found, written, left_out, around.problems)
+    return with_dependencies(found, written, left_out, around.problems), builds
 
 
 def _check_ingress(services: Sequence[Service], written: Mapping[str, Entry], problems: Problems) -> None:

@@ -102,7 +102,7 @@ def _security_option(node: Node, directory: Path) -> str:
     return f"seccomp={json.dumps(profile, separators=(',', ':'))}"
 
 
-def _ulimits(node: Node, problems: Problems) -> tuple[Ulimit, ...]:
+def ulimits(node: Node, problems: Problems) -> tuple[Ulimit, ...]:
     found = []
     for name, entry in table(node).entries.items():
         read = _ulimit_pair if isinstance(entry.value, Table) else _ulimit_single
@@ -204,7 +204,7 @@ def _namespace(*words: str) -> Callable[[Node, Problems], str]:
 
 
 _READERS: Final[Mapping[str, tuple[str, Callable[[Node, Problems], Any]]]] = {
-    "ulimits": ("ulimits", _ulimits),
+    "ulimits": ("ulimits", ulimits),
     "pull_policy": ("pull_policy", _single(values.pull_policy)),
     "mac_address": ("mac_address", _single(values.mac_address)),
     "sysctls": ("sysctls", named_texts),

@@ -37,9 +37,6 @@ _LATER_SECRETS = Refused(
     "is not supported yet: Gary cannot keep secrets and configs apart from the spec",
     "Mount a file that is on every node, with volumes",
 )
-_LATER_BUILD = Refused(
-    "is not supported yet: Gary runs images and does not build them", "Build and push, and name it in image"
-)
 _ADDRESS = Refused(
     "is not supported: Gary chooses the addresses of containers", "Use the service's name, or a name under aliases"
 )
@@ -54,6 +51,7 @@ def _passed_on(section: str) -> dict[str, Rule]:
 
 TOP: Final = ""
 SERVICE: Final = "services.*"
+BUILD: Final = "services.*.build"
 DEPLOY: Final = "services.*.deploy"
 RESOURCES: Final = "services.*.deploy.resources"
 LIMITS: Final = "services.*.deploy.resources.limits"
@@ -171,7 +169,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "aux_addresses": _PARTS,
     },
     SERVICE: {
-        "image": Honoured("Local image first, then pulled. Needed unless `x-gary.runtime` is `process`."),
+        "image": Honoured("Resolved once for each deploy. Default with `build`: `APP-SERVICE`. A process needs none."),
         "command": Honoured(
             "Text is split as a shell does. Empty leaves the image's own unless there is an `entrypoint`, as with "
             "Docker Compose."
@@ -238,8 +236,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             " one of them, or is `*`."
         ),
         "pull_policy": Honoured(
-            "`missing` (default), `never`, or `always`: before each new container. `daily`, `weekly`, `every_…` and "
-            "`refresh` count as `always`."
+            "Without it each deploy resolves the tag anew, or builds. `missing`, `never`, `always` or `build`; "
+            "`daily`, `weekly`, `every_…` and `refresh` count as `always`."
         ),
         "tmpfs": Honoured("Text or list of `TARGET[:OPTIONS]`. The engine judges the options."),
         "logging": Honoured(""),
@@ -262,7 +260,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "x-gary": Honoured("Gary's own settings of the service."),
         "attach": Honoured("No effect: `gary deploy` shows no logs."),
         "blkio_config": Honoured(""),
-        "build": _LATER_BUILD,
+        "build": Honoured("A context, or a mapping. `gary deploy` builds where it is given, and the image travels."),
         "cgroup": Honoured("`host` or `private`."),
         "configs": _LATER_SECRETS,
         "credential_spec": Refused("is for Windows, and Gary runs on Linux"),
@@ -303,6 +301,21 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "The named volumes and bind mounts of another service of this file; not those that only its image declares."
         ),
         **_passed_on(""),
+    },
+    BUILD: {
+        "context": Honoured("A directory, or the address of a Git repository. Default: the file's directory."),
+        "dockerfile": Honoured("Relative to the context."),
+        "dockerfile_inline": Honoured(""),
+        "args": Honoured("A name without a value is taken from the environment of `gary deploy`."),
+        "platforms": Honoured("Those of them are built that a node can run. Default: those of the nodes."),
+        "additional_contexts": Honoured("Needs buildx. `service:NAME` is the image that is built for that service."),
+        **dict.fromkeys(("cache_to", "entitlements", "privileged", "ssh"), Honoured("Needs buildx.")),
+        **dict.fromkeys(("provenance", "sbom"), Honoured("Needs buildx. Attestations stay in the engine that built.")),
+        **dict.fromkeys(("cache_from", "extra_hosts", "labels", "network", "no_cache", "pull"), Honoured("")),
+        **dict.fromkeys(("shm_size", "target", "ulimits"), Honoured("")),
+        "tags": Honoured("Further names in the engine that built."),
+        "isolation": Honoured("No effect on Linux."),
+        "secrets": Refused(_LATER_SECRETS.reason, "Build with docker build --secret, and name the image in image"),
     },
     EXTENDS: {
         "service": Honoured(""),

@@ -342,6 +342,11 @@ def _listed(key: str, node: Node) -> Node:
     return node
 
 
+def extra_hosts(node: Node, problems: Problems) -> tuple[str, ...]:
+    """Each as ``name:address``."""
+    return _all(_listed("extra_hosts", node), parsed(_extra_host), problems)
+
+
 def _host_items(hosts: Table) -> Iterator[Node]:
     for name, entry in hosts.entries.items():
         for address in entry.value.items if isinstance(entry.value, Items) else (entry.value,):

@@ -37,6 +37,7 @@ _TITLES: Final = {
     keys.PREFERENCE: "An entry of deploy.placement.preferences",
     keys.DEVICE_REQUEST: "An entry of gpus or of reserved devices",
     keys.INCLUDE: "An include, long syntax",
+    keys.BUILD: "build",
     keys.EXTENDS: "extends",
     keys.MOUNT_VOLUME: "volume of a mount",
     keys.HOOK: "An entry of post_start or pre_stop",

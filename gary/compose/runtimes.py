@@ -50,16 +50,11 @@ CONTAINER_ONLY: Final[Mapping[str, str]] = {
 
 def check_runtime(service: Service, place: Place, entries: Mapping[str, Entry], problems: Problems) -> None:
     """Note what does not fit ``service.runtime``: ``any`` must fit each runtime."""
-    imageless = "image" not in entries and not _refused_build(place, problems)
+    imageless = "image" not in entries and "build" not in entries
     if service.runtime is not RuntimeName.PROCESS and imageless:
         problems.add(place, "has no image to run", "Add image, or x-gary: {runtime: process} and a command")
     if service.runtime is not RuntimeName.DOCKER:
         _check_process(service, place, entries, problems)
-
-
-def _refused_build(place: Place, problems: Problems) -> bool:
-    # Whoever wrote "build" is told about that; that there is no image is its consequence.
-    return any(error.key == f"{place.key}.build" for error in problems.errors)
 
 
 def _check_process(service: Service, place: Place, entries: Mapping[str, Entry], problems: Problems) -> None:

@@ -162,16 +162,14 @@ def file_mode(text: str) -> int:
 
 
 def pull_policy(text: str) -> PullPolicy:
-    """Those that name a period count as ``always``."""
+    """Those that name a period count as ``always``. What is built is never pulled."""
     if re.fullmatch(r"always|refresh|daily|weekly|every_(?:[0-9]+[wdhms])+", text):
         return PullPolicy.ALWAYS
     if text in ("missing", "if_not_present"):
         return PullPolicy.MISSING
-    if text == "build":
-        raise ValueError("is build, but Gary runs images and does not build them; build and push, and remove the key")
-    if text == "never":
+    if text in ("never", "build"):
         return PullPolicy.NEVER
-    raise ValueError(f"is {_shown(text)}; it must be always, never, missing, daily, weekly or every_DURATION")
+    raise ValueError(f"is {_shown(text)}; it must be always, never, missing, build, daily, weekly or every_DURATION")
 
 
 def is_about_role(text: str) -> bool:

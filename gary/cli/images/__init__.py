@@ -1,0 +1,1 @@
+"""What ``gary deploy`` does about images where it is typed: it builds them, finds logins, and sends them."""

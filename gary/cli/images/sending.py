@@ -1,0 +1,60 @@
+"""An image on its way from the user's engine to a member, with its progress."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Final
+
+from gary.cli.images.building import Built
+from gary.cli.images.docker import Docker
+from gary.cli.render import size
+from gary.cli.terminal import is_watched, say, talk_console
+from gary.content.base import Content, Image, Ticket
+from gary.errors import CommandError, ErrorCode
+from gary.identity import NodeId
+
+LINE_INTERVAL_S: Final = 5.0
+"""Between two lines of progress in a log or a pipe."""
+
+
+def send(socket_path: Path, docker: Docker, built: Built, node: NodeId, ticket: Ticket, content: Content) -> None:
+    """Returns when that node has all of it. Raises ``CommandError``."""
+    from gary.content.errors import TransferFailed
+    from gary.content.upload import open_tunnel, upload
+
+    assert isinstance(content, Image)
+    names = {variant.platform: name for variant, name in built.get(content.name, {}).items()}
+    whole_bytes = sum(one.size_bytes for one in content.pin.variants if one.platform == content.platform)
+    try:
+        with (
+            docker.saved(names.get(content.platform, content.name)) as stream,
+            _progress(f"{content.name} for {content.platform}", whole_bytes) as progress,
+        ):
+            upload(open_tunnel(socket_path, node, ticket), ticket, content, stream, progress)
+    except TransferFailed as error:
+        message = f"{content.name} could not be sent: {error}; nothing was deployed"
+        raise CommandError(ErrorCode.UNAVAILABLE, message, "deploy again: what has arrived is kept") from error
+
+
+@contextlib.contextmanager
+def _progress(what: str, whole_bytes: int) -> Iterator[Callable[[int], None]]:
+    """Gives what takes the bytes sent so far. Layers that the member has are not sent, so it may end early."""
+    started = told = time.monotonic()
+    sent = 0
+    with talk_console().status(f"sending {what}") if is_watched() else contextlib.nullcontext() as spinner:
+
+        def update(sent_bytes: int) -> None:
+            nonlocal sent, told
+            sent = sent_bytes
+            line = f"sending {what}: {size(sent)} of at most {size(max(sent, whole_bytes))}"
+            if spinner is not None:
+                spinner.update(line)
+            elif time.monotonic() - told >= LINE_INTERVAL_S:
+                told = time.monotonic()
+                say(line)
+
+        yield update
+    say(f"sent {what}: {size(sent)} in {time.monotonic() - started:.1f} s")

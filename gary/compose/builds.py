@@ -1,0 +1,188 @@
+"""``build`` of a service: how its image is made. It is no part of the spec, and only its text is judged here."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from graphlib import CycleError, TopologicalSorter
+from typing import Final, TypeVar
+
+from gary.compose import keys, values
+from gary.compose.engine import ulimits
+from gary.compose.errors import Place, Problems
+from gary.compose.networks import extra_hosts
+from gary.compose.readers import host_path, is_null, named_texts, pairs, parsed, table, text, texts
+from gary.compose.service import Surroundings
+from gary.compose.tree import Entry, Items, Node, Table, Text, under
+from gary.identity import plain_name
+from gary.spec import RuntimeName, Service
+from gary.spec.platforms import platform
+
+OF_SERVICE: Final = "service:"
+"""How a further context begins that is the image of another service."""
+
+_ELSEWHERE: Final = re.compile(r"[a-z][a-z-]*://|git@|github\.com/|service:")
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Option:
+    """A ``flag`` of the build tool, and the ``key`` that asks for it. ``value`` None: it takes none."""
+
+    key: str
+    flag: str
+    value: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Build:
+    """``context``, and those in ``contexts``: an absolute path, or an address. ``inline``: the Dockerfile's text.
+
+    ``is_named``: the file names the image, so a registry may have it. ``is_forced``: by ``pull_policy: build``.
+    """
+
+    service: str
+    image: str
+    place: Place
+    context: str
+    dockerfile: str = ""
+    inline: str = ""
+    contexts: tuple[tuple[str, str], ...] = ()
+    platforms: tuple[str, ...] = ()
+    options: tuple[Option, ...] = ()
+    is_named: bool = False
+    is_forced: bool = False
+
+    @property
+    def bases(self) -> list[str]:
+        """The services whose images are contexts of this one."""
+        return [source.removeprefix(OF_SERVICE) for _, source in self.contexts if source.startswith(OF_SERVICE)]
+
+
+def read_build(service: Service, entry: Entry, default_image: str, around: Surroundings) -> Build | None:
+    """The build of the service at ``entry``, if it has one."""
+    node, policy, problems = under(entry.value, "build"), under(entry.value, "pull_policy"), around.problems
+    if node is None:
+        return None
+    assert isinstance(entry.value, Table)
+    place = entry.value.entries["build"].place
+    if service.runtime is RuntimeName.PROCESS:
+        problems.add(place, "does not go with x-gary.runtime: process: a process has no image", "Remove it")
+    entries = {"context": Entry(place, node)}
+    if not isinstance(node, Text):
+        entries = keys.honoured(problems.read(table, node, Table(place, {})), keys.BUILD, problems)
+
+    def read(key: str, reader: Callable[[Node], T], default: T) -> T:
+        return problems.read(reader, entries[key].value, default) if key in entries else default
+
+    here = host_path(".", around.directory, place)
+    build = Build(
+        service.name,
+        service.image or _default_image(default_image, place, problems),
+        place,
+        context=read("context", lambda one: _context(text(one), one.place, around), here),
+        dockerfile=read("dockerfile", text, ""),
+        inline=read("dockerfile_inline", text, ""),
+        contexts=read("additional_contexts", lambda one: _contexts(one, around), ()),
+        platforms=read("platforms", lambda one: texts(one, problems, parsed(platform)), ()),
+        options=tuple(
+            Option(key, flag, value)
+            for key, (flag, reader) in _options(around).items()
+            for value in read(key, reader, ())
+        ),
+        is_named=bool(service.image),
+        is_forced=isinstance(policy, Text) and policy.text == "build",
+    )
+    if build.dockerfile and build.inline:
+        problems.add(entries["dockerfile_inline"].place, "does not go with dockerfile", "Remove one of the two")
+    if service.platform and build.platforms and service.platform not in build.platforms:
+        problems.add(entries["platforms"].place, f"lacks {service.platform}, the service's platform", "Add it")
+    return replace(build, platforms=(service.platform,)) if service.platform else build
+
+
+def in_order(builds: Sequence[Build], services: Sequence[Service], problems: Problems) -> tuple[Build, ...]:
+    """Each after its bases, and as far as that allows after those that it depends on: its ``FROM`` may name them."""
+    by_service = {build.service: build for build in builds}
+    for build in builds:
+        for base in set(build.bases) - by_service.keys():
+            reason = f"has service:{base[:64]} as a context, which is no service that is built"
+            problems.add(build.place, reason, "Name one that has build, or write docker-image://IMAGE")
+    needed = {build.service: build.bases for build in builds}
+    wished = {one.name: [*needed.get(one.name, ()), *(on.service for on in one.depends_on)] for one in services}
+    for graph in (wished, needed):
+        try:
+            return tuple(by_service[name] for name in TopologicalSorter(graph).static_order() if name in by_service)
+        except CycleError as error:
+            circle = error.args[1]
+    problems.add(by_service[circle[0]].place, f"has contexts in a circle: {' -> '.join(circle)}", "Remove one of them")
+    return ()
+
+
+def _default_image(name: str, place: Place, problems: Problems) -> str:
+    try:
+        values.image(name.lower())
+    except ValueError:
+        if not problems.errors:  # Else it may follow from a name that is wrong.
+            problems.add(place, f"would make an image called {name!r}, which no image can be", "Name it in image")
+    return name.lower()
+
+
+def _context(written: str, place: Place, around: Surroundings) -> str:
+    if written.startswith(OF_SERVICE):
+        return OF_SERVICE + plain_name(written.removeprefix(OF_SERVICE))
+    return written if _ELSEWHERE.match(written) else host_path(written, around.directory, place)
+
+
+def _contexts(node: Node, around: Surroundings) -> tuple[tuple[str, str], ...]:
+    found = {}
+    for name, source, place in pairs(node, around.problems):
+        if name and source:
+            found[name] = _context(source, place, around)
+        else:
+            around.problems.add(place, "must be NAME=CONTEXT")
+    return tuple(found.items())
+
+
+def _options(around: Surroundings) -> Mapping[str, tuple[str, Callable[[Node], Sequence[str | None]]]]:
+    """The keys that the build tool alone has to know: the flag of each, and a reader of its values."""
+    problems = around.problems
+
+    def one(node: Node) -> list[str]:
+        return [text(node)] if text(node) else []
+
+    def each(node: Node) -> Sequence[str]:
+        return texts(node, problems, text)
+
+    def switch(value: str | None) -> Callable[[Node], list[str | None]]:
+        return lambda node: [value] if parsed(values.flag)(node) else []
+
+    def arguments(node: Node) -> list[str]:
+        written = () if is_null(node) else pairs(node, problems)
+        found = {name: around.lookup(name) if value is None else value for name, value, _ in written}
+        return [f"{name}={value}" for name, value in found.items() if value is not None]
+
+    def ssh(node: Node) -> list[str]:
+        written = pairs(Items(node.place, (node,)) if isinstance(node, Text) else node, problems)
+        return [f"{name}={host_path(path, around.directory, at)}" if path else name for name, path, at in written]
+
+    return {
+        "args": ("--build-arg", arguments),
+        "cache_from": ("--cache-from", each),
+        "cache_to": ("--cache-to", each),
+        "entitlements": ("--allow", each),
+        "extra_hosts": ("--add-host", lambda node: extra_hosts(node, problems)),
+        "labels": ("--label", lambda node: ["=".join(pair) for pair in named_texts(node, problems)]),
+        "network": ("--network", one),
+        "no_cache": ("--no-cache", switch(None)),
+        "privileged": ("--allow", switch("security.insecure")),
+        "provenance": ("--provenance", one),
+        "pull": ("--pull", switch(None)),
+        "sbom": ("--sbom", one),
+        "shm_size": ("--shm-size", lambda node: [str(parsed(values.shm_size_bytes)(node))]),
+        "ssh": ("--ssh", ssh),
+        "tags": ("--tag", lambda node: texts(node, problems, parsed(values.image))),
+        "target": ("--target", one),
+        "ulimits": ("--ulimit", lambda node: [f"{it.name}={it.soft}:{it.hard}" for it in ulimits(node, problems)]),
+    }
