@@ -12,10 +12,10 @@ from functools import cached_property
 from typing import IO, Final
 
 from gary.cli.terminal import say
-from gary.content.archives import ArchiveError, variants_in
-from gary.content.identity import pin_of
+from gary.content.archives import ArchiveError, survey
+from gary.content.identity import digest_in, id_in, pin_of
 from gary.errors import CommandError, ErrorCode
-from gary.spec import Pin
+from gary.spec import Origin, Pin, Variant
 
 ANSWER_TIMEOUT_S: Final = 15.0
 _LOOKS_AT_ONCE: Final = 8
@@ -58,14 +58,17 @@ class Docker:
             return None
         try:
             inspected, *_ = json.loads(done.stdout)
-            pin = pin_of(name, inspected, "sha256:" + inspected["Id"].removeprefix("sha256:"))
-            if (inspected.get("GraphDriver") or {}).get("Data") or not self._has_containerd_store:
-                return pin
+            if id := id_in(inspected):
+                return pin_of(name, inspected, id)
+            # In containerd's store only an export shows the digests of the configurations.
             with self.saved(name) as stream:
-                return pin_of(name, inspected, variants_in(stream)[pin.variants[0].platform])
+                found = survey(stream)
         except (ValueError, LookupError, ArchiveError) as error:
             message = f"what docker says of {name} cannot be read: {error}"
             raise CommandError(ErrorCode.UNAVAILABLE, message, "build or pull it again") from error
+        digest, size_bytes = digest_in(name, inspected) if found.has_source else "", int(inspected.get("Size") or 0)
+        variants = tuple(Variant(platform, id, size_bytes) for platform, id in sorted(found.ids.items()))
+        return Pin(Origin.PRIVATE if digest else Origin.LOCAL, variants, digest) if variants else None
 
     @contextlib.contextmanager
     def saved(self, name: str) -> Iterator[IO[bytes]]:
@@ -76,11 +79,6 @@ class Docker:
                 yield process.stdout
             finally:
                 process.kill()
-
-    @cached_property
-    def _has_containerd_store(self) -> bool:
-        """There an image's id is that of its manifest, and only an export shows the digest of its configuration."""
-        return "io.containerd.snapshotter" in _ask("info", "--format", "{{json .DriverStatus}}").stdout
 
 
 def _ask(*words: str) -> subprocess.CompletedProcess[str]:

@@ -415,7 +415,7 @@ def test_every_error_of_a_file_is_told_with_its_line_and_nothing_is_deployed(
     agent: AgentDouble, commands: PreparedCommands, tmp_path: Path
 ) -> None:
     file = tmp_path / "bad.yaml"
-    file.write_text("name: shop\nservices:\n  web:\n    image: nginx\n    build: .\n    prots: []\n")
+    file.write_text("name: shop\nservices:\n  web:\n    image: nginx\n    secrets: [a]\n    prots: []\n")
     result = gary(agent, "deploy", file)
     assert result.exit_code == 2
     assert f"{file}:5:" in result.stderr

@@ -1,0 +1,170 @@
+"""What a deploy does about images where it is typed, without an engine."""
+
+from __future__ import annotations
+
+import base64
+import itertools
+import json
+from pathlib import Path
+
+import pytest
+
+from gary.cli.client import Client
+from gary.cli.exits import BadInput, NotWhole
+from gary.cli.images import building, contexts, plans
+from gary.cli.images.copies import wait_for_copies
+from gary.cli.images.docker import Docker
+from gary.cli.images.logins import DEFAULT_REGISTRY, logins
+from gary.errors import CommandError
+from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.cli.support import DEPLOYED, WHOLE, gary
+from tests.gary.compose.test_builds import application
+
+
+@pytest.fixture
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Has all programs that can be found, Docker's configuration, and a Dockerfile."""
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    (tmp_path / "Dockerfile").write_text("FROM scratch\n")
+    return tmp_path
+
+
+def program(path: Path, script: str) -> None:
+    path.write_text(f"#!/bin/sh\n{script}\n")
+    path.chmod(0o755)
+
+
+@pytest.mark.parametrize(("asked", "built"), [(None, "abcf"), (True, "abcdef"), (False, "")])
+def test_flags_go_before_the_pull_policy(asked: bool | None, built: str) -> None:
+    found = application("""a: {build: .}, b: {build: ., pull_policy: build}, c: {build: ., pull_policy: missing},
+        d: {build: ., pull_policy: never}, e: {build: ., image: e, pull_policy: always},
+        f: {build: ., pull_policy: always}""")
+    assert "".join(one.service for one in plans.due(found, {"shop-a", "shop-b", "shop-d"}, asked=asked)) == built
+
+
+def test_two_services_share_a_name_only_for_the_same_build() -> None:
+    assert plans.due(application("a: {build: ., image: x}, b: {build: {context: .}, image: x}"), (), asked=None)
+    with pytest.raises(BadInput):
+        plans.due(application("a: {build: a, image: x}, b: {build: b, image: x}"), (), asked=None)
+
+
+@pytest.mark.parametrize(
+    ("service", "wanted"),
+    [
+        ("build: .", ["linux/amd64", "linux/arm64"]),
+        ("build: ., platform: linux/arm64", ["linux/arm64"]),
+        ("build: {platforms: [amd64, s390x]}", ["linux/amd64"]),
+        ("build: ., deploy: {placement: {constraints: [node.hostname == arm64]}}", ["linux/arm64"]),
+    ],
+)
+def test_it_is_built_for_the_nodes_that_may_run_it(service: str, wanted: list[str]) -> None:
+    states = {"amd64": "alive", "arm64": "alive", "s390x": "dead"}
+    nodes = [{"name": name, "platform": f"linux/{name}", "status": status} for name, status in states.items()]
+    found = application(f"web: {{{service}}}")
+    assert plans.platforms(found.builds[0], found.spec, nodes) == wanted
+
+
+def test_a_context_is_too_large_only_by_what_is_not_ignored(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(contexts.LIMIT_VARIABLE, "1k")
+    (home / "data/deep").mkdir(parents=True)
+    (home / "data/deep/big.db").write_bytes(bytes(2048))
+    builds = application("web: {build: .}", home).builds
+    for enough in ("data", "/data/", "**/*.db", "d?t[a-c]/**", "*\n!Dockerfile", "!data\ndata"):
+        (home / ".dockerignore").write_text(enough)
+        contexts.check(builds)
+    for too_little in ("# data", "*.db", "dat", "data\n!data/deep/big.db"):
+        (home / ".dockerignore").write_text(too_little)
+        with pytest.raises(BadInput) as raised:
+            contexts.check(builds)
+        assert "larger than 1 KiB; data has 2 KiB" in raised.value.problems[0]
+    (home / "Dockerfile.dockerignore").write_text("data")
+    contexts.check(builds)
+
+
+@pytest.mark.parametrize(
+    ("build", "docker", "exit_code", "told"),
+    [
+        (".", "", 1, "there is no command docker here"),
+        (".", "echo it is off >&2; exit 1", 1, "no engine can build here: it is off"),
+        ("{ssh: [default]}", "exit 1", 2, "has ssh, which only docker buildx knows"),
+        ("{dockerfile: Other}", "", 2, "Other is missing"),
+        ("Dockerfile", "", 2, "is no directory"),
+    ],
+)
+def test_what_cannot_be_built_is_not_deployed(
+    agent: AgentDouble, commands: PreparedCommands, home: Path, build: str, docker: str, exit_code: int, told: str
+) -> None:
+    if docker:
+        program(home / "docker", docker)
+    (home / "app.yaml").write_text(f"name: shop\nservices:\n  web:\n    build: {build}\n")
+    result = gary(agent, "deploy", home / "app.yaml")
+    assert (result.exit_code, told in result.stderr) == (exit_code, True), result.stderr
+    assert "deploy" not in dict(commands.asked)
+
+
+def test_a_tool_that_builds_for_another_platform_is_found_out(home: Path) -> None:
+    inspected = json.dumps([{"Id": "0" * 64, "Os": "linux", "Architecture": "amd64"}])
+    program(home / "docker", f"case $1 in version) echo linux/amd64;; image) echo '{inspected}';; esac")
+    found = application("web: {build: .}", home)
+    with pytest.raises(CommandError, match="was to be built for linux/arm64, and is for linux/amd64"):
+        building.build_all({found.builds[0]: ["linux/arm64"]}, found.spec, Docker())
+
+
+def test_each_image_gets_the_login_of_its_own_registry(home: Path) -> None:
+    auth = {"auth": base64.b64encode(b"me:a:b").decode()}
+    auths = {DEFAULT_REGISTRY: auth, "https://a.test:5000/v2/": {"identitytoken": "t"}, "unused.test": auth}
+    (home / "config.json").write_text(json.dumps({"auths": auths}))
+    assert {name: one.fields for name, one in logins(["me/x:1.2", "a.test:5000/x", "a.test/x"]).items()} == {
+        "me/x:1.2": {"username": "me", "password": "a:b", "serveraddress": DEFAULT_REGISTRY},
+        "a.test:5000/x": {"identitytoken": "t", "serveraddress": "a.test:5000"},
+    }
+
+
+def test_a_registry_s_helper_goes_before_the_store(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    program(home / "docker-credential-store", """read at; printf '{"Username": "me", "Secret": "%s"}' $at""")
+    program(home / "docker-credential-own", """echo '{"Username": "<token>", "Secret": "t"}'""")
+    program(home / "docker-credential-empty", "echo credentials not found in native keychain; exit 1")
+    helpers = {"b.test": "own", "c.test": "empty"}
+    (home / "config.json").write_text(json.dumps({"credsStore": "store", "credHelpers": helpers}))
+    assert [one.fields for one in logins(["a.test/x", "b.test/x", "c.test/x"]).values()] == [
+        {"username": "me", "password": "a.test", "serveraddress": "a.test"},
+        {"identitytoken": "t", "serveraddress": "b.test"},
+    ]
+    assert not capsys.readouterr().err
+
+
+@pytest.mark.parametrize("config", ["{", "[]", '{"credsStore": "absent"}', '{"auths": {"a.test": {"auth": "?"}}}'])
+def test_a_login_that_cannot_be_had_is_a_warning(home: Path, capsys: pytest.CaptureFixture[str], config: str) -> None:
+    (home / "config.json").write_text(config)
+    assert not logins(["a.test/x"])
+    assert "gives no login for a.test" in capsys.readouterr().err
+
+
+def held_by(*names: str, reason: str = "") -> dict[str, object]:
+    return WHOLE | {"images": [{"name": "nginx", "origin": "local", "held_by": names, "wanted": 2, "reason": reason}]}
+
+
+def test_copies_are_waited_for_while_they_travel_and_not_when_they_cannot(
+    agent: AgentDouble, commands: PreparedCommands, operator_key: Path
+) -> None:
+    def wait(*statuses: object) -> None:
+        commands.answers = {"status": list(statuses)}
+        client, clock = Client(agent.socket_path, operator_key), itertools.count().__next__
+        wait_for_copies(client, DEPLOYED, 1000, clock=clock, sleep=lambda _: None)
+
+    wait(WHOLE | {"generation": "g0"}, *[held_by("a")] * 20, held_by("a", "b"))
+    assert len(commands.given) == 22
+    with pytest.raises(NotWhole, match=r"after \d\d s.\n  image nginx: 1 of 2 copies: b: the disk is full"):
+        wait(held_by("a", reason="b: the disk is full"))
+
+
+def test_a_whole_application_with_too_few_copies_is_no_success(
+    agent: AgentDouble, commands: PreparedCommands, compose_file: Path
+) -> None:
+    deployed = DEPLOYED | {"images": [{"name": "nginx", "origin": "local"}]}
+    commands.answers = {"deploy": deployed, "status": held_by("a", reason="b: the disk is full")}
+    for flags in ((), ("-d",)):
+        result = gary(agent, "deploy", compose_file, "--timeout", "0", *flags)
+        assert (result.exit_code, "b: the disk is full" in result.stderr) == (1, True)
+    assert "1 of 2 copies: b: the disk is full" in gary(agent, "status", "shop").stdout
