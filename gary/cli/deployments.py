@@ -122,7 +122,8 @@ def deploy(
     if answer.get("waits_for"):
         _wait_for_upgrade(answer, detach=detach)
     elif not dry_run and not detach:
-        again = shlex.join(["gary", "deploy", *choice.words(), *(["--replace"] if replace else [])])
+        flags = {"--replace": replace, "--build": build, "--no-build": build is False}
+        again = shlex.join(["gary", "deploy", *choice.words(), *filter(flags.get, flags)])
         way = "To change it, mend the file" if answer.get("created") else "To go back, deploy the file as it was before"
         _wait(client(context), answer, timeout_s, as_json, f"{way}: {again}")
     else:
@@ -357,15 +358,15 @@ def _tell_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
 
     lines = render.changes(answer)
     name = answer.get("name")
-    if not lines:
-        print(f"{name}: nothing to change")
-        return
     verb = "would be " if dry_run else ""
-    print(f"{name}: {verb}{'created' if answer.get('created') else 'changed'}")
+    outcome = f"{verb}{'created' if answer.get('created') else 'changed'}"
+    print(f"{name}: {outcome if lines else 'nothing to change'}")
     for line in lines:
         print(f"  {line}")
     for note in answer.get("notes", ()):
         say(wrapped(f"note: {note}"))
+    if not lines:
+        return
     for warning in render.warnings(answer):
         say(wrapped(warning))
     if not dry_run and (durable_on := answer.get("durable_on")):
