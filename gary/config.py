@@ -79,7 +79,8 @@ class AgentConfig:
     ``network_mtu``: the largest packet in them. ``network_range``: from where this node draws the addresses of new
     ones. ``network``: the name of what makes them. ``declines``: what this node never runs, of ``DECLINABLE``.
     ``bind_dirs``: if there are any, it declines bind mounts outside them. ``emulates``: platforms that its engine runs
-    beside its own. ``gpus``: whether that has any; None: it is found out.
+    beside its own. ``gpus``: whether that has any; None: it is found out. ``content_port``: see ``content_ports``.
+    ``disk_free_mb``: how much of the disk of the state directory images leave free.
     """
 
     state_dir: Path
@@ -108,6 +109,8 @@ class AgentConfig:
     bind_dirs: tuple[str, ...] = ()
     emulates: tuple[str, ...] = ()
     gpus: bool | None = None
+    content_port: int | None = None
+    disk_free_mb: int = 256
 
     @property
     def control(self) -> ControlSocket:
@@ -118,6 +121,11 @@ class AgentConfig:
     def processes_dir(self) -> Path:
         """Where the ``process`` runtime keeps its containers."""
         return self.state_dir / "process"
+
+    @property
+    def content_dir(self) -> Path:
+        """Where images and other content are stored."""
+        return self.state_dir / "content"
 
 
 def resolve(flags: Mapping[str, object], environment: Mapping[str, str]) -> AgentConfig:
@@ -196,6 +204,24 @@ def advertised_address(config: AgentConfig) -> str:
             )
             raise ConfigError([ConfigProblem("--advertise", reason)]) from error
         return join_address(probe.getsockname()[0], port)
+
+
+def content_ports(config: AgentConfig) -> tuple[int, ...]:
+    """The TCP ports that the courier tries in turn; 0 is any free one.
+
+    Without ``content_port`` the first is the one after the two of gossip. Not so on loopback, where no firewall asks
+    for a known port and that one is likely to be the next agent's.
+    """
+    if config.content_port is not None:
+        return (config.content_port,)
+    host, port = split_address(config.advertise or config.bind)[0], split_address(config.bind)[1] + 2
+    return (0,) if port > 65535 or host.startswith("127.") or host in ("::1", "localhost") else (port, 0)
+
+
+def own_host(config: AgentConfig) -> str:
+    """Where this host reaches its own ports."""
+    host = split_address(config.bind)[0]
+    return "127.0.0.1" if host in _WILDCARDS else host
 
 
 def split_address(text: str) -> tuple[str, int]:
@@ -457,6 +483,8 @@ _SETTINGS: tuple[_Setting[Any], ...] = (
     _Setting("network_mtu", "--network-mtu", _mtu, _always(1420)),
     _Setting("network_range", "--network-range", _range, _always(DEFAULT_NETWORK_RANGE)),
     _Setting("network", "--network", _node_name, _always("linux")),
+    _Setting("content_port", "--content-port", _port, _always(None)),
+    _Setting("disk_free_mb", "--disk-free-mb", _count, _always(256)),
     _Setting("metrics_bind", "--metrics-bind", _address, _always("")),
     _Setting("vouch", "--vouch", _flag, _always(True)),
     _Setting("log_format", "--log-format", _choice(*LOG_FORMATS), _always("text")),

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import socket
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -103,6 +104,11 @@ class Connection(RequestHandler):
         self._is_discarding = True
         if not self._line.is_reading():
             self._line.resume_reading()  # Else nobody would notice that the client hangs up.
+
+    def take_over(self) -> socket.socket:
+        """HTTP ends here. The caller closes what it gets, and then calls ``abort``."""
+        self._line.pause_reading()
+        return cast(socket.socket, self._line.get_extra_info("socket").dup())
 
     # What the event loop says
 

@@ -39,6 +39,7 @@ from gary.errors import CommandError, ErrorCode, SocketUnusable
 
 BODY_SIZE_BYTES_MAX = 4 * 1024 * 1024
 STREAMS_MAX = 64
+TUNNELS_MAX = 8
 FIRST_ITEM_WAIT_S = 0.25
 """How long a stream may hold back the status line, so that an error known at once still has its own status."""
 METRICS_CONNECTIONS_MAX = 16
@@ -91,11 +92,21 @@ class _Refusal(CommandError):
 
 
 class Api:
-    """Serves ``commands`` at ``control``, and ``/metrics`` over TCP too when ``metrics_bind`` is ``host:port``."""
+    """Serves ``commands`` at ``control``, and ``/metrics`` over TCP too when ``metrics_bind`` is ``host:port``.
+
+    ``host_of``: where the node with that id is, if it is alive. Tunnels lead to couriers there, and nowhere else.
+    """
 
     def __init__(
-        self, commands: Commands, control: ControlSocket, metrics_bind: str = "", limits: Limits | None = None
+        self,
+        commands: Commands,
+        control: ControlSocket,
+        metrics_bind: str = "",
+        limits: Limits | None = None,
+        host_of: Callable[[str], str | None] = lambda _node: None,
     ) -> None:
+        self._host_of = host_of
+        self._tunnels_open = 0
         self._commands = commands
         self._control = control
         self._metrics_bind = metrics_bind
@@ -117,6 +128,7 @@ class Api:
         assert self._listener is not None
         metrics = _route_to("GET", "/metrics", self._metrics)
         routes = [_route_to(route.method, route.path, self._handler(route)) for route in ROUTES]
+        routes.append(_route_to("POST", "/v1/nodes/{node}/courier/{port:[0-9]{1,5}}", self._tunnel))
         await self._serve([*routes, metrics], self._listener, self._limits, OWN_NAMES)
         if self._metrics_bind:
             listener = _listen_over_tcp(self._metrics_bind)
@@ -211,6 +223,29 @@ class Api:
 
     async def _metrics(self, _request: Request) -> StreamResponse:
         return Response(body=self._commands.metrics(), headers={"Content-Type": "text/plain; version=0.0.4"})
+
+    async def _tunnel(self, request: Request) -> StreamResponse:
+        from gary.api import tunnel  # Here, because most agents never pass an upload on.
+
+        self._counters["requests_tunnel"] += 1
+        node, port = request.match_info["node"], int(request.match_info["port"])
+        if not 0 < port <= 65535:
+            raise CommandError(ErrorCode.BAD_REQUEST, f"{port} is no port")
+        if (host := self._host_of(node)) is None:
+            raise CommandError(ErrorCode.NOT_FOUND, f"no live node has the id {node!r}", "deploy again")
+        if self._tunnels_open >= TUNNELS_MAX:
+            message = f"{TUNNELS_MAX} uploads are under way already"
+            raise CommandError(ErrorCode.UNAVAILABLE, message, "deploy again when one has ended")
+        self._tunnels_open += 1
+        try:
+            with await tunnel.reach(host, port) as courier, _connection(request).take_over() as client:
+                try:
+                    await tunnel.carry(client, courier)
+                finally:
+                    _connection(request).abort()
+        finally:
+            self._tunnels_open -= 1
+        return Response()  # It goes nowhere.
 
     def _handler(self, route: Route) -> Handler:
         async def handle(request: Request) -> StreamResponse:

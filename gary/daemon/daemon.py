@@ -28,7 +28,7 @@ from gary import __version__
 from gary.api.metrics import Metrics
 from gary.api.replies import Replies
 from gary.api.server import Api
-from gary.config import AgentConfig, advertised_address
+from gary.config import AgentConfig, advertised_address, own_host, split_address
 from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
 from gary.core.effects import (
@@ -48,8 +48,10 @@ from gary.core.effects import (
     StopContainer,
     StopLogs,
 )
+from gary.core.questions import ShowCredentials
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.standing import Standing, found, founding_writes
+from gary.daemon.content import ContentQuestion, HostContent
 from gary.daemon.host_access import check_links, has_gpus, policy_of
 from gary.daemon.logs import configure_logging
 from gary.daemon.notary import Notary
@@ -119,7 +121,7 @@ class Daemon:
         self._metrics = Metrics()
         self._notary = Notary()
         self._network: HostNetwork | None = None
-        self._api = Api(self, config.control, config.metrics_bind)
+        self._api = Api(self, config.control, config.metrics_bind, host_of=self._host_of)
         self.finished = asyncio.Event()
 
     async def start(self) -> None:
@@ -147,6 +149,8 @@ class Daemon:
                 farewell=self._farewell,
             )
         )
+        self._node = identity.node
+        self._content = HostContent(self._config, self._runtimes, standing.credentials(time.time()))
         network_obstacles = await self._prepare_network(identity.key)
         self._world = World(
             self._config.state_dir,
@@ -233,6 +237,7 @@ class Daemon:
         await asyncio.gather(*self._tasks, *self._logs.values(), return_exceptions=True)
         await self._transport.close()
         await self._notary.close()
+        await self._content.close()
         if self._network is not None:
             await self._network.close()
         for runtime in self._runtimes.values():
@@ -298,6 +303,13 @@ class Daemon:
     def metrics(self) -> bytes:
         return self._metrics.render()
 
+    def _host_of(self, node: str) -> str | None:
+        assert self._agent is not None
+        if node == self._node:
+            return own_host(self._config)
+        member = self._agent.swim.member(node)
+        return split_address(member.address)[0] if member is not None and member.status.live else None
+
     def _count(self) -> None:
         agent = self._agent
         assert agent is not None
@@ -305,6 +317,8 @@ class Daemon:
         self._metrics.add_counters("gossip", agent.swim.counters)
         self._metrics.add_counters("transport", self._transport.counters)
         self._metrics.add_gauges("node", agent.gauges)
+        self._metrics.add_counters("content", lambda: self._content.counters)
+        self._metrics.add_gauges("content", self._content.gauges)
         if (network := self._network) is not None:
             self._metrics.add_counters("names", lambda: network.questions)
 
@@ -402,7 +416,12 @@ class Daemon:
         self._perform(agent.persist_failed(token, reason, now) if reason else agent.persisted(token, now))
 
     async def _ask(self, effect: Ask) -> None:
-        answer = await self._world.answer(effect.question)
+        if isinstance(effect.question, ShowCredentials):
+            self._content.credentials = effect.question.credentials
+        if isinstance(effect.question, ContentQuestion):
+            answer = await self._content.answer(effect.question)
+        else:
+            answer = await self._world.answer(effect.question)
         assert self._agent is not None
         self._perform(self._agent.answered(effect.number, answer, self._loop.time()))
 

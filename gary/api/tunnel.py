@@ -1,0 +1,59 @@
+"""Bytes between a client of the API and a courier. They are TLS between those two, and none of them is kept."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from contextlib import suppress
+
+from gary.content.wire import GREETING, SILENCE_S, closed_port
+from gary.errors import CommandError, ErrorCode
+
+BUFFER_BYTES = 128 * 1024
+_SWITCHED = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: gary-courier\r\n\r\n"
+
+
+async def reach(host: str, port: int) -> socket.socket:
+    """A connection to that port, if a courier greets there: no other program gets a byte. Raises ``CommandError``."""
+    loop = asyncio.get_running_loop()
+    greeting = b""
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as sock:
+        sock.setblocking(False)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 10)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 60_000)
+        try:
+            async with asyncio.timeout(SILENCE_S):
+                await loop.sock_connect(sock, (host, port))
+                while len(greeting) < len(GREETING) and (more := await loop.sock_recv(sock, 1)):
+                    greeting += more
+        except OSError as error:
+            raise CommandError(ErrorCode.UNAVAILABLE, closed_port(host, port, error)) from error
+        if greeting != GREETING:
+            message = f"another program than Gary's courier answers at port {port} of {host}"
+            raise CommandError(ErrorCode.REFUSED, message, "name another there with the setting content_port")
+        return sock.dup()
+
+
+async def carry(client: socket.socket, courier: socket.socket) -> None:
+    """Until the courier hangs up, which it does soon after the client has."""
+    await asyncio.get_running_loop().sock_sendall(client, _SWITCHED + GREETING)
+    sending = asyncio.create_task(_pump(client, courier))
+    try:
+        await _pump(courier, client)
+    finally:
+        sending.cancel()
+        await asyncio.wait({sending})
+
+
+async def _pump(source: socket.socket, target: socket.socket) -> None:
+    loop = asyncio.get_running_loop()
+    buffer = memoryview(bytearray(BUFFER_BYTES))
+    with suppress(OSError):  # Both ends notice that they were cut off, and say so themselves.
+        try:
+            while count := await loop.sock_recv_into(source, buffer):
+                await loop.sock_sendall(target, buffer[:count])
+                await asyncio.sleep(0)  # Neither call yields while the sockets keep up, and probes must get their turn.
+        finally:
+            target.shutdown(socket.SHUT_WR)

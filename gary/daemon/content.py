@@ -1,0 +1,110 @@
+"""Answers to the core's questions about images and other content.
+
+What the engine can answer alone is answered here. The rest is for ``Stock``, which is not even loaded on a host to which
+nothing was ever brought.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from gary.config import AgentConfig
+from gary.content.base import Content, Image
+from gary.content.errors import TransferFailed
+from gary.core.content.questions import AskRegistry, Fetch, Find, IssueTicket, Keep, LookAtImage, Presence, Pull
+from gary.core.questions import Unanswered
+from gary.runtime.base import ContainerRuntime
+from gary.runtime.errors import RuntimeFailure
+from gary.runtime.images import ImageRuntime
+from gossip.transport import Credentials
+
+if TYPE_CHECKING:
+    from gary.daemon.stock import Stock
+
+ContentQuestion = LookAtImage | AskRegistry | Pull | Find | IssueTicket | Fetch | Keep
+
+_COUNTERS = (
+    *("sent_bytes", "received_bytes", "fetches", "fetches_failed", "sources_failed", "blobs_damaged"),
+    *("exports", "loads", "connections_refused", "couriers_started"),
+)
+
+
+class HostContent:
+    """``credentials``: what the node shows at present."""
+
+    def __init__(self, config: AgentConfig, runtimes: Mapping[str, ContainerRuntime], credentials: Credentials) -> None:
+        self.credentials = credentials
+        self.counters = Counter(dict.fromkeys(_COUNTERS, 0))
+        self._config = config
+        self._runtime = next((runtime for runtime in runtimes.values() if isinstance(runtime, ImageRuntime)), None)
+        self._stock: Stock | None = None
+        self._keep: Keep | None = None
+
+    async def answer(self, question: ContentQuestion) -> object:
+        """What ``Agent.answered`` is to be told."""
+        try:
+            match question:
+                case LookAtImage(name):
+                    return None if self._runtime is None else await self._runtime.look_at_image(name)
+                case AskRegistry(name, login):
+                    return await self._engine().ask_registry(name, login)
+                case Pull(deployment, image, login):
+                    async with self._stocked().bringing(deployment, (image,)):
+                        return await self._engine().pull(image, login)
+                case Find(deployment, content):
+                    return await self._find(deployment, content)
+                case IssueTicket():
+                    return await self._stocked().admit(question, self.credentials)
+                case Fetch():
+                    await self._fetch(question)
+                case Keep():
+                    self._keep = question
+                    if self._has_stock():
+                        await self._stocked().keep(question)
+        except (TransferFailed, RuntimeFailure, OSError) as error:
+            return Unanswered(str(error))
+        return None
+
+    def gauges(self) -> Mapping[str, int]:
+        return {"couriers": int(self._stock is not None and self._stock.courier.runs)}
+
+    async def close(self) -> None:
+        if self._stock is not None:
+            await self._stock.close()
+
+    def _engine(self) -> ImageRuntime:
+        if self._runtime is None:
+            raise TransferFailed("this host has no engine for images")
+        return self._runtime
+
+    def _has_stock(self) -> bool:
+        return self._stock is not None or self._config.content_dir.exists()
+
+    def _stocked(self) -> Stock:
+        if self._stock is None:
+            from gary.daemon.stock import Stock
+
+            self._stock = Stock(self._config, self._runtime, self.counters, self._keep)
+        return self._stock
+
+    async def _is_loaded(self, content: Content) -> bool:
+        return isinstance(content, Image) and self._runtime is not None and await self._runtime.has_image(content)
+
+    async def _find(self, deployment: str, content: Content) -> Presence:
+        stored = await self._stocked().find(deployment, content) if self._has_stock() else Presence()
+        try:
+            return Presence(await self._is_loaded(content), stored.is_stored, stored.stored_bytes)
+        except RuntimeFailure:
+            return stored  # An engine that is away gives nothing, and the store does without it.
+
+    async def _fetch(self, question: Fetch) -> None:
+        deployment, content, stock = question.deployment, question.content, self._stocked()
+        async with stock.bringing(deployment, (content,)):
+            if question.loads and isinstance(content, Image):
+                is_there = await self._is_loaded(content)
+            else:
+                is_there = (await stock.find(deployment, content)).is_stored
+            if not is_there:
+                await stock.fetch(question)
