@@ -21,7 +21,7 @@ from tests.simulations import test_upgrading_gary as upgrading
 from tests.simulations.support import app, cluster_of, runs, settled
 
 SHOP = app(2, resilience=2)
-BUILT = {"at_hand": {"img": made("img")}, "built": frozenset({"img"})}
+BUILT: dict[str, Any] = {"at_hand": {"img": made("img")}, "built": frozenset({"img"})}
 BLOB = Blob("sha256:" + "b" * 64, 1000)
 
 
@@ -123,7 +123,7 @@ def test_an_outsider_is_told_neither_spec_nor_login_and_no_member_keeps_it(monke
 def test_a_member_whose_engine_is_away_has_a_fellow_pull() -> None:
     cluster = settled(cluster_of(2, 1), SHOP)
     pin = pushed(cluster, Origin.PRIVATE)
-    cluster.hosts[0].engine.go_down(cluster.clock.now)
+    cluster.hosts[0].engine.go_down("it was stopped")
     cluster.run(10.0)
     deploy(cluster, cluster.hosts[0], logins={"img": LOGIN})
     assert pinned(cluster) == pin

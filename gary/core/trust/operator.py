@@ -132,8 +132,11 @@ class Operator:
         spec, notes = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
         *_, answer = self._of_deployer(found, DEPLOY, app, name, {**arguments, "spec": spec})
         pinned = {one["image"]: one["pin"]["origin"] for one in spec["services"].values() if "pin" in one}
-        images = {"images": [{"name": image, "origin": pinned[image]} for image in sorted(pinned)]} if pinned else {}
-        return {**answer, **images, "notes": [*answer.get("notes", ()), *resolved.get("notes", ()), *notes]}
+        more = {
+            "images": [{"name": image, "origin": pinned[image]} for image in sorted(pinned)],
+            "notes": [*answer.get("notes", ()), *resolved.get("notes", ()), *notes],
+        }
+        return {**answer, **{key: entries for key, entries in more.items() if entries}}
 
     def _knows_pins(self, found: Mapping[str, Any]) -> bool:
         """Whether the upgrade from Gary 0.1 has ended, and none who may take the deploy has that still."""
