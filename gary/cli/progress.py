@@ -85,7 +85,12 @@ def _jobs(status: Answer, progress: str) -> list[Answer]:
 
 def _picture(status: Answer) -> object:
     keys = ("slot", "state", "node", "current", "reason")
-    return [tuple(slot.get(key) for key in keys) for slot in status.get("slots", ())]
+    return [tuple(slot.get(key) for key in keys) for slot in status.get("slots", ())], arrived(status)
+
+
+def arrived(status: Answer) -> list[object]:
+    """Changes for as long as images travel."""
+    return [image.get("stored_bytes") for image in status.get("images", ())]
 
 
 def _is_settled(status: Answer) -> bool:
@@ -93,6 +98,8 @@ def _is_settled(status: Answer) -> bool:
     if updates.are_under_way(status):
         return False
     slots = status.get("slots", ())
+    if any("waits for the image" in str(slot.get("reason")) for slot in slots):
+        return False
     states = [slot.get("job") or slot.get("state") for slot in slots if not _WAITING.search(str(slot.get("reason")))]
     # Who waits for another slot is under way for as long as nothing is wrong with the others: a job may take long.
     return _SETTLED_STATES.issuperset(states) and (len(states) == len(slots) or not _TROUBLES.isdisjoint(states))

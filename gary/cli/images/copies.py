@@ -8,7 +8,7 @@ from collections.abc import Callable
 from gary.cli import render
 from gary.cli.client import Answer, Client
 from gary.cli.exits import NotWhole
-from gary.cli.progress import POLL_INTERVAL_S, SETTLE_S, Watch, status_or_error, why_unknown
+from gary.cli.progress import POLL_INTERVAL_S, SETTLE_S, Watch, arrived, status_or_error, why_unknown
 from gary.cli.terminal import PATIENCE_S, say, wrapped
 from gary.errors import GaryError
 
@@ -25,6 +25,7 @@ def wait_for_copies(
     app, started = str(deployed.get("name")), clock()
     watch = Watch(deployed.get("generation"), timeout_s, started, deployed.get("stamp"))
     told: list[str] = []
+    stored: list[object] = []
     hopeful_at = started
     while True:
         status = status_or_error(client, app)
@@ -33,8 +34,8 @@ def wait_for_copies(
             if not scarce and (watch.is_awaited(status) or watch.is_later(status.get("generation"))):
                 return
             lines = list(map(render.scarcity, scarce))
-            if lines != told or not all(image.get("reason") for image in scarce):
-                hopeful_at = clock()
+            if lines != told or arrived(status) != stored or not all(image.get("reason") for image in scarce):
+                hopeful_at, stored = clock(), arrived(status)
             if clock() - started >= PATIENCE_S:
                 for line in (line for line in lines if line not in told):
                     say(wrapped(line))

@@ -15,9 +15,10 @@ from gary.cli.images import building, contexts, plans
 from gary.cli.images.copies import wait_for_copies
 from gary.cli.images.docker import Docker
 from gary.cli.images.logins import DEFAULT_REGISTRY, logins
+from gary.cli.progress import Progress, Watch
 from gary.errors import CommandError
 from tests.gary.agent_double import AgentDouble, PreparedCommands
-from tests.gary.cli.support import DEPLOYED, WHOLE, gary
+from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
 from tests.gary.compose.test_builds import application
 
 
@@ -157,6 +158,12 @@ def test_copies_are_waited_for_while_they_travel_and_not_when_they_cannot(
     assert len(commands.given) == 22
     with pytest.raises(NotWhole, match=r"after \d\d s.\n  image nginx: 1 of 2 copies: b: the disk is full"):
         wait(held_by("a", reason="b: the disk is full"))
+
+
+def test_an_update_that_waits_for_its_image_is_not_stuck() -> None:
+    slot = a_slot("web/1", "healthy", current=False, reason="before its update it waits for the image nginx")
+    watch = Watch("g1", 300, 0)
+    assert {watch.judge(a_status("updating", slot), now) for now in (0, 100)} == {Progress.GOING_ON}
 
 
 def test_a_whole_application_with_too_few_copies_is_no_success(
