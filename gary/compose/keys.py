@@ -308,7 +308,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "dockerfile_inline": Honoured(""),
         "args": Honoured("A name without a value is taken from the environment of `gary deploy`."),
         "platforms": Honoured("Those of them are built that a node can run. Default: those of the nodes."),
-        "additional_contexts": Honoured("Needs buildx. `service:NAME` is the image that is built for that service."),
+        "additional_contexts": Honoured("Needs buildx, and an engine later than Docker 20.10."),
         **dict.fromkeys(("cache_to", "entitlements", "privileged", "ssh"), Honoured("Needs buildx.")),
         **dict.fromkeys(("provenance", "sbom"), Honoured("Needs buildx. Attestations stay in the engine that built.")),
         **dict.fromkeys(("cache_from", "extra_hosts", "labels", "network", "no_cache", "pull"), Honoured("")),

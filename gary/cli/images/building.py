@@ -29,6 +29,8 @@ _OF_BUILDX: Final = frozenset({"cache_to", "entitlements", "privileged", "proven
 _LINES_KEPT: Final = 40
 _STEP: Final = re.compile(r"Step (\d+)/\d+ : ")
 _LINE: Final = re.compile(r"^ *(\d+) \| >>> |parse error (?:on )?line (\d+)", re.MULTILINE)
+_QUOTED: Final = re.compile(r"^ > \[[^]]*\] (.*):$", re.MULTILINE)
+_VARIABLE: Final = re.compile(r"\$\{[^}]*\}|\$\w+")
 
 Built = dict[str, dict[Variant, str]]
 """For each image its variants, and what the engine calls each."""
@@ -79,16 +81,27 @@ def command(build: Build, platform: str, name: str, images: Mapping[str, str], *
     return [*words, build.context]
 
 
-def failed_line(text: str, step: int, output: Iterable[str]) -> int | None:
-    """In the Dockerfile ``text``. BuildKit's ``output`` names it; the classic builder counts instructions."""
-    if named := _LINE.search("\n".join(output)):
+def _failed_line(text: str, step: int, output: str) -> int | None:
+    """In the Dockerfile ``text``. BuildKit names it, an old one quotes it, and the classic builder counts steps."""
+    if named := _LINE.search(output):
         return int(named[1] or named[2])
-    beginnings, goes_on = [], False
+    instructions = _instructions(text)
+    if quoted := _QUOTED.search(output):
+        patterns = {line: ".*".join(map(re.escape, _VARIABLE.split(one))) for line, one in instructions.items()}
+        lines = [line for line, pattern in patterns.items() if re.fullmatch(pattern, "".join(quoted[1].split()))]
+        return lines[0] if len(lines) == 1 else None
+    return list(instructions)[step - 1] if 0 < step <= len(instructions) else None
+
+
+def _instructions(text: str) -> dict[int, str]:
+    """Each without its blanks, by the line where it begins."""
+    found: dict[int, str] = {}
+    first, goes_on = 0, False
     for number, line in enumerate(map(str.strip, text.split("\n")), 1):
         if line and not line.startswith("#"):
-            beginnings += [] if goes_on else [number]
-            goes_on = line.endswith("\\")
-    return beginnings[step - 1] if 0 < step <= len(beginnings) else None
+            first, goes_on = first if goes_on else number, line.endswith("\\")
+            found[first] = found.get(first, "") + "".join(line.removesuffix("\\").split())
+    return found
 
 
 def _name_for(image: str, platform: str) -> str:
@@ -97,7 +110,7 @@ def _name_for(image: str, platform: str) -> str:
 
 def _run(build: Build, words: Sequence[str], platform: str, docker: Docker) -> None:
     last, step = deque[str](maxlen=_LINES_KEPT), 0
-    # At a terminal buildx draws its own progress, and marks the line that has failed.
+    # At a terminal buildx draws its own progress, and shows the step that has failed.
     output = sys.stderr if docker.has_buildx and is_watched() else subprocess.PIPE
     with tempfile.TemporaryFile() as inline:
         inline.write(build.inline.encode())
@@ -112,7 +125,7 @@ def _run(build: Build, words: Sequence[str], platform: str, docker: Docker) -> N
                 if (begun := _STEP.match(line)) and int(begun[1]) == step + 1:
                     step += 1
     if process.returncode:
-        hint = f"its output is above; it is built as {build.place.file}:{build.place.line} says. Mend it, and try again"
+        hint = f"its output is above; mend the Dockerfile, or build in {build.place.file}:{build.place.line}"
         if not Abilities(docker.platform).runs(platform):
             hint += f". To run steps for {platform} this engine needs QEMU; build.platforms can leave that one out"
         message = f"the build of {build.service} has failed{_where(build, step, last)}; nothing was deployed"
@@ -122,7 +135,7 @@ def _run(build: Build, words: Sequence[str], platform: str, docker: Docker) -> N
 def _where(build: Build, step: int, output: Iterable[str]) -> str:
     file = dockerfile(build)
     text = file.read_text(errors="replace") if file and os.access(file, os.R_OK) else build.inline
-    line = failed_line(text, step, output)
+    line = _failed_line(text, step, "\n".join(output))
     if line is None:
         return ""
     if file and file.is_relative_to(Path.cwd()):
