@@ -23,7 +23,7 @@ from gary.content.server import Server
 from gary.content.store import Store
 
 TICK_S = 1.0
-IDLE_S = 10.0
+IDLE_S = 5.0
 
 
 class Courier:

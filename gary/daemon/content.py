@@ -1,6 +1,6 @@
 """Answers to the core's questions about images and other content.
 
-What the engine can answer alone is answered here. The rest is for ``Stock``, which is not even loaded on a host to which
+What the engine can answer alone is answered here. The rest is for ``Stock``, which is not loaded on a host to which
 nothing was ever brought.
 """
 
@@ -51,7 +51,7 @@ class HostContent:
                 case AskRegistry(name, login):
                     return await self._engine().ask_registry(name, login)
                 case Pull(deployment, image, login):
-                    async with self._stocked().bringing(deployment, (image,)):
+                    async with self._stocked().bringing(deployment, (image,), loads=True):
                         return await self._engine().pull(image, login)
                 case Find(deployment, content):
                     return await self._find(deployment, content)
@@ -101,7 +101,7 @@ class HostContent:
 
     async def _fetch(self, question: Fetch) -> None:
         deployment, content, stock = question.deployment, question.content, self._stocked()
-        async with stock.bringing(deployment, (content,)):
+        async with stock.bringing(deployment, (content,), loads=question.loads):
             if question.loads and isinstance(content, Image):
                 is_there = await self._is_loaded(content)
             else:

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 
 from gary.config import AgentConfig, content_ports, split_address
@@ -47,18 +47,20 @@ class Stock:
         self._held: set[str] = set()
         """The deployments of the last ``Keep``, and those for which something was asked since."""
         self._turn = asyncio.Lock()
+        self._engine_turn = asyncio.Lock()
+        """Apart from that of the store, which serves others while the engine hangs."""
         self._may_sweep = asyncio.Event()
         self._sweeping = asyncio.create_task(self._sweep_now_and_then())
         self.courier = CourierProcess(setup, counters, self._may_sweep.set)
 
     @asynccontextmanager
-    async def bringing(self, deployment: str, contents: tuple[Content, ...]) -> AsyncIterator[None]:
+    async def bringing(self, deployment: str, contents: tuple[Content, ...], *, loads: bool) -> AsyncIterator[None]:
         """No sweep takes these away meanwhile, nor before the core has had time to name them."""
         subjects = Counter((deployment, content) for content in contents)
         self._held.add(deployment)
         self._arriving += subjects
         try:
-            async with self._turn:
+            async with self._engine_turn if loads else self._turn:
                 self._store.root.mkdir(0o700, exist_ok=True)
             yield
         finally:
@@ -74,12 +76,12 @@ class Stock:
             sizes = (self._store.size_bytes(deployment, digest) for digest in self._store.digests(deployment, content))
             return Presence(is_stored=is_whole, stored_bytes=sum(sizes))
 
-        return await asyncio.to_thread(look)
+        return await asyncio.to_thread(look) if self._store.directory(deployment).exists() else Presence()
 
     async def admit(self, question: IssueTicket, credentials: Credentials) -> Ticket | None:
         deployment, contents = question.deployment, question.contents
         errand = Admit(deployment, contents, question.to_upload, credentials.certificate, credentials.key)
-        async with self.bringing(deployment, contents):
+        async with self.bringing(deployment, contents, loads=False):
             return await self._run(errand)
 
     async def fetch(self, question: Fetch) -> None:
@@ -126,27 +128,39 @@ class Stock:
 
     async def _sweep(self) -> None:
         self._forget_claimed()
-        async with self._turn:
-            if self._needed is None or not self._store.root.exists():
-                return
-            needed = dict(self._needed)
-            for deployment, content in (*self._unclaimed, *self._arriving):
-                if deployment in self._held and (contents := needed.get(deployment, ())) is not None:
-                    needed[deployment] = (*contents, content)
-            if self.courier.runs:
-                outcome(await (await self.courier.send(Sweep(needed))))
-            else:
-                await self._sweep_store(needed)
-            if self._runtime is not None and None not in needed.values():
-                images = [each for contents in needed.values() for each in contents or () if isinstance(each, Image)]
+        if self._needed is None or not self._store.root.exists():
+            return
+        await self._sweep_store(())
+        if not self.courier.runs:
+            wanted = self._wanted()
+            stored = {content for deployment in self._store.deployments() for content in wanted.get(deployment) or ()}
+            if spare := {content for content in stored if await self._is_spare(content)}:
+                await self._sweep_store(spare)
+        async with self._engine_turn:
+            wanted = self._wanted()
+            if self._runtime is not None and None not in wanted.values():
+                images = [each for contents in wanted.values() for each in contents or () if isinstance(each, Image)]
                 await self._runtime.keep_images(images)
 
-    async def _sweep_store(self, needed: Needed) -> None:
-        await asyncio.to_thread(self._store.keep_deployments, needed)
-        for deployment in self._store.deployments():
-            if (contents := needed.get(deployment)) is not None:
-                kept = [content for content in contents if not await self._is_spare(content)]
-                await asyncio.to_thread(self._store.keep, deployment, kept)
+    def _wanted(self) -> Needed:
+        wanted = dict(self._needed or {})
+        for deployment, content in (*self._unclaimed, *self._arriving):
+            if deployment in self._held and (contents := wanted.get(deployment, ())) is not None:
+                wanted[deployment] = (*contents, content)
+        return wanted
+
+    async def _sweep_store(self, spare: Collection[Content]) -> None:
+        async with self._turn:
+            wanted = self._wanted()
+            if self.courier.runs:
+                outcome(await (await self.courier.send(Sweep(wanted))))
+                return
+            # Removing gigabytes takes its time, which is worth a thread only if there is anything.
+            if stored := self._store.deployments():
+                await asyncio.to_thread(self._store.keep_deployments, wanted)
+            for deployment in stored:
+                if (contents := wanted.get(deployment)) is not None:
+                    await asyncio.to_thread(self._store.keep, deployment, set(contents).difference(spare))
 
     async def _is_spare(self, content: Content) -> bool:
         """Whether the store does without it: the engine has it, and it is public or the disk is short of room."""
