@@ -17,7 +17,7 @@ from gary.spec import Constraint, FailureAction, Order, Origin, Pin, Spec, Updat
 from simulations.cluster import DEFAULT_CAPACITY, Cluster
 from simulations.content.images import PLATFORM, made
 from simulations.host import Host
-from tests.simulations.support import Tap, app, cluster_of, growth, is_whole, runs, settled
+from tests.simulations.support import Tap, app, cluster_of, growth, runs, settled
 
 ONE, TWO, THREE = (made("img", version=version) for version in (1, 2, 3))
 

@@ -12,7 +12,7 @@ from functools import partial
 
 from gary.core.content.fellows import Fellows, Holding, Holdings
 from gary.core.content.item import PAUSE_S_MAX, PAUSE_S_MIN
-from gary.core.content.needs import Parcel, guardians
+from gary.core.content.needs import Parcel, guardians, parcels_of
 from gary.core.content.node import SuppliedNode
 from gary.core.deployments.assignment import resilience
 from gary.core.deployments.deployment import Deployment
@@ -103,8 +103,15 @@ class Copies:
         everybody = {**answers, here.node: self._own}
         shares = [share(keys, here.node, occasion.guardians, occasion.wanted, everybody) for keys in occasion.parcels]
         self.to_fetch = frozenset(key for one in shares for key in one.keys)
-        self._is_settled = not any(one.is_open for one in shares)
+        self._is_settled = not any(one.is_open for one in shares) and not self._misses_any(occasion, everybody)
         if not self._is_settled:
             longest_s = LEAVING_PAUSE_S_MAX if here.advertising.is_draining else PAUSE_S_MAX
             here.clock.after(pause_s, lambda now: self._count(occasion, min(longest_s, 2 * pause_s)))
         here.evaluate(self._deployment.id)
+
+    def _misses_any(self, occasion: _Occasion, answers: Mapping[NodeId, Holdings]) -> bool:
+        """Whether nobody has anything of a parcel of the effective spec. A user may yet load it on some host."""
+        spec = self._deployment.state.spec
+        held = {key for said in answers.values() for key in said if said[key] is Holding.HELD}
+        present = () if spec is None else parcels_of(spec)
+        return any(parcel.keys in occasion.parcels and held.isdisjoint(parcel.keys) for parcel in present)

@@ -7,7 +7,7 @@ has the node's engines do what they say.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from gary import spec as specs
 from gary.core.deployments.assignment import (
@@ -26,7 +26,7 @@ from gary.core.deployments.dependencies import STARTED, awaited, awaited_before_
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.homes import HOMES_SINCE, after_others, home_of, places, uses_data
 from gary.core.deployments.monitor import Monitor
-from gary.core.deployments.node import Lack, MemberNode
+from gary.core.deployments.node import MemberNode
 from gary.core.deployments.overlaps import Overlaps, WhenHeard
 from gary.core.deployments.placement import Room, after, per_node_max, refusal, requirement
 from gary.core.deployments.reconciler import (
@@ -44,21 +44,20 @@ from gary.core.deployments.reconciler import (
     outcome,
     settles_at_s,
 )
-from gary.core.deployments.rollout import obstacle, waits_for
+from gary.core.deployments.rollout import waits_for
 from gary.core.deployments.state import Ending, Home, Promise, PromiseState, State
+from gary.core.deployments.successors import Successors, UpdateDelay, is_successor, wanted_fingerprint
 from gary.core.deployments.update_plan import starts_first
 from gary.core.deployments.wake_up import WakeUp
 from gary.core.deployments.wiring import Wiring, reason_to_decline, wiring
 from gary.identity import Claim, DeploymentId, Generation, Slot, index_of, service_of
 from gary.runtime.base import Container, ContainerState, Labels, StartRequest
-from gary.spec import RuntimeName, Service
+from gary.spec import Service
 
 ENGINE_NOTICE_S = 3.0
 """After this long without its engine a node says that it cannot know whether it keeps what it promised."""
 ENGINE_PATIENCE_S = 30.0
 """After this long without its engine a node lets others take over what it does not see running."""
-LOOK_AGAIN_S = 5.0
-"""After this long it is looked again whether what an update has to wait for is still in its way."""
 SLOW_STOP_S = 1.5
 """A container that takes longer to end is named as the reason why its successor does not run yet."""
 DEFAULT_GRACE_S = 10.0
@@ -67,18 +66,6 @@ NOT_UPDATED = "it runs on, not updated: "
 STARTS_BESIDE = "the new one starts beside it"
 ENDINGS_SINCE = 2
 """The format of documents that has endings."""
-
-
-@dataclass(frozen=True, slots=True)
-class _UpdateDelay:
-    """Why the container that runs is not replaced yet. Without a ``reason`` its successor is being created.
-
-    ``is_local``: another host may have what the successor needs. ``note``: what is said while all goes well.
-    """
-
-    reason: str = ""
-    is_local: bool = False
-    note: str = ""
 
 
 class Keeper:
@@ -97,10 +84,7 @@ class Keeper:
         self._monitor = Monitor()
         self._busy: set[Slot] = set()
         """Slots with an operation under way."""
-        self._successors: dict[tuple[Slot, str], Slate] = {}
-        """How the attempts go to create the containers that are to replace those that run, by slot and fingerprint."""
-        self._creating: set[Slot] = set()
-        """Slots whose next container is being created, while the present one runs."""
+        self._successors = Successors(id, here, self._monitor, ENGINE_PATIENCE_S)
         self._preparing: set[Slot] = set()
         """Slots with data whose first container is being created. It starts once the document says where they are."""
         self._without_data: set[Slot] = set()
@@ -116,7 +100,7 @@ class Keeper:
     @property
     def is_busy(self) -> bool:
         """An operation is under way."""
-        return bool(self._busy or self._creating)
+        return bool(self._busy or self._successors.creating)
 
     def slots_here(self, state: State) -> set[Slot]:
         """Where this node's containers are, or may be: an engine that does not answer cannot tell."""
@@ -170,7 +154,7 @@ class Keeper:
         self.slates.pop(slot, None)
         if slot in state.last_endings:
             is_done = state.has_completed(slot, self._node.node)
-            self._state_ending(state, slot, _wanted_fingerprint(state, slot) if is_done else "", "", draft)
+            self._state_ending(state, slot, wanted_fingerprint(state, slot) if is_done else "", "", draft)
 
     def adoptable(self, state: State, view: ClusterView, containers: Containers) -> list[Slot]:
         """Slots that nobody keeps and whose container runs here: this node may promise them at once.
@@ -230,9 +214,7 @@ class Keeper:
         self._without_data &= kept
         self._overlaps.forget_outdated(state, self._node.node)
         self._slow_stops = {slot: at for slot, at in self._slow_stops.items() if slot in kept}
-        for slot, fingerprint in list(self._successors):
-            if slot not in kept or fingerprint != _wanted_fingerprint(state, slot):
-                del self._successors[slot, fingerprint]
+        self._successors.forget_outdated(state, kept)
 
     def restate(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
@@ -324,7 +306,7 @@ class Keeper:
             return self._withdrawn(promise, withdrawal)
         if promise.boot_epoch != self._node.boot_epoch:
             return self._stated_after_restart(state, view, promise, container)
-        delay: _UpdateDelay | None = None
+        delay: UpdateDelay | None = None
         is_due = self._may_update(state, view, promise, away_since, now)
         waiting = awaited(state, view, promise.slot) if is_due and promise.slot not in self._overlaps else ""
         if is_due and not waiting and self._monitor.delays(state, view, promise, now, wake_up):
@@ -353,13 +335,13 @@ class Keeper:
 
     def _moved(
         self, state: State, view: ClusterView, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
-    ) -> Promise | _UpdateDelay:
+    ) -> Promise | UpdateDelay:
         """``promise``, whose turn it is, at the effective generation; or why it is not there yet."""
         slot, container = promise.slot, _container(state, containers, promise)
-        if slot not in self._overlaps and (delay := self._update_delay(state, containers, promise, now, wake_up)):
+        if slot not in self._overlaps and (delay := self._successors.delay(state, containers, promise, now, wake_up)):
             return delay
         if elsewhere := reason_not_to_start(state, view, promise):
-            return _UpdateDelay(elsewhere.reason)
+            return UpdateDelay(elsewhere.reason)
         is_serving = promise.state is PromiseState.HEALTHY and not self.slates.get(slot, Slate()).completed
         if is_serving and starts_first(state, promise):
             if container is None or not container.anonymous_volumes:
@@ -372,18 +354,18 @@ class Keeper:
 
     def _moved_beside(
         self, state: State, promise: Promise, present: Sequence[Container], now: float, wake_up: WakeUp
-    ) -> Promise | _UpdateDelay:
+    ) -> Promise | UpdateDelay:
         """Likewise, where the promise moves only once the new container is healthy."""
         slot, service = promise.slot, state.services[service_of(promise.slot)]
-        self._successors.pop((slot, _wanted_fingerprint(state, slot)), None)
+        self._successors.end(state, slot)
         new, slate = self._overlaps.observe(state, slot, present, now, wake_up)
         fares = outcome(replace(promise, state=PromiseState.STARTING), new, slate, now)
         if fares.state is PromiseState.FAILING:
             self._monitor.successor_failed(slot, fares.reason)
-            return _UpdateDelay(f"the new one fails: {fares.reason}")
+            return UpdateDelay(f"the new one fails: {fares.reason}")
         is_connected = new is not None and not self._wiring(state, slot, service).outdates(new)
         if fares.state is not PromiseState.HEALTHY or not is_connected or slot in self._busy:
-            return _UpdateDelay(note="" if slate.failures >= FAILURES_TO_FAIL else STARTS_BESIDE)
+            return UpdateDelay(note="" if slate.failures >= FAILURES_TO_FAIL else STARTS_BESIDE)
         moved = self._updated(state, promise, None)
         self.slates[slot] = slate
         return replace(moved, state=fares.state, once_healthy=True, reason=fares.reason)
@@ -461,7 +443,7 @@ class Keeper:
         is_same = state.is_current(promise)
         self._overlaps.end(promise.slot)
         self.slates[promise.slot] = anew(container) if is_same else Slate()
-        self._successors.pop((promise.slot, _wanted_fingerprint(state, promise.slot)), None)
+        self._successors.end(state, promise.slot)
         return replace(
             promise,
             generation=state.effective,
@@ -470,60 +452,6 @@ class Keeper:
             yielding=self._node.advertising.is_draining,
             reason="",
         )
-
-    def _update_delay(
-        self, state: State, containers: Containers, promise: Promise, now: float, wake_up: WakeUp
-    ) -> _UpdateDelay | None:
-        """Why the container that runs is not replaced yet; None: nothing runs, or its successor can start.
-
-        What runs is stopped only for a successor that can take its place. Its image may take long to pull, or may not
-        exist. Or this host may lack something that it needs.
-        """
-        slot, fingerprint = promise.slot, _wanted_fingerprint(state, promise.slot)
-        before, after = state.promised(promise), state.service(slot)
-        present = containers.get(slot, ())
-        running = [c for c in present if c.state is ContainerState.RUNNING]
-        if not running or before is None or after is None or any(c.labels.fingerprint == fingerprint for c in running):
-            return None
-        if unconnected := reason_to_decline(self._id, self._node, state, after, is_bound=True):
-            return _UpdateDelay(unconnected, is_local=True)
-        if lack := self._node.supply.lack(self._id, after):
-            return self._delay_for(lack, state, slot)
-        successor = self._successors.setdefault((slot, fingerprint), Slate())
-        if successor.retry_at_s > now:
-            wake_up.by(successor.retry_at_s)
-        away_since = self._node.engines.away_since(self._node.engines.runtime_for(after))
-        if away_since is not None and now < away_since + ENGINE_PATIENCE_S:
-            wake_up.by(away_since + ENGINE_PATIENCE_S)
-            return _UpdateDelay()
-        if away_since is None and (successor.failures or not successor.retry_at_s):
-            if successor.failures >= FAILURES_TO_FAIL:
-                self._monitor.successor_failed(slot, successor.reason)
-            # Which ports are taken is known once it is created.
-            return _UpdateDelay(successor.reason if successor.failures >= FAILURES_TO_FAIL else "")
-        missing = obstacle(before, after, self._node.advertising.room(), self._ports_of_others(before, after, running))
-        if missing is not None:
-            # Once the slot has failed on another host, too, nobody else is to try: what runs here stays.
-            return _UpdateDelay(missing, is_local=not state.failed_at(slot))
-        is_created = slot not in self._creating and any(c.labels.fingerprint == fingerprint for c in present)
-        return None if is_created else _UpdateDelay()
-
-    def _delay_for(self, lack: Lack, state: State, slot: Slot) -> _UpdateDelay:
-        """If no other host would get the successor's image either, it is the update that has failed."""
-        if not lack.is_in_vain:
-            return _UpdateDelay(note=f"before its update {lack.reason}"[:REASON_LENGTH_MAX])
-        is_local = lack.is_local and not state.failed_at(slot)
-        if not is_local:
-            self._monitor.successor_failed(slot, lack.reason)
-        return _UpdateDelay(lack.reason, is_local=is_local)
-
-    def _ports_of_others(self, before: Service, after: Service, running: Sequence[Container]) -> set[int]:
-        """The TCP ports of this host on which others listen than what runs of ``before``, as far as that is known."""
-        runtime = self._node.engines.runtime_for(after)
-        is_process = self._node.engines.runtime_for(before) == RuntimeName.PROCESS
-        if runtime is None or before.network_mode == "host" or (is_process and runtime != RuntimeName.PROCESS):
-            return set()  # It may listen on any port itself, and only the runtime of processes knows of its own.
-        return set(self._node.engines.ports_in_use(runtime)) - {port.host_port for c in running for port in c.ports}
 
     def _stated_after_restart(
         self, state: State, view: ClusterView, promise: Promise, container: Container | None
@@ -608,7 +536,7 @@ class Keeper:
                 present = containers.get(promise.slot, ())
                 spared = self._overlaps.spared(state, promise, present, now, wake_up)
                 if not state.is_current(promise):
-                    spared += [c for c in present if _is_successor(state, c)]
+                    spared += [c for c in present if is_successor(state, c)]
                 seen[promise.slot] = [c for c in present if c not in spared]
         self._stop_the_miswired(state, wanted, containers)
         for operation in operations(wanted, unwanted, seen, self.slates, frozenset(self._busy), now):
@@ -618,8 +546,8 @@ class Keeper:
                 self._perform(state, operation)
             elif not containers.get(operation.slot):
                 self._create_first(state, operation)
-        for (slot, _), slate in self._successors.items():
-            if slot in wanted and slot not in self._creating and now >= slate.retry_at_s:
+        for slot in self._successors.due(now):
+            if slot in wanted:
                 self._create_successor(state, slot)
         for slot in wanted:
             if slot in self._overlaps and slot not in self._busy:
@@ -628,7 +556,7 @@ class Keeper:
     def _operate_beside(self, state: State, slot: Slot, present: Sequence[Container], now: float) -> None:
         """Have the container run that starts before the promised one stops."""
         assert state.effective is not None
-        service, fingerprint = state.services[service_of(slot)], _wanted_fingerprint(state, slot)
+        service, fingerprint = state.services[service_of(slot)], wanted_fingerprint(state, slot)
         runtime, wired = self._node.engines.runtime_for(service), self._wiring(state, slot, service)
         if runtime is None or self._node.engines.away_since(runtime) is not None or wired.missing:
             return
@@ -690,18 +618,7 @@ class Keeper:
                 self._without_data.add(slot)
             self.operated(state, slot, error, now)
             return
-        self._creating.discard(slot)
-        place, service = (slot, _wanted_fingerprint(state, slot)), state.service(slot)
-        if service is None or place not in self._successors:
-            return
-        if not error:
-            # If it cannot replace the other one yet it is created again later: that tells which ports are taken then.
-            self._successors[place] = Slate(retry_at_s=now + LOOK_AGAIN_S)
-            return
-        slate = self._successors[place]
-        self._successors[place] = failed(slate, service.restart, error, now)
-        if slate.reason != error:
-            self._node.events.tell("container", error, deployment=state.name, slot=slot)
+        self._successors.created(state, slot, error, now)
 
     def _create_successor(self, state: State, slot: Slot) -> None:
         service = state.service(slot)
@@ -711,7 +628,7 @@ class Keeper:
         if self._wiring(state, slot, service).missing or not self._node.supply.check(self._id, service):
             return
         assert state.effective is not None
-        self._creating.add(slot)
+        self._successors.creating.add(slot)
         self._node.engines.create_container(runtime, self._request(state, slot, service, state.effective))
 
     def _has_to_state_home(self, state: State, slot: Slot, durable_homes: frozenset[Slot]) -> bool:
@@ -792,7 +709,7 @@ def _seen_to_live(promise: Promise) -> Promise:
     return replace(promise, yielding=yielding, reason=f"{UNANSWERED}; the program runs on")
 
 
-def _not_updated(promise: Promise, stated: Promise, delay: _UpdateDelay) -> Promise:
+def _not_updated(promise: Promise, stated: Promise, delay: UpdateDelay) -> Promise:
     """``stated``, which is healthy, of a container that cannot be replaced yet.
 
     If it is this host that lacks something, another one may take over. What runs here ends when that one is healthy.
@@ -806,17 +723,6 @@ def _not_updated(promise: Promise, stated: Promise, delay: _UpdateDelay) -> Prom
     elif delay.reason:
         reason = f"{NOT_UPDATED}{delay.reason}"
     return replace(stated, reason=reason, yielding=delay.is_local)
-
-
-def _wanted_fingerprint(state: State, slot: Slot) -> str:
-    """Of the container that the effective spec wants; empty if it wants none."""
-    return "" if state.effective is None else state.fingerprints.get((state.effective, service_of(slot)), "")
-
-
-def _is_successor(state: State, container: Container) -> bool:
-    """Whether it was created to replace another one, and has not been started."""
-    wanted = _wanted_fingerprint(state, container.labels.slot)
-    return container.state is ContainerState.CREATED and container.labels.fingerprint == wanted
 
 
 def _container(state: State, containers: Containers, promise: Promise) -> Container | None:

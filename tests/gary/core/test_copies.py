@@ -1,0 +1,42 @@
+"""Who takes a copy, and which variant of an image a host runs."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from gary.core.abilities import Abilities
+from gary.core.content.copies import share
+from gary.core.content.fellows import Holding
+from gary.core.content.needs import variant_for
+from gary.spec import Origin, Pin, Variant
+
+
+@given(st.lists(st.sampled_from(Holding), max_size=8), st.integers(1, 5))
+def test_those_who_can_take_just_the_copies_that_are_missing(holdings: list[Holding], wanted: int) -> None:
+    guardians = {str(rank): {"key": holding} for rank, holding in enumerate(holdings)}
+    answers = {**guardians, "leaving": {"key": Holding.HELD}}
+    able = [node for node, said in guardians.items() if said["key"] in (Holding.ABSENT, Holding.COMING)]
+    takers = [node for node in able if share(["key"], node, list(guardians), wanted, answers).keys]
+    assert len(takers) == min(len(able), max(0, wanted - holdings.count(Holding.HELD)))
+
+
+def test_who_does_not_answer_has_no_copy_that_counts() -> None:
+    assert share(["key"], "leaving", ["silent"], 1, {"leaving": {"key": Holding.HELD}, "silent": {}}).is_open
+
+
+@pytest.mark.parametrize(
+    ("abilities", "asked", "chosen"),
+    [
+        (Abilities("linux/amd64", emulates=("linux/arm64",)), "", "linux/amd64"),
+        (Abilities("linux/amd64", emulates=("linux/arm64",)), "linux/arm64", "linux/arm64"),
+        (Abilities("linux/amd64"), "linux/386", "linux/386"),
+        (Abilities("linux/arm/v7"), "", "linux/arm/v6"),
+        (Abilities("linux/riscv64"), "", None),
+    ],
+)
+def test_a_host_runs_the_variant_that_suits_it_best(abilities: Abilities, asked: str, chosen: str | None) -> None:
+    platforms = ("linux/386", "linux/amd64", "linux/arm/v5", "linux/arm/v6", "linux/arm64")
+    variant = variant_for(Pin(Origin.PUBLIC, tuple(map(Variant, platforms))), asked, abilities)
+    assert (variant and variant.platform) == chosen
