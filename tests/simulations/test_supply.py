@@ -13,8 +13,9 @@ from gary.core.content.fellows import HOLDINGS, TICKET
 from gary.core.content.supply import STAGED_S
 from gary.core.effects import Effect
 from gary.core.messages import Request
+from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import Constraint, FailureAction, Order, Origin, Pin, Spec, Update
-from simulations.cluster import DEFAULT_CAPACITY, Cluster
+from simulations.cluster import Cluster
 from simulations.content.images import PLATFORM, made
 from simulations.host import Host
 from tests.simulations.support import Tap, app, cluster_of, growth, runs, settled

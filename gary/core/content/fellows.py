@@ -102,16 +102,17 @@ class Fellows:
     ) -> None:
         """Exactly one of the two is called, whatever the other side sends."""
         here, is_open = self._node, True
+        request: int
 
         def end(tell: Callable[[], None]) -> None:
             nonlocal is_open
-            here.requests.cancel(id)
+            here.requests.cancel(request)
             if is_open:
                 is_open = False
                 tell()
 
         try:
-            id = here.requests.ask(
+            request = here.requests.ask(
                 node,
                 operation,
                 {"deployment": self._deployment.id, **arguments},
