@@ -58,7 +58,7 @@ class Watch:
         """``status`` None: there was no answer. If that does not change either, the deployment counts as stuck."""
         if status is not None and status.get("state") == "whole" and self.is_awaited(status):
             return Progress.WHOLE
-        if status is not None and not self.is_awaited(status) and self._is_later(status.get("generation")):
+        if status is not None and not self.is_awaited(status) and self.is_later(status.get("generation")):
             return Progress.REPLACED
         if status is not None and self.is_awaited(status) and _jobs(status, "failed"):
             return Progress.JOB_FAILED
@@ -75,7 +75,7 @@ class Watch:
             return status["stamp"] == self._stamp or updates.has_gone_back(status, self._stamp)
         return status.get("generation") == self._generation
 
-    def _is_later(self, generation: object) -> bool:
+    def is_later(self, generation: object) -> bool:
         return isinstance(generation, int) and isinstance(self._generation, int) and generation > self._generation
 
 
@@ -85,7 +85,12 @@ def _jobs(status: Answer, progress: str) -> list[Answer]:
 
 def _picture(status: Answer) -> object:
     keys = ("slot", "state", "node", "current", "reason")
-    return [tuple(slot.get(key) for key in keys) for slot in status.get("slots", ())]
+    return [tuple(slot.get(key) for key in keys) for slot in status.get("slots", ())], arrived(status)
+
+
+def arrived(status: Answer) -> list[object]:
+    """Changes for as long as images travel."""
+    return [image.get("stored_bytes") for image in status.get("images", ())]
 
 
 def _is_settled(status: Answer) -> bool:
@@ -93,6 +98,8 @@ def _is_settled(status: Answer) -> bool:
     if updates.are_under_way(status):
         return False
     slots = status.get("slots", ())
+    if any("waits for the image" in str(slot.get("reason")) for slot in slots):
+        return False
     states = [slot.get("job") or slot.get("state") for slot in slots if not _WAITING.search(str(slot.get("reason")))]
     # Who waits for another slot is under way for as long as nothing is wrong with the others: a job may take long.
     return _SETTLED_STATES.issuperset(states) and (len(states) == len(slots) or not _TROUBLES.isdisjoint(states))
@@ -168,7 +175,7 @@ def wait_until_whole(
     view: ProgressView = ProgressTable(talk_console()) if is_watched() else ProgressLines()
     try:
         while True:
-            answer = _ask(client, app)
+            answer = status_or_error(client, app)
             status = None if isinstance(answer, GaryError) else answer
             if status is not None:
                 view.update(status)
@@ -183,7 +190,7 @@ def wait_until_whole(
     finally:
         view.close()
     if isinstance(answer, GaryError):
-        raise _why_unknown(app, answer, unchanged_s)
+        raise why_unknown(app, answer, unchanged_s)
     if updates.has_gone_back(answer, stamp):
         raise NotWhole(updates.what_has_gone_back(app, answer))
     if not watch.is_awaited(answer):
@@ -198,7 +205,7 @@ def _not_whole(status: Answer, message: str) -> NotWhole:
     return NotWhole(message)
 
 
-def _ask(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
+def status_or_error(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
     """The status, or an error that may pass."""
     try:
         return brief_status(client, app)
@@ -210,7 +217,7 @@ def _ask(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
         raise
 
 
-def _why_unknown(app: str, error: GaryError, silent_s: float) -> GaryError:
+def why_unknown(app: str, error: GaryError, silent_s: float) -> GaryError:
     if isinstance(error, AgentUnreachable):
         hint = f"the deployment goes on without it: 'gary status {app}' on another node"
         return AgentUnreachable("the agent here does not answer any more", hint)
