@@ -134,6 +134,8 @@ def _what_is_there(wish: Wish, found: Findings) -> Pin | Unasked | None:
     if found.members is None:
         return Unasked.MEMBERS
     theirs = [pin for _, pin in sorted(found.members.items()) if _runs(wish, pin) and not _is_stale(wish, pin)]
+    if own is not None and own.origin is Origin.LOCAL:
+        theirs = [pin for pin in theirs if pin.origin is Origin.LOCAL]
     # Where members differ, those are right that have what runs: the outcome must not depend on who is asked.
     theirs.sort(key=lambda pin: not (former and is_same_image(pin, former)))
     if own is not None and (_runs(wish, own) or (own.origin is Origin.LOCAL and not theirs)):
