@@ -252,6 +252,10 @@ class ClusterCommands:
         here = self._node
         if here.deployments:
             slots, documents = len(self._promises()), len(here.deployments)
+            if not slots and any(
+                one.is_held for id in here.deployments for one in here.supply.stock(id).items.values()
+            ):
+                return f"{_count(documents, 'document')} with images to hand over"
             return f"{_count(slots, 'slot')} and {_count(documents, 'document')} to hand over"
         # There may be containers of deployments that this node has lost. Other nodes say whether they are to stop.
         containers = here.engines.containers()
