@@ -98,12 +98,15 @@ def test_equal_seeds_give_equal_traces_whatever_the_hash_seed(options: tuple[str
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("options", [("--for", "60s", "--faults"), ("mixed-versions",)])
+@pytest.mark.parametrize(
+    "options",
+    [("--for", "60s", "--faults", "--deployments", "3"), ("mixed-versions", "--deployments", "3"), ("registry-loss",)],
+)
 def test_the_compiled_form_gives_the_same_trace(options: tuple[str, ...]) -> None:
     if shutil.which("cc") is None and not os.environ.get("GARY_REQUIRE_ENGINES"):
         pytest.skip("there is no C compiler here: apt install gcc libc6-dev python3-dev")
-    options = (*options, "--nodes", "12", "--deployments", "3", "--seed", "9")
-    assert trace_in_a_process("1", *options, "--compiled") == trace_in_a_process("1", *options)
+    options = (*options, "--nodes", "12", "--seed", "9")
+    assert trace_in_a_process("1", *options, "--compiled") == trace_in_a_process("4711", *options)
 
 
 @pytest.mark.long
