@@ -39,7 +39,7 @@ Steps = Generator[float, None, T]
 class Couriers:
     """``bytes_per_s``: what a host sends to all who fetch there together, unless its link is narrower.
 
-    ``is_used``: some agent has asked about content.
+    ``is_used``: some agent has looked for content.
     """
 
     def __init__(self, clock: Clock, network: Network, counters: defaultdict[str, int]) -> None:
@@ -81,7 +81,7 @@ class Couriers:
 
     def ask(self, host: Host, question: Question[Any], tell: Callable[[object], None]) -> None:
         """``tell`` the answer or ``Unanswered``, in time."""
-        self.is_used = True
+        self.is_used |= not isinstance(question, Keep)
         self._go_on(host, host.life, self._answering[type(question)](host, question), tell)
 
     def upload(self, host: Host, ticket: Ticket, content: Content, tell: Callable[[object], None]) -> None:
