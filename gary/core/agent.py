@@ -93,8 +93,7 @@ class Agent:
             here.restore(id, stored, pending_deploy_in(self._stored.records[Table.DEPLOYMENT].get(id, b"")))
         for what in self._stored.set_aside:
             here.events.tell("storage", f"{what} could not be read, and was set aside")
-        is_whole = not self._stored.set_aside and len(here.deployments) == len(self._stored.documents)
-        here.supply.start(has_lost_documents=not is_whole)
+        here.supply.start(lost=[id for id in self._stored.documents if id not in here.deployments])
         here.trust.start()
         here.write_upgrade()
         if not here.silence.reason:

@@ -359,6 +359,7 @@ class Node:
             left()
             self.clock.after(GOODBYE_S, lambda at: self.emit([Exit()]))
 
+        self.supply.leave()
         self.gossip.take(self.swim.leave(self.clock.now))
         writes = self.enrolment.left(is_expelled=self.is_expelled)
         self.persist([*writes, *self.standing.leave(), *self.invitations.forget_all()], goodbye)

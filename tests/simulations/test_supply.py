@@ -10,7 +10,7 @@ import pytest
 from gary.content.base import Image
 from gary.core.agent import Agent
 from gary.core.content.fellows import HOLDINGS, TICKET
-from gary.core.content.supply import STAGED_S
+from gary.core.content.staging import QUIET_S, STAGED_S
 from gary.core.effects import Effect
 from gary.core.messages import Request
 from gary.runtime.memory import DEFAULT_CAPACITY
@@ -251,8 +251,15 @@ def test_what_a_deploy_has_staged_stays_for_a_while() -> None:
     host.holdings.bring(deployment, id_of(TWO))
     settled(cluster, built(cluster, ONE))
     assert holders(cluster, TWO)
-    cluster.run(STAGED_S)
+    cluster.run(STAGED_S + QUIET_S)
     assert not holders(cluster, TWO)
+
+
+def test_what_was_left_before_a_restart_goes() -> None:
+    cluster = cluster_of(1, 1)
+    cluster.hosts[0].holdings.bring("ab" * 16, id_of(ONE))
+    cluster.restart(cluster.hosts[0])
+    assert cluster.run_until(lambda: not holders(cluster, ONE), 90.0)
 
 
 def test_a_host_of_another_platform_declines_and_says_so() -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 
-from gary.content.base import Content, Image
-from gary.core.content.needs import contents_of, is_all_known, key_of
+from gary.content.base import Content
+from gary.core.content.needs import is_all_known
 from gary.core.content.node import SuppliedNode
 from gary.core.content.questions import Keep
+from gary.core.content.staging import Staging
 from gary.core.content.stock import Stock
 from gary.core.deployments.node import Lack
 from gary.identity import DeploymentId
@@ -15,12 +17,11 @@ from gary.spec import Service
 
 FRESH_S = 1.0
 """A container is created only if its content was seen so lately. Somebody may have removed it."""
-STAGED_S = 3600.0
-STAGED_MAX = 1024
+FIRST_SWEEP_S = 60.0
 SWEEP_S = 3600.0
 """So often the driver is told what to keep although nothing has changed: something may be left from before."""
 DOUBT_S = 600.0
-"""How long a document that the disk has lost has to come back, before anything is let go."""
+"""How long a document that the disk has lost has to come back, before its content is let go."""
 
 Needed = dict[DeploymentId, tuple[Content, ...] | None]
 
@@ -30,16 +31,28 @@ class Supply:
         self._node = here
         self._stocks: dict[DeploymentId, Stock] = {}
         self._touched: dict[DeploymentId, None] = {}
-        self._staged: dict[tuple[DeploymentId, Content], float] = {}
-        """What deploys under way have brought, and until when it is kept."""
+        self._staged = Staging(here, self._staging_changed)
         self._kept: Needed = {}
-        self._sweep_at_s = SWEEP_S
-        self._doubt_until_s = 0.0
+        self._sweep_at_s = math.inf
+        self._lost: list[DeploymentId] = []
 
-    def start(self, *, has_lost_documents: bool) -> None:
-        now = self._node.clock.now
-        self._sweep_at_s = now + (DOUBT_S if has_lost_documents else SWEEP_S)
-        self._doubt_until_s = self._sweep_at_s if has_lost_documents else now
+    def start(self, lost: Iterable[DeploymentId]) -> None:
+        """``lost``: the deployments whose documents the disk had, and that could not be read."""
+        self._sweep_at_s = self._node.clock.now + FIRST_SWEEP_S
+        self._lost = list(lost)
+        if self._lost:
+            self._node.clock.after(DOUBT_S, self._give_up_the_lost)
+
+    def _give_up_the_lost(self, now: float) -> None:
+        self._lost = []
+        self._keep()
+
+    def leave(self) -> None:
+        """This node leaves its cluster, and keeps nothing."""
+        for deployment, _ in list(self._staged):
+            self._staged.forget(deployment)
+        self._lost = []
+        self._keep(is_sweep=True)
 
     def stock(self, deployment: DeploymentId) -> Stock:
         """Of a deployment that is held here."""
@@ -50,18 +63,20 @@ class Supply:
 
     def stage(self, deployment: DeploymentId, contents: Iterable[Content]) -> None:
         """Keep these for a deploy that is under way, although no document names them yet."""
-        for content in contents:
-            self._staged[deployment, content] = self._node.clock.now + STAGED_S
-        self._staged = dict(list(self._staged.items())[-STAGED_MAX:])
-        self._node.clock.after(STAGED_S + FRESH_S, lambda now: self.look_soon(deployment))
+        self._staged.add(deployment, contents)
         self._keep()
+
+    def _staging_changed(self, deployment: DeploymentId) -> None:
+        self._node.evaluate(deployment)
+        self.look_soon(deployment)
 
     def drop(self, deployment: DeploymentId) -> None:
         """Its document is held here no longer."""
         if deployment in self._stocks:
             self._stocks.pop(deployment).close()
-        if self._node.advertising.is_draining:
-            self._staged = {place: until for place, until in self._staged.items() if place[0] != deployment}
+        if not self._staged.is_under_way(deployment):
+            self._staged.forget(deployment)
+        self._lost = [id for id in self._lost if id != deployment]
         self.look_soon(deployment)
 
     # What deployments ask
@@ -81,7 +96,7 @@ class Supply:
         return True
 
     def hand_over(self, deployment: DeploymentId) -> bool:
-        is_deploying = not self._node.advertising.is_draining and any(id == deployment for id, _ in self._staged)
+        is_deploying = not self._node.advertising.is_draining and self._staged.is_under_way(deployment)
         return not is_deploying and self.stock(deployment).hand_over()
 
     def stay(self, deployment: DeploymentId) -> None:
@@ -105,9 +120,9 @@ class Supply:
 
     def _keep(self, *, is_sweep: bool = False) -> None:
         here, now = self._node, self._node.clock.now
-        self._staged = {place: until for place, until in self._staged.items() if now < until and not self._has(*place)}
+        self._staged.forget_deployed()
         needed = self._needed()
-        if now >= self._doubt_until_s and (is_sweep or needed != self._kept):
+        if is_sweep or needed != self._kept:
             self._kept, self._sweep_at_s = needed, now + SWEEP_S
             here.questions.ask(
                 Keep(needed),
@@ -117,18 +132,10 @@ class Supply:
 
     def _needed(self) -> Needed:
         """Of containers without a document nothing is known, and nothing of theirs is let go (rule 5)."""
-        needed: Needed = dict.fromkeys(self._node.engines.deployments())
+        needed: Needed = dict.fromkeys((*self._lost, *self._node.engines.deployments()))
         for id, deployment in self._node.deployments.items():
             needed[id] = self.stock(id).contents if is_all_known(deployment.state) else None
         for id, content in self._staged:
             if (known := needed.get(id, ())) is not None:
                 needed[id] = (*known, content)
         return {id: contents for id, contents in needed.items() if contents != ()}
-
-    def _has(self, deployment: DeploymentId, content: Content) -> bool:
-        """Whether the effective spec names it. Before it was pulled, an image was known by its manifest alone."""
-        held = self._node.deployments.get(deployment)
-        named = () if held is None or held.state.spec is None else contents_of(held.state.spec)
-        manifests = {(one.pin.digest, one.platform) for one in named if isinstance(one, Image) and one.pin.digest}
-        is_pulled = isinstance(content, Image) and (content.pin.digest, content.platform) in manifests
-        return is_pulled or key_of(content) in map(key_of, named)
