@@ -93,7 +93,8 @@ class Agent:
             here.restore(id, stored, pending_deploy_in(self._stored.records[Table.DEPLOYMENT].get(id, b"")))
         for what in self._stored.set_aside:
             here.events.tell("storage", f"{what} could not be read, and was set aside")
-        here.supply.start(lost=[id for id in self._stored.documents if id not in here.deployments])
+        lost = [id for id in self._stored.documents if id not in here.deployments]
+        here.supply.start(lost, has_run_before=here.boot_epoch > 1 or bool(self._stored.set_aside))
         here.trust.start()
         here.write_upgrade()
         if not here.silence.reason:

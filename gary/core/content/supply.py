@@ -36,9 +36,9 @@ class Supply:
         self._sweep_at_s = math.inf
         self._lost: list[DeploymentId] = []
 
-    def start(self, lost: Iterable[DeploymentId]) -> None:
+    def start(self, lost: Iterable[DeploymentId], *, has_run_before: bool) -> None:
         """``lost``: the deployments whose documents the disk had, and that could not be read."""
-        self._sweep_at_s = self._node.clock.now + FIRST_SWEEP_S
+        self._sweep_at_s = self._node.clock.now + (FIRST_SWEEP_S if has_run_before else SWEEP_S)
         self._lost = list(lost)
         if self._lost:
             self._node.clock.after(DOUBT_S, self._give_up_the_lost)
