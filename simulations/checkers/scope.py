@@ -15,9 +15,11 @@ from simulations.checkers.base import Checker
 from simulations.checkers.books import Books
 from simulations.checkers.frames import carried, messages
 from simulations.cluster import Cluster
+from simulations.content.images import LOGIN
 from simulations.host import Host
 
 START_SIZE = 4
+_PASSWORD = LOGIN.fields["password"].encode()
 
 
 class Canaries:
@@ -79,6 +81,11 @@ class Scope(Checker):
     def _shows(self, cluster: Cluster, host: Host, to: str, word: bytes) -> None:
         if to.startswith(GUEST):
             self.found(cluster, f"{host.name} tells a guest of a deployment")
+        elif word == _PASSWORD:
+            # A member whose engine does not answer has a fellow pull.
+            deployments = () if host.agent is None else host.agent.deployments.values()
+            if not any(to in deployment.state.members for deployment in deployments):
+                self.found(cluster, f"a frame from {host.name} shows a login to {to[:6]}, a node that is no fellow")
         elif not self._may_see(host, to, word):
             self.found(cluster, f"a frame from {host.name} shows {word!r} to {to[:6]}, a node that is no member")
 
