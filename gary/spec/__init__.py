@@ -11,7 +11,16 @@ each with a default that means what was before. What an older Gary cannot read i
 """
 
 from gary.spec.changes import Action, Change, changes, scaled
-from gary.spec.codec import decode, encode, fingerprint, from_json, from_stored_json, pin_from_json, pin_to_json, to_json
+from gary.spec.codec import (
+    decode,
+    encode,
+    fingerprint,
+    from_json,
+    from_stored_json,
+    pin_from_json,
+    pin_to_json,
+    to_json,
+)
 from gary.spec.data import has_home, is_choosy, sharing, sources
 from gary.spec.formats import needed_format, needs, within
 from gary.spec.limits import DEFAULT_NETWORK, REPLICAS_MAX, RESILIENCE_MAX, SERVICES_MAX, SIZE_BYTES_MAX

@@ -108,6 +108,19 @@ class Host:
             if self.is_on:
                 self.machine.run(["tc", "qdisc", "delete", *root])
 
+    @contextlib.contextmanager
+    def small_disk(self, size: str) -> Iterator[None]:
+        """Give its agent a disk of its own for its state."""
+        directory = str(self.agent.directory)
+        self.machine.run(["mkdir", "-p", directory])
+        self.machine.run(["mount", "-t", "tmpfs", "-o", f"size={size},mode=0700", "tmpfs", directory])
+        try:
+            yield
+        finally:
+            self.agent.kill()
+            if self.is_on:
+                self.machine.run(["umount", "--lazy", directory])
+
     def bytes_carried(self) -> int:
         """By its link, both ways."""
         return self._switch.bytes_carried([self.number])[self.number]

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import functools
 import json
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -120,7 +118,7 @@ def test_an_engine_that_hangs_costs_no_second_copy_until_its_program_ends(hosts:
 
 def test_an_agent_that_starts_on_a_full_disk_runs_what_it_promised_and_rejoins_with_room(hosts: Cluster) -> None:
     host = hosts.hosts[1]
-    with small_disk(host):
+    with host.small_disk(SMALL_DISK):
         other, _ = everyone = hosts.start_agents(2)
         hosts.deploy(other, application(4))
         promised = hosts.running()[host.name]
@@ -144,7 +142,7 @@ def test_an_agent_that_starts_on_a_full_disk_runs_what_it_promised_and_rejoins_w
 
 def test_13_a_full_disk_stops_what_needs_writing_and_nothing_else(hosts: Cluster) -> None:
     host = hosts.hosts[2]
-    with small_disk(host):
+    with host.small_disk(SMALL_DISK):
         everyone = hosts.start_agents(5)
         hosts.deploy(everyone[0], application(10))
         before = set(hosts.placed())
@@ -208,20 +206,6 @@ def is_explained(host: Host) -> bool:
     """Whether status names a reason for every slot that is not healthy, and there is one."""
     troubled = [slot for slot in host.agent.ask("/v1/deployments/shop")["slots"] if slot["state"] != "healthy"]
     return bool(troubled) and all("engine" in json.dumps(slot) for slot in troubled)
-
-
-@contextmanager
-def small_disk(host: Host) -> Iterator[None]:
-    """Give the agent of a host a disk of its own for its state."""
-    directory = str(host.agent.directory)
-    host.machine.run(["mkdir", "-p", directory])
-    host.machine.run(["mount", "-t", "tmpfs", "-o", f"size={SMALL_DISK},mode=0700", "tmpfs", directory])
-    try:
-        yield
-    finally:
-        host.agent.kill()
-        if host.is_on:
-            host.machine.run(["umount", directory])
 
 
 def fill(path: Path) -> None:

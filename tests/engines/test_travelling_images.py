@@ -1,0 +1,169 @@
+"""Images get to where they are needed, without a registry and whatever goes wrong on the way."""
+
+from __future__ import annotations
+
+import base64
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.engines.applications import application, slots
+from tests.engines.canaries import canary, files, found, memory, tapped, words_of
+from tests.engines.engines import IMAGE
+from tests.engines.hosts import Cluster, Host, power_off
+from tests.engines.images import MB, fresh_image, images_running
+from tests.engines.networked import Inside
+from tests.engines.registries import PASSWORD, USER, registry
+
+pytestmark = pytest.mark.engine
+
+PATIENCE_S = 90.0
+NAME = "travelling:1"
+
+
+def spread(replicas: int, image: str = NAME, *constraints: str, resilience: int = 3) -> dict:
+    file = application(replicas, image=image, per_node_max=1, constraints=constraints)
+    return file | {"x-gary": {"resilience": resilience}}
+
+
+def built(file: dict, context: Path, word: str) -> dict:
+    (context / "word").write_text(word)
+    (context / "Dockerfile").write_text(f"FROM {IMAGE}\nCOPY word /word\n")
+    del file["services"]["web"]["image"]
+    file["services"]["web"]["build"] = str(context)
+    return file
+
+
+def let_in(newcomer: Host, by: Host) -> None:
+    newcomer.agent.start()
+    newcomer.agent.gary("join", "--token", by.agent.invite())
+
+
+def word_at(host: Host) -> str:
+    (container,) = host.running()
+    return Inside(host, container.slot).run("/bin/cat", "/word")
+
+
+def stored(host: Host) -> list[Path]:
+    return [path for path in (host.agent.directory / "content").glob("*/**/*") if path.is_file()]
+
+
+def test_what_is_built_on_one_host_runs_on_all_and_heals_from_the_last_that_has_it(hosts: Cluster, tmp_path) -> None:
+    first, second, third = hosts.start_agents(3)
+    word, newcomer = canary("built"), hosts.hosts[3]
+    hosts.deploy(first, built(spread(3), tmp_path, word))
+    assert [word_at(host) for host in (first, second, third)] == [word] * 3
+
+    let_in(newcomer, third)
+    power_off([first, second])
+    hosts.eventually(newcomer.running, PATIENCE_S, "the volunteer runs it")
+    assert word_at(newcomer) == word
+
+
+@pytest.mark.parametrize("password", [PASSWORD, ""], ids=["private", "public"])
+def test_a_registry_is_needed_for_the_first_pull_only(hosts: Cluster, password: str) -> None:
+    first, second, third = everyone = hosts.start_agents(3)
+    newcomer, publisher = hosts.hosts[3], hosts.hosts[-1]
+    image = fresh_image(MB)
+    image.give_to(publisher, NAME)
+    with registry(publisher.machine, publisher.number, password=password) as there:
+        file = spread(3, there.push(publisher.engine, "web:1", NAME))
+        if password:
+            refused = first.agent.run("deploy", str(hosts.write(file)))
+            assert refused.exit_code
+            assert "docker login" in refused.talk
+            assert first.agent.gary("ps")["deployments"] == []
+            first.docker("login", "--username", USER, "--password-stdin", there.address, stdin=password)
+        hosts.deploy(first, file)
+    assert images_running(everyone) == [image.id] * 3
+    login = {"password": PASSWORD, "login": base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()}
+    for host in everyone:
+        assert found(login, files(host.agent.directory) + words_of(host.agent) + host.engine.log.read_bytes()) == []
+    assert found(login, memory(second.agent.pid)) == []
+
+    before = hosts.placed()
+    assert "registry" in " ".join(hosts.deploy(first, file)["notes"])
+    assert hosts.placed() == before
+
+    let_in(newcomer, third)
+    power_off([first, second])
+    hosts.eventually(lambda: images_running([newcomer]) == [image.id], PATIENCE_S, "the volunteer runs it")
+
+
+def test_a_tag_with_two_meanings_runs_as_one_and_only_what_gary_brought_is_removed(hosts: Cluster) -> None:
+    first, second = both = hosts.start_agents(2)
+    mine, theirs = fresh_image(MB), fresh_image(MB)
+    mine.give_to(first, NAME)
+    theirs.give_to(second, NAME)
+    hosts.deploy(first, spread(2))
+    assert images_running(both) == [mine.id] * 2
+    assert mine.id.partition(":")[2][:12] in second.agent.run("status", "shop").output
+
+    first.agent.gary("remove", "shop")
+    hosts.eventually(lambda: not (mine.is_at(second) or any(map(stored, both))), PATIENCE_S, "what was brought goes")
+    assert [host.engine.ask("GET", f"/images/{NAME}/json")["Id"] for host in both] == [mine.id, theirs.id]
+
+
+def test_an_agent_that_is_no_member_passes_on_what_was_built_and_sees_nothing(hosts: Cluster, tmp_path) -> None:
+    member, outsider = hosts.start_agents(2)
+    file = spread(1, IMAGE, f"node.hostname == {member}", resilience=1)
+    hosts.deploy(member, file)
+    words = {"layer": canary("layer")}
+    with tapped(member.machine.network) as wire:
+        hosts.deploy(outsider, built(file, tmp_path, words["layer"]))
+        assert found(words, wire.received()) == []
+    assert word_at(member) == words["layer"]
+    assert found(words, files(member.agent.directory)) == ["layer"]
+    assert found(words, memory(outsider.agent.pid) + files(outsider.agent.directory) + words_of(outsider.agent)) == []
+
+
+def test_a_transfer_goes_on_where_it_broke_off_and_no_layer_is_sent_twice(hosts: Cluster) -> None:
+    first, second = both = hosts.start_agents(2)
+    image = fresh_image(40 * MB)
+    image.give_to(first, NAME)
+    file, began = spread(2, resilience=1), second.bytes_carried()
+    with first.sending_at("24mbit"):
+        hosts.deploy(first, file, "--detach")
+        hosts.eventually(lambda: second.bytes_carried() - began > 20 * MB, PATIENCE_S, "half of it has come")
+        first.power_off()
+    assert not image.is_at(second)
+    first.power_on()
+    first.agent.start()
+    hosts.eventually_each_once(slots(2), PATIENCE_S, "both run")
+    assert second.bytes_carried() - began < 55 * MB
+
+    changed, began = fresh_image(1000, on=image.layers), second.bytes_carried()
+    changed.give_to(first, NAME)
+    hosts.deploy(first, file)
+    assert images_running(both) == [changed.id] * 2
+    assert second.bytes_carried() - began < MB
+
+
+def test_a_full_disk_at_the_receiver_is_named_and_nothing_is_half_loaded(hosts: Cluster) -> None:
+    first, second = hosts.hosts[:2]
+    image = fresh_image(30 * MB)
+    image.give_to(first, NAME)
+    with second.small_disk("16m"):
+        hosts.start_agents(2)
+        hosts.deploy(first, spread(2, resilience=1), "--detach")
+        hosts.eventually(
+            lambda: "disk" in json.dumps(first.agent.ask("/v1/deployments/shop")), PATIENCE_S, "it says why"
+        )
+        assert not image.is_at(second)
+        second.machine.run(["mount", "-o", "remount,size=8g", str(second.agent.directory)])
+        hosts.eventually_each_once(slots(2), PATIENCE_S, "with room it goes on")
+
+
+def test_a_damaged_layer_is_not_loaded_and_a_whole_one_is_found(hosts: Cluster) -> None:
+    first, second = hosts.start_agents(2)
+    newcomer, image = hosts.hosts[2], fresh_image(5 * MB)
+    image.give_to(first, NAME)
+    hosts.deploy(first, spread(2, resilience=2))
+    for host in (first, second):  # Whichever is asked first: only their engines have it whole.
+        with max(stored(host), key=lambda path: path.stat().st_size).open("r+b") as layer:
+            layer.seek(MB)
+            layer.write(b"damage")
+    let_in(newcomer, first)
+    first.agent.gary("scale", "shop", "web=3", "--detach")
+    hosts.eventually(lambda: images_running([newcomer]) == [image.id], PATIENCE_S, "the newcomer runs it")
