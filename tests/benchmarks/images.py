@@ -150,7 +150,7 @@ def layer(hosts: Cluster, image: FreshImage) -> Iterator[str]:
 
 def healing(hosts: Cluster, image: FreshImage) -> Iterator[str]:
     for has_it in (True, False) * 3:
-        yield f"healed, {'with' if has_it else 'without'} 50 MB at the volunteer: {healed_s(hosts, has_it=has_it):.1f} s"
+        yield f"healed, {'with' if has_it else 'without'} 50 MB there: {healed_s(hosts, has_it=has_it):.1f} s"
 
 
 def healed_s(hosts: Cluster, *, has_it: bool) -> float:
