@@ -70,6 +70,10 @@ def test_a_registry_is_needed_for_the_first_pull_only(hosts: Cluster, password: 
     with registry(publisher.machine, publisher.number, password=password) as there:
         file = spread(3, there.push(publisher.engine, "web:1", NAME))
         if password:
+            config = Path(first.agent.docker_environment["DOCKER_CONFIG"], "config.json")
+            config.parent.mkdir(exist_ok=True)
+            stale = base64.b64encode(f"{USER}:stale".encode()).decode()
+            config.write_text(json.dumps({"auths": {there.address: {"auth": stale}}}))
             refused = first.agent.run("deploy", str(hosts.write(file)))
             assert refused.exit_code
             assert "docker login" in refused.talk
