@@ -9,6 +9,10 @@ class TransferFailed(GaryError):
     """Nothing counts that was not verified. What has arrived stays for the next attempt."""
 
 
+class DiskFull(TransferFailed):
+    """The store has no room for it."""
+
+
 class PeerFailed(TransferFailed):
     """The other end failed or refused. Another source may do better."""
 

@@ -15,10 +15,15 @@ from gary.content.store import SHA256, key_of
 from gary.content.wire import CHUNK_BYTES
 
 
+def keys_of(engine: Engine, image: Image) -> dict[str, str]:
+    """The digests of its blobs, each with what the store calls it."""
+    return {engine.id_of(image): key_of(image)} | {layer: layer for layer in engine.layers(image)}
+
+
 def export(arrivals: Arrivals, engine: Engine, deployment: str, image: Image) -> None:
     """Have all of ``image`` in the store."""
     store = arrivals.store
-    keys = {engine.id_of(image): key_of(image)} | {layer: layer for layer in engine.layers(image)}
+    keys = keys_of(engine, image)
 
     def missing() -> dict[str, str]:
         return {digest: key for digest, key in keys.items() if not store.adopt(deployment, key)}

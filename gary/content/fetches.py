@@ -46,7 +46,7 @@ class Fetches:
     def __init__(self, arrivals: Arrivals, engine: Engine | None, silence_s: float = SILENCE_S) -> None:
         self.arrivals = arrivals
         self._store = arrivals.store
-        self._engine = engine
+        self.engine = engine
         self._silence_s = silence_s
         self._exports = ThreadPoolExecutor(EXPORTS_MAX)
         self._under_way: dict[tuple[str, str], str] = {}
@@ -130,17 +130,17 @@ class Fetches:
                     self._store.keep(deployment, contents)
 
     def _export(self, deployment: str, content: Content) -> None:
-        if isinstance(content, Image) and self._engine is not None and self._engine.has(content):
+        if isinstance(content, Image) and self.engine is not None and self.engine.has(content):
             with self.turn(deployment, content):
-                export(self.arrivals, self._engine, deployment, content)
+                export(self.arrivals, self.engine, deployment, content)
 
     def _is_from_engine(self, deployment: str, image: Image, *, loads: bool, has_sources: bool) -> bool:
         """Whether this host's engine was enough for a fetch."""
         try:
-            if self._engine is None or not self._engine.has(image):
+            if self.engine is None or not self.engine.has(image):
                 return False
             if not loads:
-                export(self.arrivals, self._engine, deployment, image)
+                export(self.arrivals, self.engine, deployment, image)
         except FAILURES:
             if loads or not has_sources:
                 raise
@@ -150,10 +150,10 @@ class Fetches:
 
     def _load(self, deployment: str, image: Image, configuration: bytes, get: Callable[[Iterable[str]], None]) -> None:
         """The engine reads behind the transfer. If that fails, it gets all layers again, verified anew."""
-        if self._engine is None:
+        if self.engine is None:
             raise TransferFailed("this host has no engine for images")
         layers = layers_of(configuration)
-        present = self._engine.present_layers(layers)
+        present = self.engine.present_layers(layers)
         is_over = threading.Event()
         with ThreadPoolExecutor(1) as pool:
             loading = pool.submit(self._feed, deployment, image, configuration, present, is_over)
@@ -177,7 +177,7 @@ class Fetches:
     def _feed(
         self, deployment: str, image: Image, configuration: bytes, present: int, is_over: threading.Event
     ) -> None:
-        assert self._engine is not None
+        assert self.engine is not None
 
         def layer(digest: str) -> tuple[int, Iterable[bytes]]:
             with self.arrivals.changed:
@@ -189,4 +189,4 @@ class Fetches:
             return reading.size_bytes, filter(None, self.arrivals.follow(reading, 0))
 
         with ExitStack() as files:
-            self._engine.load(image, configuration, layer, present)
+            self.engine.load(image, configuration, layer, present)

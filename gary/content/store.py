@@ -16,7 +16,7 @@ from pathlib import Path
 
 from gary.content.archives import ArchiveError, layers_of
 from gary.content.base import Blob, Content
-from gary.content.errors import TransferFailed
+from gary.content.errors import DiskFull, TransferFailed
 
 CONFIGURATION_BYTES_MAX = 8 * 2**20
 SHA256 = "sha256:"
@@ -109,7 +109,7 @@ class Store:
 
     def check_room(self, size_bytes: int) -> None:
         if size_bytes > (spare_bytes := self.spare_bytes()):
-            raise TransferFailed(
+            raise DiskFull(
                 f"the disk is full: {self.root} has {(spare_bytes + self._free_bytes) // 10**6} MB free, "
                 f"{-(-size_bytes // 10**6)} MB are needed and {self._free_bytes // 10**6} MB are kept free; "
                 "make room there, or lower the setting disk_free_mb"

@@ -6,9 +6,10 @@ from collections.abc import Iterator, Sequence
 from typing import NoReturn
 
 from gary.content.base import Content, Image
-from gary.content.errors import PeerFailed
+from gary.content.errors import DiskFull, PeerFailed
 from gary.content.fetches import Fetches, size_bytes_max
 from gary.content.store import key_of
+from gary.content.unstored import Unstored
 from gary.content.wire import Line, number
 
 
@@ -22,6 +23,7 @@ class Visit:
         self._line = line
         self._deployment = deployment
         self._content = content
+        self._unstored: Unstored | None = None
 
     def give(self) -> NoReturn:
         """Send the blobs that are asked for, and check those that are said to be damaged."""
@@ -32,7 +34,7 @@ class Visit:
                 self._arrivals.count("blobs_damaged", is_gone)
                 self._line.say()
             else:
-                self._send(self._named(message.get("get")), number(message, "offset"))
+                self._give(str(message.get("get")), number(message, "offset"))
 
     def take(self) -> None:
         """Say what is missing and take one of those blobs, until none is."""
@@ -68,6 +70,17 @@ class Visit:
 
     def _wait(self, chain: Sequence[str]) -> None:
         self._line.say(wait=chain)
+
+    def _give(self, digest: str, offset: int) -> None:
+        if self._unstored is None:
+            try:
+                self._send(self._named(digest), offset)
+                return
+            except DiskFull:  # Only an export raises it here.
+                assert self._fetches.engine is not None
+                assert isinstance(self._content, Image)
+                self._unstored = Unstored(self._arrivals, self._fetches.engine, self._content, self._line)
+        self._unstored.send(digest, offset)
 
     def _send(self, digest: str, offset: int) -> None:
         reading = self._fetches.find(self._deployment, self._content, digest, self._wait)

@@ -156,6 +156,15 @@ def test_a_full_disk_is_named_and_nothing_stays(host: Hosts) -> None:
     assert (full.files(), full.engine.loaded) == ({WEB.id[7:]}, [])
 
 
+def test_a_host_with_a_full_disk_hands_out_what_its_engine_has(host: Hosts) -> None:
+    full, second = host(free_bytes=2**60), host()
+    full.engine.built[WEB.image] = WEB
+    second.store.partial(APP, BASE_DIGEST).write_bytes(BASE[:1_500_000])
+    second.fetch(WEB.image, full.source(WEB.image), loads=True)
+    assert second.counters["received_bytes"] == WEB.size_bytes - 1_500_000
+    assert (full.files(), second.engine.loaded) == (set(), [WEB.image])
+
+
 def test_fetches_at_once_share_a_layer_also_between_deployments(host: Hosts, pool: ThreadPoolExecutor) -> None:
     source, second = host().holding(*(WEB.blobs | NEXT.blobs).values()).source(WEB.image, NEXT.image), host()
     asked = [(WEB, APP), (NEXT, APP), (NEXT, OTHER), (WEB, APP)]
