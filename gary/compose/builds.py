@@ -77,6 +77,7 @@ def read_build(service: Service, entry: Entry, default_image: str, around: Surro
     def read(key: str, reader: Callable[[Node], T], default: T) -> T:
         return problems.read(reader, entries[key].value, default) if key in entries else default
 
+    no_values: Sequence[str | None] = ()
     here = host_path(".", around.directory, place)
     build = Build(
         service.name,
@@ -90,7 +91,7 @@ def read_build(service: Service, entry: Entry, default_image: str, around: Surro
         options=tuple(
             Option(key, flag, value)
             for key, (flag, reader) in _options(around).items()
-            for value in read(key, reader, ())
+            for value in read(key, reader, no_values)
         ),
         is_named=bool(service.image),
         is_forced=isinstance(policy, Text) and policy.text == "build",

@@ -51,7 +51,6 @@ def test_what_is_built_runs_on_all_hosts_and_what_cannot_be_changes_nothing(
         file = tmp_path / "compose.yaml"
         file.write_text(json.dumps({"name": tool, "services": {"web": {**web, "build": build}}}))
         done = first.agent.run("deploy", str(file), *flags)
-        print(done.talk + done.output)
         assert done.exit_code == ends_with, done
         return done.talk + done.output
 
@@ -59,8 +58,11 @@ def test_what_is_built_runs_on_all_hosts_and_what_cannot_be_changes_nothing(
         (container,) = second.running()
         return second.docker("exec", container.id, "cat", "/page").split()
 
-    assert "would be created" in deploy("one", "--dry-run")
-    assert "has not made the image" in deploy("one", "--no-build", ends_with=2)
+    if tool == "classic":  # These come to no build, so once is enough.
+        assert "classic-web would be built" in deploy("one", "--dry-run")
+        assert "has not made the image" in deploy("one", "--no-build", ends_with=2)
+        assert "absent is missing" in deploy("one", context="absent", ends_with=2)
+        assert "is for linux/s390x, and the nodes run" in deploy("one", platforms=["linux/s390x"], ends_with=2)
 
     assert ("Step 1/4" in deploy("one", "-d")) == (tool == "classic")
     (image,) = first.agent.gary("status", tool)["images"]
@@ -73,8 +75,6 @@ def test_what_is_built_runs_on_all_hosts_and_what_cannot_be_changes_nothing(
     assert "nothing to change" in deploy("one")
     assert "nothing to change" in deploy("two", "--no-build")
     assert "Dockerfile:6; nothing was deployed" in deploy("wrong", ends_with=1)
-    assert "absent is missing" in deploy("two", context="absent", ends_with=2)
-    assert "is for linux/s390x, and the nodes run" in deploy("two", platforms=["linux/s390x"], ends_with=2)
     assert hosts.placed(both) == placed
 
     deploy("two", dockerfile_inline=DOCKERFILE.replace("$", "$$"))

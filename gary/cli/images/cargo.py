@@ -39,7 +39,12 @@ def _built(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, d
     building.check_tool(due, docker)
     nodes = agent.call("nodes").get("nodes", ())
     wanted = {build: plans.platforms(build, spec, nodes) for build in due}
-    return {} if dry_run else building.build_all(wanted, spec, docker)
+    if not dry_run:
+        return building.build_all(wanted, spec, docker)
+    for build, platforms in wanted.items():
+        what = f"{build.image} would be built for {', '.join(platforms) or 'this machine'}"
+        say(f"{what}; if it comes out new, {build.service} changes")
+    return {}
 
 
 def _check_built_before(application: Application, at_hand: Container[str], agent: Client) -> None:
