@@ -35,16 +35,16 @@ START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 20.0
 NEEDED_PROGRAMS = ("dockerd", "containerd", "iptables", "ip", "busybox", "nsenter", "unshare")
 
-# Of each machine's own: /run/docker, because it does not survive a reboot, and a name server that refuses at once,
-# because a silent one costs ten seconds for each container start.
+# Of each machine's own: /run, because it does not survive a reboot, and a name server that refuses at once, because a
+# silent one costs ten seconds for each container start. With systemd-resolved, resolv.conf is a link into /run.
 MACHINE_SETUP = """
-mkdir -p /run/docker
-mount -t tmpfs tmpfs /run/docker
+resolver=$(readlink -f /etc/resolv.conf)
+mount -t tmpfs -o mode=0755 tmpfs /run
+mkdir -p /run/docker /run/netns /run/wireguard /run/lock "${resolver%/*}"
 echo nameserver 127.0.0.1 > /run/docker/resolv.conf
-mount --bind /run/docker/resolv.conf "$(readlink -f /etc/resolv.conf)"
-mkdir -p /run/netns /run/wireguard
+[ -e "$resolver" ] || touch "$resolver"
+mount --bind /run/docker/resolv.conf "$resolver"
 mount -t tmpfs tmpfs /run/netns
-mount -t tmpfs tmpfs /run/wireguard
 """
 
 

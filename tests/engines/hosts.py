@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import tempfile
 import time
 import types
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -59,6 +60,7 @@ class Host:
         self.engine = Engine(self.machine, directory / self.name / "engine", cgroup)
         self.agent = Agent(self.machine, self.engine, directory / self.name / "gary", number, self.name)
         self._link_is_up = True
+        self._mounts: dict[Path, Path] = {}
 
     def __repr__(self) -> str:
         return self.name
@@ -72,7 +74,24 @@ class Host:
         self.machine.power_on()
         self._switch.plug_in(self.machine, self.number)
         self._link_is_up = True
+        for path in self._mounts:
+            self._mount(path)
         self.engine.start()
+
+    def _mount(self, path: Path) -> None:
+        self.machine.run(["mount", "--bind", str(self._mounts[path]), str(path)])
+
+    @contextlib.contextmanager
+    def having(self, directory: Path, at: Path) -> Iterator[None]:
+        """It alone sees that directory at that path, after reboots too."""
+        self._mounts[at] = directory
+        self._mount(at)
+        try:
+            yield
+        finally:
+            del self._mounts[at]
+            if self.is_on:
+                self.machine.run(["umount", "--lazy", str(at)])
 
     def power_off(self) -> None:
         """Kill every process on it at once: agent, engine, containers."""
@@ -225,6 +244,17 @@ class Cluster:
         in_parallel(lambda host: host.agent.gary("join", "--token", token), others)
         self.eventually(lambda: all(self.sees(host, hosts) for host in hosts), JOIN_TIMEOUT_S, "all see all alive")
         return hosts
+
+    @contextlib.contextmanager
+    def own_directories(self) -> Iterator[Path]:
+        """A path at which each host has an empty directory of its own. All else on their disks they share."""
+        with tempfile.TemporaryDirectory(dir="/var/tmp") as parent, contextlib.ExitStack() as mounts:
+            path = Path(parent, "project")
+            path.mkdir()
+            for host in self.hosts:
+                path.with_name(host.name).mkdir()
+                mounts.enter_context(host.having(path.with_name(host.name), path))
+            yield path
 
     def sees(self, host: Host, alive: Sequence[Host]) -> bool:
         """Whether ``host`` holds exactly these hosts for alive."""

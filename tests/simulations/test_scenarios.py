@@ -156,7 +156,7 @@ def test_the_scenarios_that_were_promised_are_there() -> None:
         *(
             "poison-document",
             "registry-loss",
-        "restored-disks",
+            "restored-disks",
             "rolling-restart",
             "scale-x10-and-back",
             "slow-disks",
