@@ -13,9 +13,9 @@ from typing import IO, Final
 
 from gary.cli.terminal import say
 from gary.content.archives import ArchiveError, survey
-from gary.content.identity import digest_in, id_in, pin_of
+from gary.content.identity import id_in, pin_of
 from gary.errors import CommandError, ErrorCode
-from gary.spec import Origin, Pin, Variant
+from gary.spec import Pin
 
 ANSWER_TIMEOUT_S: Final = 15.0
 _LOOKS_AT_ONCE: Final = 8
@@ -62,13 +62,10 @@ class Docker:
                 return pin_of(name, inspected, id)
             # In containerd's store only an export shows the digests of the configurations.
             with self.saved(name) as stream:
-                found = survey(stream)
+                return survey(stream).pin(name, inspected)
         except (ValueError, LookupError, ArchiveError) as error:
             message = f"what docker says of {name} cannot be read: {error}"
             raise CommandError(ErrorCode.UNAVAILABLE, message, "build or pull it again") from error
-        digest, size_bytes = digest_in(name, inspected) if found.has_source else "", int(inspected.get("Size") or 0)
-        variants = tuple(Variant(platform, id, size_bytes) for platform, id in sorted(found.ids.items()))
-        return Pin(Origin.PRIVATE if digest else Origin.LOCAL, variants, digest) if variants else None
 
     @contextlib.contextmanager
     def saved(self, name: str) -> Iterator[IO[bytes]]:
