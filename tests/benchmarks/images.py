@@ -83,6 +83,8 @@ def children_mb(pid: int) -> float:
 
 def by_gary(hosts: Cluster, image: FreshImage, others: int) -> str:
     first, *waiting = everyone = deployed_on_one(hosts, image, others)
+    # An agent grows with its first document and its first container, whether an image travels or not.
+    hosts.deploy(first, application(len(everyone), name="other", per_node_max=1))
     before = {host.agent.pid: resident_mb(host.agent.pid) for host in everyone}
     grown = courier = 0.0
 

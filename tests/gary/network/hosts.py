@@ -36,9 +36,6 @@ PATIENCE_S: Final = 30.0
 REPOSITORY: Final = Path(__file__).parents[3]
 
 SETUP: Final = f"""{MACHINE_SETUP}
-mkdir -p /run/netns /run/wireguard
-mount -t tmpfs tmpfs /run/netns
-mount -t tmpfs tmpfs /run/wireguard
 echo 1 > /proc/sys/net/ipv4/ip_forward
 iptables --policy FORWARD DROP
 """
