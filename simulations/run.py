@@ -223,7 +223,7 @@ class Run:
                 self.orders.give(self._rng.choice(self._holders(app)), "release", app, {"app": app, "slot": slot})
 
     def _bring_back_images(self) -> None:
-        """An operator deploys again what has lost an image with all the members that had it."""
+        """An operator deploys again what has lost an image, or has never got a private one."""
         for spec in without_images(self.cluster):
             if all(self.cluster.clock.now >= order.at_s + DEPLOY_AGAIN_S for order in self.orders.of(spec.name)):
                 self.cluster.counters["images_lost"] += 1

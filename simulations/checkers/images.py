@@ -123,8 +123,14 @@ class ContentScope(Checker):
 
 
 def without_images(cluster: Cluster) -> list[Spec]:
-    """The deployments with an image that no member has any more, or can pull: only an operator can bring it back."""
-    return list({spec.name: spec for spec, _, count, _ in _copies(cluster) if not count}.values())
+    """The deployments with an image that no member has or can pull: only an operator can bring it."""
+    lost = {spec.name for spec, _, count, _ in _copies(cluster) if not count}
+    private = {name for name, pin in cluster.registry.tags.items() if pin.origin is Origin.PRIVATE}
+    return [
+        spec
+        for _, spec, _ in _deployed(cluster)
+        if spec.name in lost or any(service.pin is None and service.image in private for service in spec.services)
+    ]
 
 
 def _copies(cluster: Cluster) -> Iterator[tuple[Spec, str, int, int]]:
