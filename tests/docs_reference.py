@@ -48,6 +48,7 @@ _TOLD_BY_THE_HOST = {
     "gpus": "if the engine has a toolkit for them",
     "socket_owner": "the agent's user",
     "socket_group": "the agent's group",
+    "content_port": "two above that of `bind`",
     "advertise": "the bound address, or that of the default route",
 }
 

@@ -96,6 +96,8 @@ class Fetches:
                     self._load(deployment, content, configuration, get)
                 else:
                     get(layers_of(configuration))
+            if isinstance(content, Blob) or not loads:
+                self._store.flush(deployment, content)
 
     def find(self, deployment: str, content: Content, digest: str, wait: Callable[[Sequence[str]], None]) -> Reading:
         """That blob, once it begins to be here. Meanwhile ``wait`` is told at each pulse which arrivals come first."""

@@ -96,6 +96,16 @@ class Store:
         is_known = isinstance(content, Blob) or self.configuration(deployment, key_of(content)) is not None
         return is_known and all(self.has(deployment, digest) for digest in self.digests(deployment, content))
 
+    def flush(self, deployment: str, content: Content) -> None:
+        """Make it outlast a loss of power: others are about to count on this copy."""
+        blobs = [self.path(deployment, digest) for digest in self.digests(deployment, content)]
+        for path in (*blobs, self.directory(deployment), self.root):
+            descriptor = os.open(path, os.O_RDONLY)
+            try:
+                os.fsync(descriptor)
+            finally:
+                os.close(descriptor)
+
     def size_bytes(self, deployment: str, digest: str) -> int:
         """How much of it is here."""
         for path in (self.path(deployment, digest), self.partial(deployment, digest)):

@@ -48,6 +48,7 @@ class Visit:
                 self._receive(digest, number(message, "size", size_bytes_max(self._content, digest)))
         if not self._store.is_whole(self._deployment, self._content):
             raise PeerFailed("what was sent is not an image")
+        self._store.flush(self._deployment, self._content)
         self._line.say(missing=[])
 
     def _missing(self) -> list[str]:

@@ -142,6 +142,8 @@ def layer(hosts: Cluster, image: FreshImage) -> Iterator[str]:
     before = second.bytes_carried()
     taken = seconds(lambda: hosts.deploy(first, spread(2), "--detach"), lambda: changed.is_at(second))
     yield f"a layer of 100 KB, from typing deploy: {taken:.1f} s, {(second.bytes_carried() - before) / 1000:.0f} KB"
+    saving = first.machine.entering(["sh", "-c", f"docker save {NAME} >/dev/null"], first.agent.docker_environment)
+    yield f"docker save alone: {seconds(lambda: run(saving, timeout_s=PATIENCE_S), lambda: True):.1f} s"
     third = hosts.hosts[2]
     image.give_to(third, NAME)
     join(third, first)
