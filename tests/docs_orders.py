@@ -7,14 +7,14 @@ import shlex
 from collections.abc import Iterator
 
 from tests.engines.hosts import cluster
-from tests.engines.orders import COMPOSE_FILE, PATIENCE_S, Orders
+from tests.engines.orders import PATIENCE_S, Orders
 from tests.engines.releases import PRESENT
 
 
 def scenes() -> Iterator[str]:
-    with cluster(3) as hosts:
-        orders = Orders(hosts)
-        yield _gary(orders, "deploy", str(COMPOSE_FILE))
+    with cluster(3) as hosts, hosts.own_directories() as directory:
+        orders = Orders(hosts, directory)
+        yield _gary(orders, "deploy", str(orders.file))
         yield _curl(orders, "PUT", "/orders/tea", "ordered")
         home = orders.host_of("db/1")
         home.power_off()
@@ -32,7 +32,7 @@ def _gary(orders: Orders, *words: str) -> str:
     host = orders.live[0]
     command = shlex.join(PRESENT.command("--socket", str(host.agent.directory / "agent.sock"), *words))
     seen = host.machine.run(["sh", "-c", f"PYTHONUNBUFFERED=1 {command} 2>&1"], timeout_s=PATIENCE_S)
-    text = f"{host}$ gary {' '.join(words)}\n{seen}".replace(f"{COMPOSE_FILE.parent}/", "")
+    text = f"{host}$ gary {' '.join(words)}\n{seen}".replace(f"{orders.file.parent}/", "")
     return re.sub(r" +$", "", text, flags=re.MULTILINE).rstrip()
 
 

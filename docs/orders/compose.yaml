@@ -13,22 +13,13 @@ x-check: &check
 x-database: &database
   PGHOST: db
   PGUSER: postgres
-  PGPASSWORD: ${PASSWORD:-example}
 
 services:
   web:
     <<: *service
-    command: sh -c 'echo "$$NGINX_CONF" > /tmp/nginx.conf && exec nginx -c /tmp/nginx.conf'
-    environment:
-      NGINX_CONF: |
-        daemon off;
-        events {}
-        http {
-          server {
-            location / { proxy_pass http://app:8000; }
-            location /health { return 200; }
-          }
-        }
+    command: nginx
+    volumes:
+      - ./nginx.conf:/etc/nginx/nginx.conf:ro
     ports:
       - {target: 80, published: 8080, mode: ingress}
     healthcheck:
@@ -42,6 +33,7 @@ services:
     command: gunicorn --bind :8000 --threads 4 --chdir /srv orders
     user: nobody
     environment: *database
+    secrets: [password]
     deploy:
       replicas: 2
     healthcheck:
@@ -56,6 +48,7 @@ services:
     command: python3 /srv/orders.py
     restart: on-failure
     environment: *database
+    secrets: [password]
     depends_on:
       db: {condition: service_healthy}
 
@@ -67,7 +60,7 @@ services:
       - |
         PATH=$$(echo /usr/lib/postgresql/*/bin):$$PATH
         if [ ! -e "$$PGDATA" ]; then
-          echo "$$PGPASSWORD" | initdb --auth=scram-sha-256 --pwfile=/dev/stdin
+          initdb --auth=scram-sha-256 --pwfile=/run/secrets/password
           echo "host all all all scram-sha-256" >> "$$PGDATA/pg_hba.conf"
         fi
         exec postgres -h '*' -k /tmp
@@ -76,11 +69,12 @@ services:
     environment:
       <<: *database
       PGDATA: /var/lib/postgresql/orders
+    secrets: [password]
     volumes:
       - data:/var/lib/postgresql
     healthcheck:
       <<: *check
-      test: psql -h 127.0.0.1 -c 'select 1'
+      test: PGPASSWORD=$$(cat /run/secrets/password) psql -h 127.0.0.1 -c 'select 1'
 
   cache:
     <<: *service
@@ -92,3 +86,7 @@ services:
 
 volumes:
   data:
+
+secrets:
+  password:
+    file: ./password.txt

@@ -1,15 +1,18 @@
 """Takes orders into PostgreSQL and counts visits in Redis. Run as a program, it makes its table."""
 
 from contextlib import closing
+from pathlib import Path
 
 import psycopg2
 import redis
 
 TIMEOUT_S = 2
+PASSWORD = Path("/run/secrets/password").read_text().strip()
 
 
 def query(statement, *values):
-    with closing(psycopg2.connect(connect_timeout=TIMEOUT_S)) as database, database, database.cursor() as cursor:
+    database = psycopg2.connect(password=PASSWORD, connect_timeout=TIMEOUT_S)
+    with closing(database), database, database.cursor() as cursor:
         cursor.execute(statement, values)
         return [row[0] for row in cursor] if cursor.description else []
 

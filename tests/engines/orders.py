@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import re
+import shutil
 import tarfile
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,6 @@ from tests.engines.namespaces import address, run
 from tests.engines.requirement import postgresql, require_packages
 
 DIRECTORY = Path(__file__).parents[2] / "docs" / "orders"
-COMPOSE_FILE = DIRECTORY / "compose.yaml"
 IMAGE = "orders:1"
 PORT = 8080
 PATIENCE_S = 120.0
@@ -50,14 +50,15 @@ def _python() -> list[str]:
 
 
 class Orders:
-    """Three hosts with agents and the image. Nothing is deployed yet."""
+    """Hosts with agents. Only the first has the image, and the application's files in ``directory``."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        image = archive()
-        for host in cluster.hosts[:3]:  # All at once may outlast a request's time on a busy machine.
-            host.engine.import_image(image, IMAGE)
+    def __init__(self, cluster: Cluster, directory: Path, count: int = 3) -> None:
+        first = cluster.hosts[0]
+        first.engine.import_image(archive(), IMAGE)
+        shutil.copytree(DIRECTORY, first.machine.outside(directory), dirs_exist_ok=True, copy_function=shutil.copyfile)
+        self.file = directory / "compose.yaml"
         self._cluster = cluster
-        self.hosts = cluster.start_agents(3)
+        self.hosts = cluster.start_agents(count)
 
     @property
     def live(self) -> list[Host]:

@@ -5,15 +5,35 @@ from __future__ import annotations
 import pytest
 
 from tests.engines.hosts import Cluster
+from tests.engines.namespaces import run
 from tests.engines.networked import Inside
-from tests.engines.orders import COMPOSE_FILE, Orders
+from tests.engines.orders import Orders
+from tests.engines.requirement import docker_compose
 
 pytestmark = pytest.mark.engine
 
 
-def test_an_application_goes_on_while_each_host_dies_in_turn_and_loses_no_row(hosts: Cluster) -> None:
-    orders = Orders(hosts)
-    orders.hosts[0].agent.gary("deploy", str(COMPOSE_FILE))
+@pytest.fixture
+def directory(hosts: Cluster):
+    with hosts.own_directories() as path:
+        yield path
+
+
+def test_the_same_file_runs_with_docker_compose(hosts: Cluster, directory) -> None:
+    orders = Orders(hosts, directory, 1)
+    (host,) = orders.hosts
+    compose = host.machine.entering([docker_compose(), "--file", str(orders.file)], host.agent.docker_environment)
+    try:
+        run([*compose, "up", "--detach"], timeout_s=180)
+        orders.answer("PUT", "/orders/tea", "ordered")
+        assert orders.answer("GET", "/orders", "tea") == "tea"
+    finally:
+        run([*compose, "down", "--volumes", "--timeout", "0"], timeout_s=180)
+
+
+def test_an_application_goes_on_while_each_host_dies_in_turn_and_loses_no_row(hosts: Cluster, directory) -> None:
+    orders = Orders(hosts, directory)
+    orders.hosts[0].agent.gary("deploy", str(orders.file))
     assert orders.slots()["migrate/1"]["job"] == "completed"
     home, items = orders.host_of("db/1"), []
 
