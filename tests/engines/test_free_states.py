@@ -27,7 +27,7 @@ def test_a_node_runs_only_what_it_will_and_can_and_says_why(hosts: Cluster) -> N
         "fine": plain | {"volumes": [f"{allowed}:/data:ro"], "runtime": "runc"},
         "linked": plain | {"volumes": [f"{allowed}/out:/data:ro"]},
         "socket": plain | {"volumes": [f"{host.engine.socket.parent}:/data:ro"]},
-        "foreign": plain | {"platform": "linux/mips64le"},
+        "foreign": plain | {"platform": "linux/mips64le", "image": "elsewhere:1", "pull_policy": "never"},
         "sandboxed": plain | {"runtime": "absent"},
     }
     reasons = ("declines engine-socket", "not linux/mips64le", "has no runtime absent")

@@ -199,7 +199,10 @@ def _without_engine(wish: Wish, found: Findings) -> Meaning:
 def _unknown(wish: Wish, found: Findings, reason: str) -> Meaning:
     if found.own is not None and wish.service.pull_policy is PullPolicy.NEVER:
         raise _other_platform(wish, found.own)
-    return Meaning(None, notes=(f"no member has {wish.service.image}, so each host looks for it by itself: {reason}",))
+    note = f"no member has {wish.service.image}, so each host looks for it by itself: {reason}"
+    if found.has_login and RegistryTrouble.of(reason) is RegistryTrouble.OUT_OF_REACH:
+        note += "; they do not have your login, so if it is private, deploy again when the registry answers"
+    return Meaning(None, notes=(note,))
 
 
 def _adds_nothing(pin: Pin, former: Pin, *, is_confirmed: bool) -> bool:
