@@ -22,6 +22,7 @@ from gary.spec.codec import (
     to_json,
 )
 from gary.spec.data import has_home, is_choosy, sharing, sources
+from gary.spec.files import File, FileKind, Payload
 from gary.spec.formats import needed_format, needs, within
 from gary.spec.limits import DEFAULT_NETWORK, REPLICAS_MAX, RESILIENCE_MAX, SERVICES_MAX, SIZE_BYTES_MAX
 from gary.spec.model import (
@@ -74,6 +75,8 @@ __all__ = [
     "DeviceRequest",
     "EndpointMode",
     "FailureAction",
+    "File",
+    "FileKind",
     "Healthcheck",
     "Hook",
     "Mode",
@@ -83,6 +86,7 @@ __all__ = [
     "Order",
     "Origin",
     "Partition",
+    "Payload",
     "Pin",
     "Port",
     "PullPolicy",

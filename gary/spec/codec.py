@@ -9,6 +9,7 @@ the path. In a document the same was written by a later Gary: it is kept as ``un
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import json
 from collections.abc import Callable, Mapping
@@ -21,6 +22,7 @@ from typing import Any, Final
 import msgpack
 
 from gary.spec import limits
+from gary.spec.files import File, FileKind, Payload
 from gary.spec.model import (
     Alias,
     Condition,
@@ -181,13 +183,29 @@ def fingerprint(service: Service) -> str:
     What is unread counts as part of it, under its own key. A later Gary to which it is a part gets the same hash, so
     containers stay when their agent is exchanged.
     """
-    plain = _service_out(_service_in(service.name, _service_out(service), "service"))
+    plain = _service_out(_service_in(service.name, _service_out(_as_mounted(service)), "service"))
     plain = {key: value for key, value in plain.items() if key not in ("pin", "edition")}
     if edition(service) != UNPINNED:
         plain["edition"] = edition(service)
     plain.update(_unpacked(service.unread))
     packed = _dump({"name": service.name, **{key: plain[key] for key in plain.keys() - NOT_IN_CONTAINER}})
     return hashlib.sha256(packed).hexdigest()[:_FINGERPRINT_CHARACTERS]
+
+
+def _as_mounted(service: Service) -> Service:
+    """Without what a container does not notice: seeds, the way in which bytes travel, and where they were read."""
+
+    def named(payload: Payload | None) -> Payload | None:
+        return payload and replace(payload, data=None)
+
+    mounts = (
+        replace(one, beside="", source="/", payload=named(one.payload))
+        if one.read_only and one.payload
+        else replace(one, beside="", payload=None)
+        for one in service.mounts
+    )
+    files = (replace(one, payload=None if one.version else named(one.payload)) for one in service.files)
+    return replace(service, mounts=tuple(mounts), files=tuple(files))
 
 
 # Writing
@@ -257,6 +275,8 @@ _REQUIRED: Final[Mapping[type, frozenset[str]]] = {
     Network: frozenset({"name"}),
     Pin: frozenset({"origin", "variants"}),
     Variant: frozenset({"platform"}),
+    File: frozenset({"kind", "name", "target"}),
+    Payload: frozenset({"digest", "size_bytes"}),
 }
 _PROTOTYPES: Final[Mapping[type, Any]] = {
     Port: Port(0),
@@ -274,6 +294,8 @@ _PROTOTYPES: Final[Mapping[type, Any]] = {
     Hook: Hook(()),
     Pin: Pin(Origin.LOCAL, ()),
     Variant: Variant(""),
+    File: File(FileKind.SECRET, "", ""),
+    Payload: Payload("", 0),
     DeviceRequest: DeviceRequest(),
 }
 
@@ -293,6 +315,8 @@ def _value_out(value: Any) -> Any:
         return _without_defaults(value, _PROTOTYPES[type(value)], set())
     if isinstance(value, tuple):
         return [_value_out(item) for item in value]
+    if isinstance(value, bytes):
+        return base64.b64encode(value).decode()
     return str(value) if isinstance(value, StrEnum) else value
 
 
@@ -348,6 +372,57 @@ _DEVICE = instance_of(
     Device, Record({"source": _FILLED, "target": _FILLED, "permissions": _FILLED}, required=("source", "target"))
 )
 
+
+def _inline(value: object, path: str) -> bytes:
+    try:
+        data = base64.b64decode(_LONG(value, path), validate=True)
+    except ValueError as error:
+        raise SpecError(path, "must be base64") from error
+    if len(data) > limits.INLINE_BYTES_MAX:
+        raise SpecError(path, f"is {len(data)} bytes long; at most {limits.INLINE_BYTES_MAX} are taken")
+    return data
+
+
+_DIGEST = matching(limits.DIGEST, "a digest: sha256, a colon and 64 hexadecimal digits")
+_PAYLOAD = instance_of(
+    Payload, Record({"digest": _DIGEST, "size_bytes": _BYTES, "data": _inline}, required=("digest", "size_bytes"))
+)
+
+
+def _payload(value: object, path: str) -> Payload:
+    payload = _PAYLOAD(value, path)
+    if payload.data is not None and payload != Payload.of(payload.data):
+        raise SpecError(f"{path}.data", "is not of that digest and size")
+    return payload
+
+
+_FILE_NAME = matching(limits.FILE_NAME, limits.FILE_NAME_RULE)
+_FILE = instance_of(
+    File,
+    Record(
+        {
+            "kind": one_of(FileKind),
+            "name": _FILE_NAME,
+            "target": _FILLED,
+            "uid": integer(0, limits.OWNER_MAX),
+            "gid": integer(0, limits.OWNER_MAX),
+            "mode": integer(0, limits.FILE_MODE_MAX),
+            "payload": _payload,
+            "external": _FILE_NAME,
+            "version": _WORD,
+        },
+        required=("kind", "name", "target"),
+    ),
+)
+
+
+def _files(value: object, path: str) -> tuple[File, ...]:
+    found: tuple[File, ...] = list_of(_FILE)(value, path)
+    if len({one.target for one in found if one.target.startswith("/")}) < len(found):
+        raise SpecError(path, "must each have an absolute target of their own")
+    return tuple(sorted(found, key=lambda one: one.target))
+
+
 _MOUNT_KEYS = Record(
     {
         "type": one_of(MountType),
@@ -361,6 +436,8 @@ _MOUNT_KEYS = Record(
         "driver": _WORD,
         "options": pairs(_FILLED, _WORD),
         "labels": pairs(_FILLED, _LONG),
+        "beside": _WORD,
+        "payload": _payload,
     },
     required=("type", "target"),
 )
@@ -370,6 +447,8 @@ def _mount(value: object, path: str) -> Mount:
     mount = Mount(**{"source": "", **_MOUNT_KEYS(value, path)})
     if mount.type is MountType.BIND and not mount.source.startswith("/"):
         raise SpecError(f"{path}.source", "must be an absolute path of the host")
+    if mount.type is not MountType.BIND and (mount.beside or mount.payload):
+        raise SpecError(path, "is no bind mount, so nothing goes along with it")
     return mount
 
 
@@ -444,7 +523,6 @@ _DEVICE_REQUEST = instance_of(
         }
     ),
 )
-_DIGEST = matching(limits.DIGEST, "a digest: sha256, a colon and 64 hexadecimal digits")
 _VARIANT = instance_of(
     Variant, Record({"platform": _FILLED, "id": _DIGEST, "size_bytes": _BYTES}, required=("platform",))
 )
@@ -569,6 +647,7 @@ _SERVICE = Record(
         "pre_stop": list_of(_hook),
         "pin": pin_from_json,
         "edition": _WORD,
+        "files": _files,
     }
 )
 

@@ -80,11 +80,18 @@ def needs(spec: Spec) -> tuple[str, ...]:
 
 
 def within(spec: Spec, format: int) -> Spec:
-    """``spec`` without what ``format`` cannot say and its readers do anyway: ``pull_policy: missing``."""
+    """``spec`` without what ``format`` cannot say and its readers do anyway: ``pull_policy: missing``.
+
+    Nothing goes along then: what lies beside the Compose file is a path of the host.
+    """
     if format >= _SINCE["pull_policy"][0]:
         return spec
     services = (
-        replace(one, pull_policy=PullPolicy.UNSAID) if one.pull_policy is PullPolicy.MISSING else one
+        replace(
+            one,
+            pull_policy=PullPolicy.UNSAID if one.pull_policy is PullPolicy.MISSING else one.pull_policy,
+            mounts=tuple(replace(mount, beside="", payload=None) for mount in one.mounts),
+        )
         for one in spec.services
     )
     return replace(spec, services=tuple(services))
@@ -97,8 +104,12 @@ def _later_parts(service: Service) -> Iterator[str]:
         yield "deploy.placement.constraints"
     if any(port.host_range for port in (*service.ports, *service.expose)):
         yield "ports"
-    if any(one.flags or one.subpath or one.driver or one.options or one.labels for one in service.mounts):
+    if any(
+        one.flags or one.subpath or one.driver or one.options or one.labels or one.beside or one.payload
+        for one in service.mounts
+    ):
         yield "volumes"
+    yield from sorted({f"{one.kind}s" for one in service.files})
 
 
 def _later(spec: Spec) -> Iterator[tuple[int, str]]:

@@ -20,6 +20,13 @@ WORD_MAX: Final = 4096
 """Characters of a name-like text: an image, a path, a user."""
 DEPTH_MAX: Final = 32
 """Maps and lists within each other in an entry that only a later Gary can read."""
+INLINE_BYTES_MAX: Final = 65_536
+"""Of one payload that is in the spec itself."""
+
+OWNER_MAX: Final = (1 << 32) - 2
+FILE_MODE_MAX: Final = 0o777
+FILE_NAME: Final = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,255}")
+FILE_NAME_RULE: Final = "a name of letters, digits, '.', '_' and '-'"
 
 CPUS_MAX: Final = 65_536.0
 BYTES_MAX: Final = 1 << 60

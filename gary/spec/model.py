@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
+from gary.spec.files import File, Payload
 from gary.spec.limits import RESILIENCE_DEFAULT
 from gary.spec.pins import Pin
 
@@ -90,6 +91,10 @@ class Mount:
     ``flags``: of a bind mount its propagation, ``z``, ``Z``, ``create_host_path``, ``recursive=HOW``; of a volume
     ``nocopy``; of a tmpfs its options. ``subpath``: the part of a volume that is mounted. ``driver``, its ``options``
     and ``labels``: what a volume is made with.
+    ``beside``: of a bind mount that is written relative to the Compose file, its path from the project's directory, as
+    ``conf/nginx.conf``, ``../shared`` or ``.``. ``payload``: a tar of what lies there. Its first entry, a file or a
+    directory, is called ``.``; the others ``a``, ``a/b``, parents first. They are files, directories and symbolic
+    links. If the mount is writable it is a seed: what a home begins with.
     """
 
     type: MountType
@@ -103,6 +108,8 @@ class Mount:
     driver: str = ""
     options: tuple[tuple[str, str], ...] = ()
     labels: tuple[tuple[str, str], ...] = ()
+    beside: str = ""
+    payload: Payload | None = None
 
     @property
     def is_external(self) -> bool:
@@ -280,6 +287,7 @@ class Service:
     ``settings``: those of ``gary.spec.settings``, sorted. ``hostname`` may hold ``gary.spec.templates``.
     ``pin``: what ``image`` meant when it was deployed. ``edition``: what stands for that image in the fingerprint, if
     its containers are older than the pin: the identity of a former pin of the same image, or ``UNPINNED``.
+    ``files``: its secrets and configs, sorted by target.
     """
 
     name: str
@@ -361,6 +369,7 @@ class Service:
     pre_stop: tuple[Hook, ...] = ()
     pin: Pin | None = None
     edition: str = ""
+    files: tuple[File, ...] = ()
     unread: Unread = ()
 
     @property
