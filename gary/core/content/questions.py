@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from gary.content.base import Content, Image, Login, Source, Ticket
 from gary.core.questions import Question
 from gary.identity import DeploymentId
-from gary.spec import Pin
+from gary.spec import Mount, Pin, Service
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,3 +85,29 @@ class Keep(Question[None]):
     """
 
     needed: Mapping[DeploymentId, tuple[Content, ...] | None]
+
+
+@dataclass(frozen=True, slots=True)
+class LayDown(Question[tuple[Mount, ...]]):
+    """Put on this host what a container of ``service`` mounts. Its blobs are in the store.
+
+    The answer is all mounts of that container, as ordinary ones: those of ``service``, then one for each of its files.
+    ``seedable``: the sources of the writable mounts that may be made if they are missing. Any other that lay beside the
+    Compose file has to be there.
+    """
+
+    deployment: DeploymentId
+    fingerprint: str
+    runtime: str
+    service: Service
+    seedable: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class KeepFiles(Question[None]):
+    """Remove what was laid down for other fingerprints than these, but nothing that services write.
+
+    None: all of that deployment stays.
+    """
+
+    needed: Mapping[DeploymentId, frozenset[str] | None]
