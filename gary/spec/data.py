@@ -12,6 +12,14 @@ _OF_THE_HOST: Final = re.compile(
     r"/(?:etc|proc|sys|dev|run|var/run|var/log|tmp|usr|lib|boot)(?:/|$)|.*\.sock(?:et)?$|/$"
 )
 
+FILE: Final = "file:"
+TREE: Final = "tree:"
+"""An imprint is one of these two and a hash, or one of the next two."""
+EMPTY: Final = "empty"
+"""A directory without files."""
+UNKNOWN: Final = "unknown"
+"""Something that is too large, or cannot be read."""
+
 
 def sources(service: Service, *, read_only: bool = False) -> tuple[str, ...]:
     """The volumes and directories that hold data of one host and are mounted to be written, or else only to be read;
@@ -34,6 +42,7 @@ def is_choosy(service: Service) -> bool:
     return any(
         mount.is_external or mount.driver or mount.options or (mount.type is MountType.BIND and _is_data(mount))
         for mount in service.mounts
+        if not is_seeded(service, mount)
     )
 
 
@@ -47,7 +56,23 @@ def source_of(mount: Mount) -> str:
     return mount.external_name or mount.source
 
 
+def is_seeded(service: Service, mount: Mount) -> bool:
+    """Whether the service writes there, and begins with what lay beside the Compose file."""
+    return (
+        bool(mount.beside) and not mount.read_only and _is_data(mount) and mount.source not in service.same_everywhere
+    )
+
+
+def lies_in(path: str, other: str) -> bool:
+    """Whether ``path`` is ``other``, or below it."""
+    return path == other or path.startswith(other.rstrip("/") + "/")
+
+
 def _is_data(mount: Mount) -> bool:
+    if mount.read_only and mount.payload is not None:
+        return False
+    if mount.beside:
+        return not mount.source.endswith((".sock", ".socket"))
     if mount.type is MountType.BIND:
         return _OF_THE_HOST.match(mount.source) is None
     return mount.type is MountType.VOLUME and source_of(mount) != ""
@@ -70,6 +95,9 @@ def sharing(spec: Spec) -> dict[str, frozenset[str]]:
         for source in (*written, *sources(service, read_only=True)):
             users.setdefault(source, set()).add(service.name)
     among_replicas = {service.name for service in spec.services if service.share_data}
+    beside = {mount.source for service in spec.services for mount in service.mounts if mount.beside} & users.keys()
+    for outer in sorted(beside & writers.keys()):
+        users[outer].update(*(users[inner] for inner in beside if lies_in(inner, outer)))
     groups = [users[source] for source in sorted(writers) if len(users[source]) > 1 or users[source] & among_replicas]
     replicated = {service.name for service in spec.services if service.mode is Mode.REPLICATED}
     groups += [pair for service in spec.services if (pair := {service.name, service.network_of}) <= replicated]

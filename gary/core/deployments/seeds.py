@@ -1,0 +1,22 @@
+"""When a host may put what went along with a deploy where a service writes. Pure."""
+
+from __future__ import annotations
+
+from gary.core.deployments.state import State
+from gary.identity import NodeId, Slot
+from gary.spec import Service
+from gary.spec.data import is_seeded, lies_in
+
+
+def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozenset[str]:
+    """The sources that ``node`` may make for ``slot`` if they are missing.
+
+    What it has said to have is not among them: that has vanished, and a seed would hide it (rule 11). It counts for
+    every slot on the node, since they use the same path, until an operator releases one.
+    """
+    here = state.data_at(node)
+    move = state.turns.get(slot)
+    is_released = move is not None and move.turn > 0 and slot not in here
+    had = () if is_released else {source for home in here.values() for source in home.sources}
+    wanted = (mount.source for mount in service.mounts if is_seeded(service, mount))
+    return frozenset(source for source in wanted if not any(lies_in(one, source) for one in had))
