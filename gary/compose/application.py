@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePath
 
 from gary.compose import keys, values
@@ -13,6 +13,7 @@ from gary.compose.assembly import Assembly
 from gary.compose.builds import Build, in_order, read_build
 from gary.compose.dependencies import with_dependencies
 from gary.compose.errors import ComposeError, ComposeErrors, Place, Problems, Tell, Wrong, problem
+from gary.compose.files import Declarations, read_declarations
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_volumes, table_of
 from gary.compose.names import WRITTEN_NAME_RULE, also_called, with_plain_names
@@ -44,12 +45,14 @@ _NAME_VARIABLE = "COMPOSE_PROJECT_NAME"
 class Application:
     """``own_name``: what its files or their directory call it; the spec may have been given another name.
 
-    ``builds``: in the order in which to make them.
+    ``builds``: in the order in which to make them. ``declarations``: where the values of secrets and configs are; the
+    spec has none of them yet.
     """
 
     spec: Spec
     own_name: str
     builds: tuple[Build, ...] = ()
+    declarations: Declarations = field(default_factory=dict)
 
 
 def load(
@@ -96,13 +99,13 @@ def read(
         tree, renamed = with_plain_names(assembly.tree(sources, lookup), problems, assembly.warn)
         asked = profiles or [one.strip() for one in (lookup("COMPOSE_PROFILES") or "").split(",")]
         left_out = _left_out(tree.entries, set(asked), problems, warn)
-        spec, builds = _application(chosen, tree, assembly, lookup, left_out, renamed)
+        spec, builds, declarations = _application(chosen, tree, assembly, lookup, left_out, renamed)
     except Wrong as wrong:
         problems.add(wrong.place, wrong.reason, wrong.hint)
         raise ComposeErrors(explained(problems.errors, assembly.texts)) from wrong
     if problems.errors:
         raise ComposeErrors(explained(problems.errors, assembly.texts))
-    return Application(_canonical(spec, tree), own_name, builds)
+    return Application(_canonical(spec, tree), own_name, builds, declarations)
 
 
 def default_name(directory: Path) -> str:
@@ -128,7 +131,7 @@ def _once(warn: Warn) -> Tell:
 
 def _application(
     name: str, tree: Table, assembly: Assembly, lookup: Lookup, left_out: frozenset[str], renamed: Mapping[str, str]
-) -> tuple[Spec, tuple[Build, ...]]:
+) -> tuple[Spec, tuple[Build, ...], Declarations]:
     directory, problems, warn = assembly.directory, assembly.problems, assembly.warn
     entries = keys.honoured(tree, keys.TOP, problems)
     if "version" in entries:
@@ -146,7 +149,8 @@ def _application(
         resilience = problems.read(reader, gary["resilience"].value, resilience)
     everywhere = _everywhere(gary, directory, volumes, problems)
     names = Names((), networks)
-    around = Surroundings(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {})
+    declarations = read_declarations(entries, directory, assembly.variables, problems)
+    around = Surroundings(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {}, declarations)
     services, builds = _services(name, entries, left_out, tree, around, renamed, assembly.lookups)
     used = {source for service in services for source in service.same_everywhere}
     for source, place in everywhere.items():
@@ -156,7 +160,7 @@ def _application(
     special = tuple(networks[one] for one in sorted(joined & networks.keys()) if is_special(networks[one]))
     spec = Spec(name, services, resilience, special)
     check_together(spec, tree, problems)
-    return spec, in_order(builds, services, problems)
+    return spec, in_order(builds, services, problems), declarations
 
 
 def _everywhere(

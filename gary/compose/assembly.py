@@ -39,6 +39,8 @@ class Assembly:
     """Of each file that was read, by the name that errors give it."""
     lookups: dict[str, Lookup] = field(default_factory=dict)
     """The variables of the services that were included."""
+    variables: dict[str, Lookup] = field(default_factory=dict)
+    """Those with which each file was read, by the same name as ``texts``."""
     _bases: dict[tuple[Path, Lookup], Table] = field(default_factory=dict)
     _files: int = 0
 
@@ -64,6 +66,7 @@ class Assembly:
             raise Wrong(named_at or top, f"is one file too many; at most {_FILES_MAX} are read")
         if source.shown not in self.texts:
             self.texts[source.shown] = source.text(named_at)
+        self.variables[source.shown] = lookup
         found = []
         for node in parse(self.texts[source.shown], top, lookup, self.problems, self.warn, only):
             if isinstance(node, Table):

@@ -10,13 +10,14 @@ from typing import Final, TypeVar
 
 from gary.compose import keys, values
 from gary.compose.engine import ulimits
-from gary.compose.errors import Place, Problems
+from gary.compose.errors import Place, Problems, Wrong
+from gary.compose.files import Declared, reference
 from gary.compose.networks import extra_hosts
 from gary.compose.readers import host_path, is_null, named_texts, pairs, parsed, table, text, texts
 from gary.compose.service import Surroundings
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.identity import plain_name
-from gary.spec import RuntimeName, Service
+from gary.spec import FileKind, RuntimeName, Service
 from gary.spec.platforms import platform
 
 OF_SERVICE: Final = "service:"
@@ -41,6 +42,7 @@ class Build:
     """``context``, and those in ``contexts``: an absolute path, or an address. ``inline``: the Dockerfile's text.
 
     ``is_named``: the file names the image, so a registry may have it. ``is_forced``: by ``pull_policy: build``.
+    ``secrets``: each with its id in the Dockerfile.
     """
 
     service: str
@@ -54,6 +56,7 @@ class Build:
     options: tuple[Option, ...] = ()
     is_named: bool = False
     is_forced: bool = False
+    secrets: tuple[tuple[str, Declared], ...] = ()
 
     @property
     def bases(self) -> list[str]:
@@ -95,6 +98,7 @@ def read_build(service: Service, entry: Entry, default_image: str, around: Surro
         ),
         is_named=bool(service.image),
         is_forced=isinstance(policy, Text) and policy.text == "build",
+        secrets=read("secrets", lambda one: texts(one, problems, lambda item: _secret(item, around)), ()),
     )
     if build.dockerfile and build.inline:
         problems.add(entries["dockerfile_inline"].place, "does not go with dockerfile", "Remove one of the two")
@@ -128,6 +132,16 @@ def _default_image(name: str, place: Place, problems: Problems) -> str:
         if not problems.errors:  # Else it may follow from a name that is wrong.
             problems.add(place, f"would make an image called {name!r}, which no image can be", "Name it in image")
     return name.lower()
+
+
+def _secret(node: Node, around: Surroundings) -> tuple[str, Declared]:
+    name, target = reference(FileKind.SECRET, around.declarations, around.problems, node)
+    declared = around.declarations[FileKind.SECRET, name]
+    if declared.external:
+        raise Wrong(node.place, "is external, and the cluster hands no secret to a build", "Use file or environment")
+    if any(under(node, key) for key in ("uid", "gid", "mode")):
+        around.warn(node.place, "uid, gid and mode have no effect in a build; say them in RUN --mount=type=secret")
+    return target, declared
 
 
 def _context(written: str, place: Place, around: Surroundings) -> str:

@@ -22,14 +22,16 @@ _ALL_BRACES: Final = re.compile(r"[{}]")
 _VARIABLES_BRACES: Final = re.compile(r"\$\{|}")
 _PAIRED_CHARACTERS_MAX: Final = 4096
 _NESTING_MAX: Final = 32
+_MALFORMED: Final = 'has a "${" that begins no variable; write "$${" to keep it'
 
 
 class InterpolationError(Exception):
-    """``reason`` says what is wrong with the text or which variable is missing."""
+    """``reason`` says what is wrong with the text or which variable is missing. ``without_text`` quotes nothing."""
 
-    def __init__(self, reason: str) -> None:
+    def __init__(self, reason: str, without_text: str = "") -> None:
         super().__init__(reason)
         self.reason = reason
+        self.without_text = without_text or reason
 
 
 def interpolate(text: str, lookup: Lookup, unset: Callable[[str], None]) -> str:
@@ -72,12 +74,14 @@ def _replace(text: str, dollar: int, lookup: Lookup, unset: Callable[[str], None
 def _braced(inner: str, lookup: Lookup, unset: Callable[[str], None], depth: int) -> str:
     name = _NAME.match(inner)
     if name is None:
-        raise InterpolationError(f'has "${{{inner[:40]}}}", which names no variable')
+        raise InterpolationError(f'has "${{{inner[:40]}}}", which names no variable', _MALFORMED)
     if name.end() == len(inner):
         return _value(inner, lookup, unset)
     operator = _OPERATOR.match(inner, name.end())
     if operator is None:
-        raise InterpolationError(f'has "${{{inner[:40]}}}", which is no form of variable that Compose knows')
+        raise InterpolationError(
+            f'has "${{{inner[:40]}}}", which is no form of variable that Compose knows', _MALFORMED
+        )
     value = lookup(name[0])
     there = value if value is not None and (value or len(operator[0]) == 1) else None
     argument = inner[operator.end() :]

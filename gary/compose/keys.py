@@ -33,9 +33,17 @@ class Refused:
 
 Rule = Honoured | Refused
 
-_LATER_SECRETS = Refused(
-    "is not supported yet: Gary cannot keep secrets and configs apart from the spec",
-    "Mount a file that is on every node, with volumes",
+_VALUE: Final[Mapping[str, Rule]] = {
+    "file": Honoured("Read by `gary deploy`, relative to the file."),
+    "environment": Honoured("The name of a variable of `gary deploy`, or of `.env`."),
+    "content": Honoured("The value itself; variables in it are replaced. Compose takes it for configs only."),
+    "external": Honoured("The cluster has the value, under `name` or else the key, for all applications that use it."),
+    "name": Honoured("Of an external one. Else no effect: the value belongs to this application."),
+    "labels": Honoured("No effect: no engine keeps it."),
+    "template_driver": Refused("is not supported: Gary fills in no templates", "Use content, with variables"),
+}
+_SECRET_DRIVER = Refused(
+    "is not supported: it names a plug-in of Swarm's managers", "Use external, and gary secret set"
 )
 _ADDRESS = Refused(
     "is not supported: Gary chooses the addresses of containers", "Use the service's name, or a name under aliases"
@@ -76,6 +84,9 @@ MOUNT: Final = "services.*.volumes[]"
 MOUNT_BIND: Final = "services.*.volumes[].bind"
 MOUNT_TMPFS: Final = "services.*.volumes[].tmpfs"
 VOLUME: Final = "volumes.*"
+SECRET: Final = "secrets.*"
+CONFIG: Final = "configs.*"
+FILE: Final = "services.*.secrets[]"
 NETWORK: Final = "networks.*"
 NETWORK_IPAM: Final = "networks.*.ipam"
 IPAM_CONFIG: Final = "networks.*.ipam.config[]"
@@ -100,8 +111,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "The private networks, which span all nodes. Services that name none are in the one called `default`, "
             "which needs no mention."
         ),
-        "secrets": _LATER_SECRETS,
-        "configs": _LATER_SECRETS,
+        "secrets": Honoured("Values that go where the services go that use them. Containers get them from memory."),
+        "configs": Honoured("As `secrets`, but containers get them from the disk."),
         "include": Honoured(
             "Other Compose files, whose services, volumes and networks become part of this application."
         ),
@@ -135,6 +146,15 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "to one. A volume that is there with other options is not used."
         ),
         "labels": Honoured("Given to the volume when it is made."),
+    },
+    SECRET: {**_VALUE, "driver": _SECRET_DRIVER, "driver_opts": _SECRET_DRIVER},
+    CONFIG: _VALUE,
+    FILE: {
+        "source": Honoured(""),
+        "target": Honoured("Absolute, or below `/run/secrets`; for a config below `/`. Default: the name."),
+        "uid": Honoured("A number; default 0."),
+        "gid": Honoured("A number; default 0."),
+        "mode": Honoured("Default `0444`, which is `0555` for a file that is executable. It is mounted read-only."),
     },
     NETWORK: {
         "name": Honoured(
@@ -181,8 +201,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "ports": Honoured("Without a host port the engine chooses one. With one, a node runs one replica at most."),
         "expose": Honoured("As in Compose; it tells, and opens nothing."),
         "volumes": Honoured(
-            "Bind mounts, named volumes, tmpfs; short and long syntax. Named ones must be declared; the path of a "
-            "bind mount must exist on the node. Modes: `ro`, `rw`, `z`, `Z`, `nocopy` and those of propagation; "
+            "Bind mounts, named volumes, tmpfs; short and long syntax. Named ones must be declared; an absolute path "
+            "must exist on the node, and what lies at a relative one goes along. "
+            "Modes: `ro`, `rw`, `z`, `Z`, `nocopy` and those of propagation; "
             "`cached`, `delegated` and `consistent` have no effect on Linux."
         ),
         "network_mode": Honoured(
@@ -262,7 +283,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "blkio_config": Honoured(""),
         "build": Honoured("A context, or a mapping. `gary deploy` builds where it is given, and the image travels."),
         "cgroup": Honoured("`host` or `private`."),
-        "configs": _LATER_SECRETS,
+        "configs": Honoured("As `secrets`, with the same keys. Default target: `/NAME`."),
         "credential_spec": Refused("is for Windows, and Gary runs on Linux"),
         "depends_on": Honoured(
             "List or map. A replica waits for these services, wherever they run, before its first start and before an "
@@ -291,7 +312,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
             "runs a plug-in of Compose on one machine", "Run it yourself, and pass its results in environment"
         ),
         "pull_refresh_after": Honoured("No effect: `pull_policy: refresh` counts as `always`."),
-        "secrets": _LATER_SECRETS,
+        "secrets": Honoured("Short and long syntax. A changed value replaces the containers, as any update does."),
         "use_api_socket": Refused(
             "would hand out the credentials of one machine", "Mount /var/run/docker.sock with volumes"
         ),
@@ -315,7 +336,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         **dict.fromkeys(("shm_size", "target", "ulimits"), Honoured("")),
         "tags": Honoured("Further names in the engine that built."),
         "isolation": Honoured("No effect on Linux."),
-        "secrets": Refused(_LATER_SECRETS.reason, "Build with docker build --secret, and name the image in image"),
+        "secrets": Honoured("Needs buildx. `target` is the id in the Dockerfile. They stay where the build is."),
     },
     EXTENDS: {
         "service": Honoured(""),
@@ -402,7 +423,9 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "image": Refused("is not supported: images cannot be mounted", "Let a job copy the files into a volume"),
     },
     MOUNT_BIND: {
-        "create_host_path": Honoured("`true`: a missing directory is made. Default: the path must exist on the node."),
+        "create_host_path": Honoured(
+            "`true`: a missing directory is made. Default: only a relative one that is writable."
+        ),
         "selinux": Honoured(""),
         "propagation": Honoured(""),
         "recursive": Honoured("`readonly` needs Docker 25 or later."),

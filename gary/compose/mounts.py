@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Mapping
 from dataclasses import replace
@@ -101,7 +102,7 @@ def _short(written: str, place: Place, directory: Path, volumes: Mapping[str, Mo
             raise Wrong(place, f"has the mode {mode[:64]!r}; it must be one of {', '.join(_MODES)}")
     if source.startswith((".", "/", "~")):
         flags = tuple(sorted(set(modes).intersection(_BIND_MODES)))
-        return Mount(MountType.BIND, host_path(source, directory, place), target, "ro" in modes, flags=flags)
+        return replace(_bind(source, target, directory, place), read_only="ro" in modes, flags=flags)
     if written.startswith(":"):
         raise Wrong(place, "has no source before the colon")
     flags = ("nocopy",) if "nocopy" in modes else ()  # Engines label their volumes for SELinux by themselves.
@@ -156,8 +157,14 @@ def _long(node: Table, directory: Path, volumes: Mapping[str, Mount], problems: 
         return _with_options(replace(volume, target=target, read_only=read_only), options, problems)
     if not source:
         raise Wrong(node.place, "has no source, which type bind needs")
-    path = host_path(source, directory, entries["source"].value.place)
-    return Mount(type_, path, target, read_only, flags=_bind_flags(options))
+    bind = _bind(source, target, directory, entries["source"].value.place)
+    return replace(bind, read_only=read_only, flags=_bind_flags(options))
+
+
+def _bind(source: str, target: str, directory: Path, place: Place) -> Mount:
+    path = host_path(source, directory, place)
+    beside = "" if source.startswith(("/", "~")) else os.path.relpath(path, directory)
+    return Mount(MountType.BIND, path, target, beside=beside)
 
 
 def _with_options(volume: Mount, options: Mapping[str, Node], problems: Problems) -> Mount:

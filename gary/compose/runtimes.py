@@ -40,6 +40,7 @@ CONTAINER_ONLY: Final[Mapping[str, str]] = {
     "dns_search": "a process asks for names as the host does",
     "dns_opt": "a process asks for names as the host does",
     "mac_address": "a process is on the host's network",
+    **dict.fromkeys(("secrets", "configs"), "a process sees the host's own files"),
     **dict.fromkeys(("volumes_from", "gpus", "device_cgroup_rules"), "a process sees the host's own files"),
     **dict.fromkeys(("uts", "userns_mode", "cgroup"), "a process is in the host's namespaces"),
     **dict.fromkeys(("post_start", "pre_stop"), "a process has no container"),

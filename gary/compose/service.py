@@ -12,6 +12,7 @@ from gary.compose import keys, values
 from gary.compose.dotenv import read_dotenv
 from gary.compose.engine import device_requests, engine_fields
 from gary.compose.errors import Place, Problems, Wrong
+from gary.compose.files import Declarations, read_files
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_mount, read_tmpfs, table_of
 from gary.compose.networks import Names, check_network, connections
@@ -74,6 +75,7 @@ class Surroundings:
     problems: Problems
     warn: Callable[[Place, str], None]
     services: Entries
+    declarations: Declarations
 
 
 def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
@@ -102,7 +104,8 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
         **_connections(name, entries, around),
         entries=_list(gary, "entries", parsed(values.constraint), problems),
         expose=_expose(entries, problems),
-        mounts=mounts,
+        mounts=tuple(replace(one, beside="") if _is_everywhere(one, around) else one for one in mounts),
+        files=read_files(entries, around.declarations, mounts, problems),
         cap_add=_list(entries, "cap_add", parsed(values.capability), problems),
         cap_drop=_list(entries, "cap_drop", parsed(values.capability), problems),
         healthcheck=_healthcheck(entries, problems),

@@ -33,11 +33,15 @@ _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 @dataclass(frozen=True, slots=True)
 class Text:
-    """A scalar as it is written. ``null``: nothing stands there, or ``null`` unquoted."""
+    """A scalar as it is written. ``null``: nothing stands there, or ``null`` unquoted.
+
+    ``is_bare``: it has neither quotes nor variables, so YAML may take it for a number.
+    """
 
     place: Place
     text: str
     null: bool = False
+    is_bare: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +139,8 @@ class _Composer:
     file: str
     events: Iterator[Any]
     anchors: dict[str, _Raw] = field(default_factory=dict)
+    is_content: bool = False
+    """The next node is the value of ``content``. A password there may begin like a tag or an alias."""
 
     def documents(self) -> list[_Raw]:
         found: list[_Raw] = []
@@ -151,12 +157,14 @@ class _Composer:
         if isinstance(event, yaml.AliasEvent):
             target = self.anchors.get(event.anchor or "")
             if target is None:
-                raise self._wrong(event, f"there is no anchor &{event.anchor} before this alias")
+                raise self._wrong(event, f"there is no anchor &{self._shown(event.anchor)} before this alias")
             if not target.complete:
                 raise self._wrong(event, f"the alias *{event.anchor} stands inside of what it refers to")
             return target
         if event.tag not in (None, "!", *_MERGE_TAGS) and event.tag not in _TAGS:
-            raise self._wrong(event, f"has the tag {event.tag}, which means nothing here", "Leave the tag out")
+            reason = f"has the tag {self._shown(event.tag)}, which means nothing here"
+            raise self._wrong(event, reason, "Put the value in quotes" if self.is_content else "Leave the tag out")
+        self.is_content = isinstance(event, yaml.ScalarEvent) and event.value == "content"
         raw = _Raw(event.start_mark.line + 1, event.start_mark.column + 1, "", complete=False, tag=event.tag)
         if event.anchor is not None:
             self.anchors[event.anchor] = raw
@@ -176,6 +184,9 @@ class _Composer:
             if isinstance(event, end):
                 return
             yield self._node(event, depth + 1)
+
+    def _shown(self, word: str | None) -> str | None:
+        return "…" if self.is_content else word
 
     def _wrong(self, event: Any, reason: str, hint: str = "") -> Wrong:
         mark = event.start_mark
@@ -213,13 +224,16 @@ class _Resolver:
     def _text(self, raw: _Raw, text: str, place: Place) -> Text:
         if raw.plain and text in _NULLS:
             return Text(place, "", null=True)
+        is_quotable = not (place.key.startswith(("secrets.", "configs.")) and place.key.endswith(".content"))
         try:
-            value = interpolate(text, self.lookup, lambda name: self.warn(place, _unset(name)))
+            value = interpolate(
+                text, self.lookup, lambda name: self.warn(place, _unset(name, text, is_quotable=is_quotable))
+            )
         except InterpolationError as error:
-            self.problems.add(place, error.reason, spoils=True)
+            self.problems.add(place, error.reason if is_quotable else error.without_text, spoils=True)
             value = ""
         self.characters += len(value)
-        return Text(place, value)
+        return Text(place, value, is_bare=raw.plain and value == text)
 
     def _table(self, raw: _Raw, key: str, depth: int) -> Table:
         own: dict[str, Entry] = {}
@@ -266,5 +280,7 @@ class _Resolver:
             yield node
 
 
-def _unset(name: str) -> str:
+def _unset(name: str, text: str, *, is_quotable: bool) -> str:
+    if not is_quotable and "${" + name + "}" not in text:  # It may be the rest of a password.
+        return "has a $ before a word that is no variable here; both are replaced by nothing. Write $$ to keep them"
     return f"the variable {name} is not set; it is replaced by nothing"

@@ -8,6 +8,7 @@ from enum import StrEnum
 from typing import Any, Final
 
 from gary.spec.codec import fingerprint
+from gary.spec.files import File, FileKind, written
 from gary.spec.limits import REPLICAS_MAX
 from gary.spec.model import (
     Alias,
@@ -167,6 +168,7 @@ _TITLES: Final[Mapping[str, str]] = {
     "mac_address": "MAC address",
     "pull_policy": "pull policy",
 }
+_ANOTHER_WAY: Final = "the way in which files go along"
 _UNQUOTED: Final = frozenset(
     {
         "command",
@@ -188,6 +190,10 @@ def _difference(field: str, old: Any, new: Any) -> str:
     title = _TITLES.get(field, field)
     if field in _UNQUOTED or isinstance(old, bytes) or isinstance(new, bytes):
         return f"{title} {'added' if old is None else 'removed' if new is None else 'changed'}"
+    if field == "files":
+        return _files_difference(old, new)
+    if field == "mounts":
+        return _mounts_difference(old, new)
     if field == "pin":
         return _pin_difference(old, new)
     if field in ("environment", "labels", "log_options", "service_labels", "sysctls", "settings"):
@@ -199,6 +205,31 @@ def _difference(field: str, old: Any, new: Any) -> str:
     return f"{title} {_word(old)} -> {_word(new)}"
 
 
+def _files_difference(old: tuple[File, ...], new: tuple[File, ...]) -> str:
+    def by_name(files: tuple[File, ...], kind: FileKind) -> dict[str, list[object]]:
+        found: dict[str, list[object]] = {}
+        for one in files:
+            if one.kind is kind:
+                found.setdefault(one.name, []).append((replace(one, payload=None), _digest(one)))
+        return found
+
+    marked = {kind: _names_difference(by_name(old, kind), by_name(new, kind)) for kind in FileKind}
+    return "; ".join(f"{kind}s {names}" for kind, names in marked.items() if names) or _ANOTHER_WAY
+
+
+def _mounts_difference(old: tuple[Mount, ...], new: tuple[Mount, ...]) -> str:
+    before, after = (tuple(replace(one, beside="", payload=None) for one in mounts) for mounts in (old, new))
+    parts = [f"volumes {_items_difference(before, after)}"] if before != after else []
+    had, has = ({written(one.beside): _digest(one) for one in mounts if one.payload} for mounts in (old, new))
+    if had != has:
+        parts.append(f"files {_names_difference(had, has)}")
+    return "; ".join(parts) or _ANOTHER_WAY
+
+
+def _digest(one: File | Mount) -> str:
+    return one.payload.digest if one.payload else ""
+
+
 def _pin_difference(old: Pin | None, new: Pin | None) -> str:
     if new is None:
         return "image no longer pinned"
@@ -207,7 +238,7 @@ def _pin_difference(old: Pin | None, new: Pin | None) -> str:
     return f"pinned image {old.identity} -> {new.identity}"
 
 
-def _names_difference(old: Mapping[str, str], new: Mapping[str, str]) -> str:
+def _names_difference(old: Mapping[str, object], new: Mapping[str, object]) -> str:
     changed = (name for name in old if name in new and old[name] != new[name])
     return _marked(added=new.keys() - old.keys(), removed=old.keys() - new.keys(), changed=changed)
 

@@ -49,3 +49,8 @@ class File:
     payload: Payload | None = None
     external: str = ""
     version: str = ""
+
+
+def written(beside: str) -> str:
+    """A mount's ``beside`` as people write it: ``./data``."""
+    return beside if beside.partition("/")[0] in (".", "..") else f"./{beside}"

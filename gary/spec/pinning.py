@@ -58,7 +58,7 @@ def with_followers(spec: Spec, names: Collection[str]) -> set[str]:
     new = set(names)
     while new:
         found |= new
-        followed = {fingerprint(_as_in_its_file(service)) for service in spec.services if service.name in new}
+        followed = {fingerprint(as_in_its_file(service)) for service in spec.services if service.name in new}
         new = {service.name for service in spec.services if followed.intersection(service.replaced_with)} - found
     return found
 
@@ -81,7 +81,8 @@ def _asked_for(service: Service) -> tuple[str, ...]:
     return service.image, service.platform, service.runtime
 
 
-def _as_in_its_file(service: Service) -> Service:
+def as_in_its_file(service: Service) -> Service:
+    """Without pins and restarts: its followers know it by the fingerprint of this."""
     labels = tuple(label for label in service.labels if label[0] != LABEL)
     followed = tuple(_of_its_file(service.replaced_with))
     return replace(service, labels=labels, pin=None, edition="", replaced_with=followed)

@@ -1,0 +1,140 @@
+"""``secrets`` and ``configs``: where their values come from, and how services see them. No file is opened here."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from gary.compose import keys, values
+from gary.compose.errors import Place, Problems, Wrong
+from gary.compose.interpolation import Lookup
+from gary.compose.mounts import table_of
+from gary.compose.readers import host_path, is_null, parsed, table, text, texts
+from gary.compose.tree import Entry, Node, Table, Text, under
+from gary.spec import File, FileKind, Mount
+from gary.spec.limits import FILE_MODE_MAX, FILE_NAME, FILE_NAME_RULE, OWNER_MAX
+
+_DIRECTORIES: Final = {FileKind.SECRET: "/run/secrets", FileKind.CONFIG: "/"}
+_SOURCES: Final = ("file", "environment", "content")
+
+
+@dataclass(frozen=True, slots=True)
+class Declared:
+    """Where a value comes from: the file at ``path``, a ``variable``, the cluster (``external``), or else the text.
+
+    ``value``: the text, or what the variable holds; None if that is not set.
+    """
+
+    place: Place
+    path: str = ""
+    variable: str = ""
+    external: str = ""
+    value: str | None = field(default=None, repr=False)
+
+
+Declarations = Mapping[tuple[FileKind, str], Declared]
+
+
+def read_declarations(
+    top: Mapping[str, Entry], directory: Path, lookups: Mapping[str, Lookup], problems: Problems
+) -> Declarations:
+    """Those at the top of a file. ``lookups``: the variables of each file that was read."""
+    found = {}
+    for kind in FileKind:
+        section = top.get(f"{kind}s")
+        if section is None or is_null(section.value):
+            continue
+        read = partial(_declared, kind, directory, lookups, problems)
+        for name, entry in problems.read(table, section.value, Table(section.place, {})).entries.items():
+            found[kind, name] = problems.read(partial(read, name), entry, Declared(entry.place))
+    return found
+
+
+def _declared(
+    kind: FileKind, directory: Path, lookups: Mapping[str, Lookup], problems: Problems, name: str, entry: Entry
+) -> Declared:
+    _name(Text(entry.place, name))
+    scope = keys.SECRET if kind is FileKind.SECRET else keys.CONFIG
+    entries = table_of(entry.value, scope, problems)
+    given = [key for key in _SOURCES if key in entries]
+    if given[1:]:
+        raise Wrong(entries[given[1]].place, f"does not go with {given[0]}", "Remove one of the two")
+    external = under(entry.value, "external")
+    if external is not None and (isinstance(external, Table) or parsed(values.flag)(external)):
+        own = under(external, "name") or under(entry.value, "name")
+        return Declared(entry.place, external=_name(own) if own else name)
+    if not given:
+        raise Wrong(entry.place, "does not say where its value is", f"Add {', '.join(_SOURCES)} or external")
+    node = entries[given[0]].value
+    if "content" in given:
+        return Declared(node.place, value=text(node))
+    if not text(node):
+        raise Wrong(node.place, "is empty", "Name the file" if "file" in given else "Name the variable")
+    if "file" in given:
+        return Declared(node.place, path=host_path(text(node), directory, node.place))
+    return Declared(node.place, variable=text(node), value=lookups[node.place.file](text(node)))
+
+
+def _name(node: Node) -> str:
+    if not FILE_NAME.fullmatch(text(node)):
+        raise Wrong(node.place, f"must be {FILE_NAME_RULE}", "Rename it")
+    return text(node)
+
+
+def read_files(
+    entries: Mapping[str, Entry], declarations: Declarations, mounts: Sequence[Mount], problems: Problems
+) -> tuple[File, ...]:
+    """Those of one service. As in Compose a target goes to a mount, else to the last secret, else to a config."""
+
+    def written() -> Iterator[File]:
+        for kind in (FileKind.CONFIG, FileKind.SECRET):
+            if f"{kind}s" in entries:
+                each = partial(texts, problems=problems, read=partial(_file, kind, declarations, problems))
+                yield from problems.read(each, entries[f"{kind}s"].value, ())
+
+    found = {file.target: file for file in written()}
+    return tuple(found[target] for target in sorted(found.keys() - {posixpath.normpath(one.target) for one in mounts}))
+
+
+def reference(kind: FileKind, declarations: Declarations, problems: Problems, node: Node) -> tuple[str, str]:
+    """The name that an item of ``secrets`` or ``configs`` refers to, and its target as written. Raises ``Wrong``."""
+    options = (
+        keys.honoured(node, keys.FILE, problems) if isinstance(node, Table) else {"source": Entry(node.place, node)}
+    )
+    if "source" not in options:
+        raise Wrong(node.place, "has no source", f"Add source, with the name of a {kind}")
+    name = text(options["source"].value)
+    if (kind, name) not in declarations:
+        # It is not quoted: people write NAME=VALUE here, as under environment.
+        known = ", ".join(one for its_kind, one in declarations if its_kind is kind)[:200]
+        hint = f"Add it under {kind}s at the top of the file" + (f", which has {known}" if known else "")
+        raise Wrong(options["source"].value.place, f"refers to a {kind} that the file does not declare", hint)
+    return name, (text(options["target"].value) if "target" in options else "") or name
+
+
+def _file(kind: FileKind, declarations: Declarations, problems: Problems, node: Node) -> File:
+    name, target = reference(kind, declarations, problems, node)
+    target = "/" + posixpath.normpath(posixpath.join(_DIRECTORIES[kind], target)).lstrip("/")
+    if target in _DIRECTORIES.values():
+        raise Wrong(node.place, f"has the target {target}, which is a directory", "Name a file in it")
+    owner = parsed(lambda written: values.integer(written or "0", 0, OWNER_MAX))
+    uid, gid = (problems.read(owner, one, 0) if (one := under(node, key)) else 0 for key in ("uid", "gid"))
+    file = File(kind, name, target, uid, gid, external=declarations[kind, name].external)
+    mode = under(node, "mode")
+    return file if mode is None else replace(file, mode=_mode(mode))
+
+
+def _mode(node: Node) -> int:
+    """Compose reads a text as octal, and a number as YAML does. Of one like 644 only octal makes sense."""
+    written = text(node)
+    assert isinstance(node, Text)
+    if node.is_bare and re.fullmatch(r"[1-9][0-9]{0,2}", written) and int(written) <= FILE_MODE_MAX:
+        return int(written)
+    if not re.fullmatch(r"(?:0o?)?0?[0-7]{1,3}", written):
+        raise Wrong(node.place, f"is {written[:64]!r}; it must be permissions from 0000 to 0777, such as 0440")
+    return int(written, 8)
