@@ -1,0 +1,86 @@
+"""What containers mount on one virtual host. A file has no bytes, but their digest."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Final, NamedTuple
+
+from gary.content.base import Blob
+from gary.core.content.questions import LayDown
+from gary.identity import DeploymentId
+from gary.spec import FileKind, Mount, MountType, Payload
+from gary.spec.data import EMPTY, UNKNOWN, is_seeded, lies_in
+from simulations.content.holdings import Holdings
+from simulations.content.images import ContentFailed
+
+IN_MEMORY: Final = "/run/gary-secrets"
+ON_DISK: Final = "/var/lib/gary/files"
+
+
+class Laid(NamedTuple):
+    deployment: DeploymentId
+    fingerprint: str
+    digest: str
+
+
+@dataclass(eq=False)
+class Files:
+    """By path: what Gary has ``laid`` down, and the imprints of what services write, which are the host's ``own``.
+
+    ``mounted``: by container, what it was made with.
+    """
+
+    laid: dict[str, Laid] = field(default_factory=dict)
+    own: dict[str, str] = field(default_factory=dict)
+    mounted: dict[str, tuple[Mount, ...]] = field(default_factory=dict)
+
+    def lay_down(self, question: LayDown, holdings: Holdings, *, has_room: bool) -> tuple[Mount, ...]:
+        """Raises ``ContentFailed``."""
+        id, service = question.deployment, question.service
+
+        def copy(payload: Payload | None, to: str) -> None:
+            if payload and payload.data is None and not holdings.has(id, Blob(payload.digest, payload.size_bytes)):
+                raise ContentFailed(f"what belongs at {to} is not in the store")
+            if not has_room and not lies_in(to, IN_MEMORY):
+                raise ContentFailed("no space left on device")
+
+        def lay(payload: Payload | None, root: str, target: str) -> str:
+            path = f"{root}/{id}/{question.fingerprint}{target}"
+            if path not in self.laid:
+                if payload is None:
+                    raise ContentFailed(f"there is no value for {target}")
+                copy(payload, path)
+                self.laid[path] = Laid(id, question.fingerprint, payload.digest)
+            return path
+
+        mounts = []
+        for mount in service.mounts:
+            if is_seeded(service, mount) and self._takes_seed(mount, question.seedable):
+                copy(mount.payload, mount.source)
+                self.own[mount.source] = mount.imprint or EMPTY
+            source = lay(mount.payload, ON_DISK, mount.target) if mount.read_only and mount.payload else mount.source
+            mounts.append(replace(mount, source=source, beside="", payload=None, imprint="", replaces=()))
+        for file in service.files:
+            source = lay(file.payload, IN_MEMORY if file.kind is FileKind.SECRET else ON_DISK, file.target)
+            mounts.append(Mount(MountType.BIND, source, file.target, read_only=True))
+        return tuple(mounts)
+
+    def _takes_seed(self, mount: Mount, seedable: Collection[str]) -> bool:
+        if mount.source in self.own:
+            return mount.imprint != self.own[mount.source] and self.own[mount.source] in mount.replaces
+        if mount.source not in seedable or (mount.payload is None and mount.imprint == UNKNOWN):
+            raise ContentFailed(f"{mount.source} is missing on this host")
+        return True
+
+    def keep(self, needed: Mapping[DeploymentId, Collection[str] | None]) -> None:
+        """Remove what was laid down for other fingerprints."""
+        self.laid = {
+            path: one
+            for path, one in self.laid.items()
+            if (fingerprints := needed.get(one.deployment, ())) is None or one.fingerprint in fingerprints
+        }
+
+    def lose(self, root: str) -> None:
+        """``IN_MEMORY`` goes with the power, ``ON_DISK`` with the state directory."""
+        self.laid = {path: one for path, one in self.laid.items() if not lies_in(path, root)}
