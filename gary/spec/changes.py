@@ -218,12 +218,16 @@ def _files_difference(old: tuple[File, ...], new: tuple[File, ...]) -> str:
 
 
 def _mounts_difference(old: tuple[Mount, ...], new: tuple[Mount, ...]) -> str:
-    before, after = (tuple(replace(one, beside="", payload=None) for one in mounts) for mounts in (old, new))
+    before, after = (tuple(one.of_the_host() for one in mounts) for mounts in (old, new))
     parts = [f"volumes {_items_difference(before, after)}"] if before != after else []
-    had, has = ({written(one.beside): _digest(one) for one in mounts if one.payload} for mounts in (old, new))
+    had, has = _laid_down(old), _laid_down(new)
     if had != has:
         parts.append(f"files {_names_difference(had, has)}")
     return "; ".join(parts) or _ANOTHER_WAY
+
+
+def _laid_down(mounts: tuple[Mount, ...]) -> dict[str, object]:
+    return {written(one.beside): _digest(one) if one.read_only else one.replaces for one in mounts if one.beside}
 
 
 def _digest(one: File | Mount) -> str:

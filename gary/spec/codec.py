@@ -201,7 +201,7 @@ def _as_mounted(service: Service) -> Service:
     mounts = (
         replace(one, beside="", source="/", payload=named(one.payload))
         if one.read_only and one.payload
-        else replace(one, beside="", payload=None)
+        else replace(one, beside="", payload=None, imprint="")
         for one in service.mounts
     )
     files = (replace(one, payload=None if one.version else named(one.payload)) for one in service.files)
@@ -437,6 +437,8 @@ _MOUNT_KEYS = Record(
         "options": pairs(_FILLED, _WORD),
         "labels": pairs(_FILLED, _LONG),
         "beside": _WORD,
+        "imprint": _WORD,
+        "replaces": list_of(_WORD),
         "payload": _payload,
     },
     required=("type", "target"),
@@ -447,7 +449,7 @@ def _mount(value: object, path: str) -> Mount:
     mount = Mount(**{"source": "", **_MOUNT_KEYS(value, path)})
     if mount.type is MountType.BIND and not mount.source.startswith("/"):
         raise SpecError(f"{path}.source", "must be an absolute path of the host")
-    if mount.type is not MountType.BIND and (mount.beside or mount.payload):
+    if mount.type is not MountType.BIND and mount != mount.of_the_host():
         raise SpecError(path, "is no bind mount, so nothing goes along with it")
     return mount
 

@@ -90,7 +90,7 @@ def within(spec: Spec, format: int) -> Spec:
         replace(
             one,
             pull_policy=PullPolicy.UNSAID if one.pull_policy is PullPolicy.MISSING else one.pull_policy,
-            mounts=tuple(replace(mount, beside="", payload=None) for mount in one.mounts),
+            mounts=tuple(mount.of_the_host() for mount in one.mounts),
         )
         for one in spec.services
     )
@@ -105,7 +105,7 @@ def _later_parts(service: Service) -> Iterator[str]:
     if any(port.host_range for port in (*service.ports, *service.expose)):
         yield "ports"
     if any(
-        one.flags or one.subpath or one.driver or one.options or one.labels or one.beside or one.payload
+        one.flags or one.subpath or one.driver or one.options or one.labels or one != one.of_the_host()
         for one in service.mounts
     ):
         yield "volumes"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from gary.spec.files import File, Payload
@@ -94,7 +94,8 @@ class Mount:
     ``beside``: of a bind mount that is written relative to the Compose file, its path from the project's directory, as
     ``conf/nginx.conf``, ``../shared`` or ``.``. ``payload``: a tar of what lies there. Its first entry, a file or a
     directory, is called ``.``; the others ``a``, ``a/b``, parents first. They are files, directories and symbolic
-    links. If the mount is writable it is a seed: what a home begins with.
+    links. If the mount is writable it is a seed: what a home begins with. ``imprint``: what the user's copy of a
+    writable path held. ``replaces``: the imprints of a writable file's former versions, which this one replaces.
     """
 
     type: MountType
@@ -110,6 +111,12 @@ class Mount:
     labels: tuple[tuple[str, str], ...] = ()
     beside: str = ""
     payload: Payload | None = None
+    imprint: str = field(default="", repr=False)
+    replaces: tuple[str, ...] = field(default=(), repr=False)
+
+    def of_the_host(self) -> Mount:
+        """The same mount with nothing that goes along."""
+        return replace(self, beside="", payload=None, imprint="", replaces=())
 
     @property
     def is_external(self) -> bool:
