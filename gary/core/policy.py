@@ -93,7 +93,7 @@ def _is_within(path: str, directory: str) -> bool:
 def _host_path(mount: Mount) -> str:
     """Empty: none. The engine's own driver gives a volume's options to mount(2), so a volume can be any path."""
     if mount.type is MountType.BIND:
-        return mount.source
+        return "" if mount.read_only and mount.payload else mount.source  # What goes along lies in Gary's directory.
     options = dict(mount.options)
     if mount.driver not in ("", "local") or not options.keys() & {"type", "device", "o"}:
         return ""

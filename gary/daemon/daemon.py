@@ -52,6 +52,7 @@ from gary.core.questions import ShowCredentials
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.standing import Standing, found, founding_writes
 from gary.daemon.content import ContentQuestion, HostContent
+from gary.daemon.files import Files, FilesQuestion
 from gary.daemon.host_access import check_links, has_gpus, policy_of
 from gary.daemon.logs import configure_logging
 from gary.daemon.notary import Notary
@@ -104,6 +105,7 @@ class Daemon:
         self._agent: Agent | None = None
         self._policy = policy_of(config)
         self._runtimes: dict[str, ContainerRuntime] = {}
+        self._files = Files(config, self._runtimes, self._policy)
         self._disk = ThreadPoolExecutor(1, thread_name_prefix="disk")
         self._writes: list[Persist] = []
         self._is_writing = False
@@ -420,6 +422,8 @@ class Daemon:
             self._content.credentials = effect.question.credentials
         if isinstance(effect.question, ContentQuestion):
             answer = await self._content.answer(effect.question)
+        elif isinstance(effect.question, FilesQuestion):
+            answer = await self._files.answer(effect.question)
         else:
             answer = await self._world.answer(effect.question)
         assert self._agent is not None
@@ -432,7 +436,7 @@ class Daemon:
         self._under_way[effect.runtime] += 1
         try:
             if self._policy.declines and not isinstance(effect, StopContainer):
-                await asyncio.to_thread(check_links, self._policy, effect.request.service)
+                await asyncio.to_thread(check_links, self._policy, effect.request.service, self._files.places)
             match effect:
                 case CreateContainer(request=request):
                     container = await runtime.create(request)

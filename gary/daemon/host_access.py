@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from gary.config import AgentConfig
 from gary.core.policy import Access, HostUse, Policy, host_paths, normalised
+from gary.files.places import Places
 from gary.runtime.errors import StartRefused
 from gary.spec import Service
 
@@ -33,11 +34,16 @@ def has_gpus(config: AgentConfig) -> bool | None:
     return True if config.gpus is None and is_local and shutil.which(_GPU_HOOK) else config.gpus
 
 
-def check_links(policy: Policy, service: Service) -> None:
-    """Raises ``StartRefused`` if a mount of ``service`` leads to what ``policy`` declines."""
+def check_links(policy: Policy, service: Service, own: Places | None = None) -> None:
+    """Raises ``StartRefused`` if a mount of ``service`` leads to what ``policy`` declines.
+
+    What lies in ``own`` does not count, unless a link leads there or away.
+    """
     resolved = replace(policy, bind_dirs=tuple(map(os.path.realpath, policy.bind_dirs)))
     for path in host_paths(service):
         # After a link, ".." means another thing to the kernel than to an engine that tidies the path first.
         targets = (os.path.realpath(path), os.path.realpath(normalised(path)))
+        if own is not None and targets == (path, path) and own.holds(path):
+            continue
         if reason := resolved.objection(HostUse(paths=targets)):
             raise StartRefused(f"{reason}: {path} leads there")

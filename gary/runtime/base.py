@@ -21,6 +21,7 @@ from gary.runtime.errors import UnknownRuntime
 from gary.spec import Mount, Service
 
 ENTRY_POINT_GROUP = "gary.runtimes"
+NO_FILES = "its engine is on another machine, where secrets and configs cannot be laid down; run the agent there"
 
 
 class ContainerState(StrEnum):
@@ -189,7 +190,7 @@ class Capacity:
     """What the host can give: ``cpus`` (logical), ``memory_bytes``, ``architecture`` (``x86_64``, ``aarch64``).
 
     What its engine says of itself: ``os`` (``linux``), ``labels``, and ``runtimes`` (such as ``runc``), both sorted.
-    Empty: it is not known.
+    Empty: it is not known. ``is_remote``: the engine is known not to see the agent's files.
     """
 
     cpus: float
@@ -199,6 +200,7 @@ class Capacity:
     os: str = ""
     labels: tuple[tuple[str, str], ...] = ()
     runtimes: tuple[str, ...] = ()
+    is_remote: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -318,6 +320,14 @@ class ProgramRuntime(Protocol):
 
         It asks no engine, answers at once, and leaves out what it does not know. It raises nothing.
         """
+
+
+@runtime_checkable
+class PathRuntime(Protocol):
+    """What a runtime may have in addition, if its engine may not see the agent's files. Ask with ``isinstance``."""
+
+    async def sees(self, path: str) -> bool:
+        """Whether a container could mount this file, which the agent has just made. Raises ``EngineUnavailable``."""
 
 
 RuntimeFactory = Callable[[str], ContainerRuntime]

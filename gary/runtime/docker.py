@@ -24,7 +24,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, supp
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, TypeVar
-from urllib.parse import parse_qsl, quote
+from urllib.parse import parse_qsl, quote, urlsplit
 
 import aiodocker
 import aiohttp
@@ -84,6 +84,7 @@ LINE_BYTES_MAX: Final = 1 << 20
 START_ATTEMPTS: Final = 5
 """Creating, and once more after a pull, after a container of the same name has gone or has been replaced."""
 
+_LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 _NO_CONNECTION: Final = 900
 """The status that aiodocker gives an error when there was no answer to have a status."""
 
@@ -147,9 +148,28 @@ class DockerRuntime:
                     os=str(info.get("OSType") or ""),
                     labels=tuple(sorted(str(label).partition("=")[::2] for label in info.get("Labels") or ())),
                     runtimes=tuple(sorted(info.get("Runtimes") or ())),
+                    is_remote=self._is_remote,
                 )
         except DockerError as error:
             raise EngineUnavailable(self.name, error.message) from error
+
+    @property
+    def _is_remote(self) -> bool:
+        return not self._url.startswith("unix:") and urlsplit(self._url).hostname not in _LOOPBACK
+
+    async def sees(self, path: str) -> bool:
+        if self._is_remote:
+            return False
+        try:
+            async with self._engine(REQUEST_S_MAX) as docker:
+                if self._is_podman:
+                    return await self._podman_has(docker, path)
+                await docker._query_json("containers/create", "POST", data=docker_mounts.probe("scratch", path))
+        except DockerError as error:
+            if error.status >= 500:
+                raise EngineUnavailable(self.name, error.message) from error
+            return path not in error.message
+        return True
 
     async def containers(self, node: str | None) -> Sequence[Container]:
         label = api.LABEL_DEPLOYMENT if node is None else f"{api.LABEL_NODE}={node}"
@@ -364,14 +384,17 @@ class DockerRuntime:
         makes a volume of a path only if that is there. Nobody mounts this volume, and it goes at once.
         """
         for path in sorted({mount.source for mount in service.mounts if docker_mounts.needs_path(mount)}):
-            probe = {"Driver": "local", "DriverOpts": {"type": "bind", "device": path}}
-            try:
-                made = await docker._query_json("volumes/create", "POST", data=probe)
-            except DockerError as error:
-                if api.says_path_missing(error.message):
-                    raise StartRefused(f"bind source path does not exist: {path}") from error
-            else:
-                await self._delete_volume(docker, made["Name"])
+            if not await self._podman_has(docker, path):
+                raise StartRefused(f"bind source path does not exist: {path}")
+
+    async def _podman_has(self, docker: aiodocker.Docker, path: str) -> bool:
+        probe = {"Driver": "local", "DriverOpts": {"type": "bind", "device": path}}
+        try:
+            made = await docker._query_json("volumes/create", "POST", data=probe)
+        except DockerError as error:
+            return not api.says_path_missing(error.message)
+        await self._delete_volume(docker, made["Name"])
+        return True
 
     async def _check_binds(self, docker: aiodocker.Docker, service: Service) -> None:
         """Refuse a path that is missing where Docker, too, would make it."""

@@ -97,6 +97,7 @@ def unhonourable(service: Service) -> list[str]:
     bad_variables = [name for name, _ in service.environment if not _is_variable(name)]
     found = {
         "volumes": bool(service.mounts),
+        **{f"{file.kind}s": True for file in service.files},
         "network_mode: none": service.network_mode == "none",
         "init": service.init,
         "read_only": service.read_only,

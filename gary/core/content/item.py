@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from gary.content.base import Content, Image, Source
 from gary.core.content.fellows import Fellows, Holding
-from gary.core.content.needs import in_words, key_of
+from gary.core.content.needs import key_of
 from gary.core.content.node import SuppliedNode
 from gary.core.content.questions import Fetch, Find, Presence, Pull
 from gary.core.content.search import NOBODY_HAS_IT, Search
@@ -58,8 +58,9 @@ class _Effort:
 class Item:
     """``presence``: as it was at ``seen_at_s``; None: nobody has looked yet."""
 
-    def __init__(self, here: SuppliedNode, deployment: Deployment, content: Content) -> None:
+    def __init__(self, here: SuppliedNode, deployment: Deployment, content: Content, in_words: str) -> None:
         self.content = content
+        self.in_words = in_words
         self.presence: Presence | None = None
         self.seen_at_s = -math.inf
         self._node = here
@@ -112,9 +113,9 @@ class Item:
         if self.presence is None or self.is_usable:
             return None
         if not self.trouble:
-            return Lack(f"it waits for {in_words(self.content)}")
+            return Lack(f"it waits for {self.in_words}")
         is_local = self._effort.reason != NOBODY_HAS_IT
-        return Lack(f"cannot get {in_words(self.content)}: {self.trouble}", is_in_vain=True, is_local=is_local)
+        return Lack(f"cannot get {self.in_words}: {self.trouble}", is_in_vain=True, is_local=is_local)
 
     def look(self, then: Callable[[], None] | None = None) -> None:
         """Find out whether it is here. Without ``then`` the deployment is evaluated."""
@@ -220,7 +221,7 @@ class Item:
         if not reason or not self._is_missing:
             return
         if reason not in (effort.reason, NOBODY_HAS_IT):
-            words = f"{in_words(self.content)} did not come: {reason}; it will be tried again"
+            words = f"{self.in_words} did not come: {reason}; it will be tried again"
             self._node.events.tell("image", words, deployment=self._deployment.name)
         effort.reason = reason
         if not self._is_pulling and not self._pull():

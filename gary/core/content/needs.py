@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
 from itertools import islice
 
@@ -12,7 +12,7 @@ from gary.core.deployments.assignment import is_dispensable, resilience, staying
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import Stage, State
 from gary.identity import NodeId, rendezvous
-from gary.spec import Service, Spec
+from gary.spec import Payload, Service, Spec
 from gary.spec.pins import Origin, Pin, Variant
 
 GUARDIANS_MIN = 8
@@ -30,6 +30,14 @@ class Parcel:
     def keys(self) -> tuple[str, ...]:
         return tuple(map(key_of, self.contents))
 
+    @property
+    def is_image(self) -> bool:
+        return not any(isinstance(content, Blob) for content in self.contents)
+
+    @property
+    def in_words(self) -> str:
+        return f"the image {self.name}" if self.is_image else self.name
+
 
 def key_of(content: Content) -> str:
     """By what members name it to each other."""
@@ -39,17 +47,23 @@ def key_of(content: Content) -> str:
     return id or f"{content.pin.digest}/{content.platform}"
 
 
-def in_words(content: Content) -> str:
-    return f"the image {content.name}" if isinstance(content, Image) else f"the content {content.digest[:19]}"
+def blobs_of(service: Service, seedable: Collection[str] | None = None) -> dict[Blob, str]:
+    """Its payloads that are not in the spec, with their names. Of seeds only those for ``seedable``; None: all."""
+    mounts = (one for one in service.mounts if one.read_only or seedable is None or one.source in seedable)
+    named: list[tuple[Payload | None, str]] = [(one.payload, f"the {one.kind} {one.name}") for one in service.files]
+    named += [(one.payload, f"the path {one.beside or one.source}") for one in mounts]
+    return {Blob(one.digest, one.size_bytes): name for one, name in named if one is not None and one.data is None}
 
 
 def parcels_of(spec: Spec) -> tuple[Parcel, ...]:
     """All that travels with ``spec``."""
     pinned = dict.fromkeys((service.image, service.pin) for service in spec.services if service.pin is not None)
-    return tuple(
+    images = (
         Parcel(name, pin.origin, tuple(Image(name, pin, variant.platform) for variant in pin.variants))
         for name, pin in pinned
     )
+    blobs = {blob: name for service in spec.services for blob, name in blobs_of(service).items()}
+    return (*images, *(Parcel(name, Origin.LOCAL, (blob,)) for blob, name in blobs.items()))
 
 
 def contents_of(spec: Spec) -> tuple[Content, ...]:
@@ -69,7 +83,7 @@ def variant_for(pin: Pin, platform: str, abilities: Abilities) -> Variant | None
 
 
 def needed_to_run(service: Service, abilities: Abilities) -> tuple[Content, ...]:
-    """What has to be on a host before a container of ``service`` is created there."""
+    """The image that has to be on a host before a container of ``service`` is created there."""
     if service.pin is None or (variant := variant_for(service.pin, service.platform, abilities)) is None:
         return ()
     return (Image(service.image, service.pin, variant.platform),)

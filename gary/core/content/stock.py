@@ -5,11 +5,12 @@ from __future__ import annotations
 from gary.content.base import Content, Image
 from gary.core.content.copies import Copies
 from gary.core.content.item import Item, Want
-from gary.core.content.needs import Parcel, contents_in, key_of, needed_to_run, retained, services_to_run
+from gary.core.content.needs import Parcel, blobs_of, contents_in, key_of, needed_to_run, retained, services_to_run
 from gary.core.content.node import SuppliedNode
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.seeds import seedable
 from gary.core.deployments.state import State
-from gary.identity import NodeId
+from gary.identity import NodeId, service_of
 from gary.spec import PullPolicy, RuntimeName, Service
 from gary.spec.pins import Origin
 
@@ -41,13 +42,13 @@ class Stock:
         if state is before:
             return
         self._state, self._parcels = state, self._parcels if state.is_removed else retained(state)
-        contents = {key_of(content): content for content in reversed(self.contents)}
+        contents = {key_of(one): (one, p.in_words) for p in reversed(self._parcels) for one in reversed(p.contents)}
         for key in [key for key in self.items if key not in contents]:
             self.items.pop(key).want(None)
-        for key, content in contents.items():
+        for key, (content, in_words) in contents.items():
             if key not in self.items:
-                self.items[key] = Item(self._node, self._deployment, content)
-            self.items[key].content = content
+                self.items[key] = Item(self._node, self._deployment, content, in_words)
+            self.items[key].content, self.items[key].in_words = content, in_words
         if state.effective != before.effective:
             self._copies.count_anew()
             for item in self.items.values():
@@ -56,13 +57,22 @@ class Stock:
                     item.look()
 
     def needed_for(self, service: Service) -> list[Item]:
-        """Nothing while the engine does not answer, and nothing for a runtime that sees to its images itself."""
+        """Nothing while the engine does not answer, and no image for a runtime that sees to its images itself."""
         engines = self._node.engines
-        is_docker = bool(self.items) and engines.runtime_for(service) == RuntimeName.DOCKER
-        if not is_docker or engines.away_since(RuntimeName.DOCKER) is not None:
+        if not self.items or engines.away_since(runtime := engines.runtime_for(service)) is not None:
             return []
-        keys = map(key_of, needed_to_run(service, self._node.advertising.abilities()))
-        return [self.items[key] for key in keys if key in self.items]
+        needed: list[Content] = [*blobs_of(service, self._seedable(service))]
+        if runtime == RuntimeName.DOCKER:
+            needed += needed_to_run(service, self._node.advertising.abilities())
+        return [self.items[key] for key in map(key_of, needed) if key in self.items]
+
+    def _seedable(self, service: Service) -> set[str]:
+        """A home does not wait for a seed that it has no use for."""
+        if all(mount.read_only or mount.payload is None for mount in service.mounts):
+            return set()
+        state, node = self._state, self._node.node
+        slots = (promise.slot for promise in state.promises_of(node) if service_of(promise.slot) == service.name)
+        return {source for slot in slots for source in seedable(state, node, slot, service)}
 
     def consider(self) -> None:
         """Have come what is missing."""

@@ -6,6 +6,7 @@ import math
 from collections.abc import Iterable
 
 from gary.content.base import Content
+from gary.core.content.laying import Laying
 from gary.core.content.needs import is_all_known
 from gary.core.content.node import SuppliedNode
 from gary.core.content.questions import Keep
@@ -13,6 +14,7 @@ from gary.core.content.staging import Staging
 from gary.core.content.stock import Stock
 from gary.core.deployments.node import Lack
 from gary.identity import DeploymentId
+from gary.runtime.base import StartRequest
 from gary.spec import Service
 
 FRESH_S = 1.0
@@ -32,6 +34,7 @@ class Supply:
         self._stocks: dict[DeploymentId, Stock] = {}
         self._touched: dict[DeploymentId, None] = {}
         self._staged = Staging(here, self._staging_changed)
+        self._laying = Laying(here)
         self._kept: Needed = {}
         self._sweep_at_s = math.inf
         self._lost: list[DeploymentId] = []
@@ -53,6 +56,7 @@ class Supply:
             self._staged.forget(deployment)
         self._lost = []
         self._keep(is_sweep=True)
+        self._laying.consider((), is_sweep=False)
 
     def stock(self, deployment: DeploymentId) -> Stock:
         """Of a deployment that is held here."""
@@ -95,6 +99,9 @@ class Supply:
             return False
         return True
 
+    def launch(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> None:
+        self._laying.launch(runtime, request, only_creates=only_creates)
+
     def hand_over(self, deployment: DeploymentId) -> bool:
         is_deploying = not self._node.advertising.is_draining and self._staged.is_under_way(deployment)
         return not is_deploying and self.stock(deployment).hand_over()
@@ -112,6 +119,7 @@ class Supply:
         if not self._touched and not is_sweep:
             return
         stocks = [self.stock(id) for id in self._touched if id in self._node.deployments]
+        self._laying.consider(self._touched, is_sweep=is_sweep)
         self._touched.clear()
         if is_sweep or self._kept or any(stock.items for stock in stocks):
             self._keep(is_sweep=is_sweep)

@@ -566,7 +566,7 @@ class Keeper:
         )
         if isinstance(due, Start) and self._node.supply.check(self._id, service):
             self._busy.add(slot)
-            self._node.engines.start_container(runtime, self._request(state, slot, service, state.effective))
+            self._node.supply.launch(runtime, self._request(state, slot, service, state.effective))
         elif isinstance(due, Stop):
             self._perform(state, due)
 
@@ -629,7 +629,7 @@ class Keeper:
             return
         assert state.effective is not None
         self._successors.creating.add(slot)
-        self._node.engines.create_container(runtime, self._request(state, slot, service, state.effective))
+        self._node.supply.launch(runtime, self._request(state, slot, service, state.effective), only_creates=True)
 
     def _has_to_state_home(self, state: State, slot: Slot, durable_homes: frozenset[Slot]) -> bool:
         """Whether this node has to say first that the slot's data are here."""
@@ -656,7 +656,7 @@ class Keeper:
             self._busy.add(start.slot)
             self._preparing.add(start.slot)
             request = self._request(state, start.slot, start.service, promise.generation)
-            self._node.engines.create_container(runtime, request)
+            self._node.supply.launch(runtime, request, only_creates=True)
 
     def _perform(self, state: State, operation: Start | Stop) -> None:
         match operation:
@@ -668,7 +668,7 @@ class Keeper:
                 self._busy.add(slot)
                 self._without_data.discard(slot)
                 request = self._request(state, slot, service, promise.generation)
-                self._node.engines.start_container(runtime, request)
+                self._node.supply.launch(runtime, request)
             case Stop(container):
                 self._busy.add(container.labels.slot)
                 self._node.engines.stop_container(

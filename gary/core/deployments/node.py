@@ -24,6 +24,7 @@ from gary.core.mail import Mail
 from gary.core.retained_data import RetainedData
 from gary.core.upgrade import Upgrade
 from gary.identity import DeploymentId, NodeId
+from gary.runtime.base import StartRequest
 from gary.spec import Service
 
 
@@ -70,6 +71,9 @@ class ContentSupply(Protocol):
 
     def check(self, deployment: DeploymentId, service: Service) -> bool:
         """Whether all that it needs has just been seen here. If that is a while ago, it is looked for again."""
+
+    def launch(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> None:
+        """Have laid down what the container mounts, and then start it. The deployment is told how that went."""
 
     def hand_over(self, deployment: DeploymentId) -> bool:
         """This node would leave the deployment. Returns whether enough others have its content."""

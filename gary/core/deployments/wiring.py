@@ -18,8 +18,8 @@ from gary.core.deployments.node import MemberNode
 from gary.core.deployments.placement import NO_NETWORKS, suits
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, Slot
-from gary.runtime.base import Attachment, Container, ContainerState, StartRequest
-from gary.spec import DEFAULT_NETWORK, Mode, Service, needs_network
+from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
+from gary.spec import DEFAULT_NETWORK, Mode, RuntimeName, Service, needs_network
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class Wiring:
 
 def wiring(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service) -> Wiring:
     """How the container ought to be connected that runs ``service`` on ``slot`` here."""
-    if objection := here.advertising.objection(service):
+    if objection := _objection(here, service):
         return Wiring(missing=objection)
     if owner := network_owner(state, slot, service):
         found = [c for c in here.engines.containers(id) if c.labels.slot == owner and c.state is ContainerState.RUNNING]
@@ -73,7 +73,7 @@ def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service:
     ``is_bound``: the slot has to be here. Then a network whose range is in the way gets another one. So it does where
     no other node fits the service.
     """
-    if objection := here.advertising.objection(service):
+    if objection := _objection(here, service):
         return objection
     if not here.networks.are_on:
         return NO_NETWORKS if needs_network(service) else ""
@@ -82,6 +82,14 @@ def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service:
             return f"the subnet of the network {network} has no room for another host"
     reason = _occupied(id, here, state, service, may_move=is_bound)
     return _occupied(id, here, state, service, may_move=True) if reason and _fits_here_alone(here, service) else reason
+
+
+def _objection(here: MemberNode, service: Service) -> str:
+    if service.files and here.engines.runtime_for(service) == RuntimeName.DOCKER:
+        engine = here.engines.principal()
+        if engine is not None and engine.is_remote:
+            return NO_FILES
+    return here.advertising.objection(service)
 
 
 def _fits_here_alone(here: MemberNode, service: Service) -> bool:

@@ -1,0 +1,98 @@
+"""What a container mounts is laid down before it is created or started, and removed when none needs it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from gary.core.content.node import SuppliedNode
+from gary.core.content.questions import KeepFiles, LayDown
+from gary.core.deployments.seeds import seedable
+from gary.identity import DeploymentId, service_of
+from gary.runtime.base import StartRequest
+from gary.spec import Mount, RuntimeName, Service
+
+RETRY_S = 30.0
+
+_Needed = dict[DeploymentId, frozenset[str]]
+
+
+def has_files(service: Service) -> bool:
+    """Whether anything is laid down, or looked for, before a container of it starts."""
+    return bool(service.files) or any(one.payload or (one.beside and not one.read_only) for one in service.mounts)
+
+
+class Laying:
+    def __init__(self, here: SuppliedNode) -> None:
+        self._node = here
+        self._is_in_use = False
+        self._kept: _Needed | None = None
+        self._trouble = ""
+
+    def launch(self, runtime: str, request: StartRequest, *, only_creates: bool) -> None:
+        """See ``ContentSupply``."""
+        here, labels, service = self._node, request.labels, request.service
+        operate = here.engines.create_container if only_creates else here.engines.start_container
+        if not has_files(service) or runtime == RuntimeName.PROCESS:  # That one refuses them, and says why.
+            operate(runtime, request)
+            return
+        deployment = here.deployments[labels.deployment]
+
+        def ended(reason: str) -> None:
+            if here.deployments.get(labels.deployment) is not deployment:
+                return
+            if only_creates:
+                deployment.created(labels.slot, reason, here.clock.now)
+            else:
+                deployment.operated(labels.slot, None, reason, here.clock.now)
+
+        def laid(mounts: tuple[Mount, ...]) -> None:
+            is_kept = any(promise.slot == labels.slot for promise in deployment.state.promises_of(here.node))
+            if is_kept and labels.fingerprint in self._promised(labels.deployment):
+                operate(runtime, replace(request, service=replace(service, mounts=mounts, files=())))
+            else:
+                ended("it was not wanted any more when its files were laid down")
+
+        self._is_in_use, self._kept = True, None
+        sources = seedable(deployment.state, here.node, labels.slot, service)
+        here.questions.ask(LayDown(labels.deployment, labels.fingerprint, runtime, service, sources), laid, ended)
+
+    def consider(self, touched: Iterable[DeploymentId], *, is_sweep: bool) -> None:
+        """Have removed what is not needed. While an engine is away, nobody knows what that is."""
+        here = self._node
+        specs = (spec for id in touched if id in here.deployments for spec in here.deployments[id].state.specs.values())
+        self._is_in_use = self._is_in_use or any(has_files(service) for spec in specs for service in spec.services)
+        if not (self._is_in_use or is_sweep) or here.engines.away():
+            return
+        needed = self._needed()
+        if is_sweep or needed != self._kept:
+            self._kept = needed
+            here.questions.ask(KeepFiles(needed), lambda _: None, self._failed)
+
+    def _failed(self, reason: str) -> None:
+        def again(now: float) -> None:
+            self._trouble, self._kept = "", None
+            self.consider((), is_sweep=False)
+
+        if not self._trouble:
+            self._trouble = reason
+            self._node.events.tell("volumes", f"files that are not needed any more stay for now: {reason}")
+            self._node.clock.after(RETRY_S, again)
+
+    def _needed(self) -> _Needed:
+        needed = {id: self._promised(id) for id in self._node.deployments}
+        for container in self._node.engines.containers():
+            needed.setdefault(container.labels.deployment, set()).add(container.labels.fingerprint)
+        return {id: frozenset(fingerprints) for id, fingerprints in needed.items() if fingerprints}
+
+    def _promised(self, id: DeploymentId) -> set[str]:
+        """The fingerprints of what this node keeps, and of what is to replace that."""
+        deployment = self._node.deployments.get(id)
+        if deployment is None or (state := deployment.state).is_removed:
+            return set()
+        return {
+            fingerprint
+            for promise in state.promises_of(self._node.node)
+            for generation in (promise.generation, state.effective or promise.generation)
+            if (fingerprint := state.fingerprints.get((generation, service_of(promise.slot))))
+        }

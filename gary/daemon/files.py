@@ -1,0 +1,103 @@
+"""Answers to the core's questions about the files that containers mount. Threads do the work."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Mapping
+from functools import cached_property
+from typing import TYPE_CHECKING
+from weakref import WeakValueDictionary
+
+from gary.config import AgentConfig
+from gary.core.content.questions import KeepFiles, LayDown
+from gary.core.policy import Policy
+from gary.core.questions import Unanswered
+from gary.daemon.host_access import check_links
+from gary.files.errors import LayingFailed
+from gary.files.places import Places
+from gary.runtime.base import NO_FILES, ContainerRuntime, PathRuntime
+from gary.runtime.errors import RuntimeFailure
+from gary.spec import Mount
+
+if TYPE_CHECKING:
+    from gary.files.host import HostFiles
+
+FilesQuestion = LayDown | KeepFiles
+
+LAYINGS_MAX = 3
+"""At one time. The loop's other threads stay free."""
+
+
+class Files:
+    def __init__(self, config: AgentConfig, runtimes: Mapping[str, ContainerRuntime], policy: Policy) -> None:
+        self.places = Places.of(config.state_dir)
+        self._config = config
+        self._runtimes = runtimes
+        self._policy = policy
+        self._needed: dict[str, frozenset[str] | None] = {}
+        """The core's last word, and what it has asked for since."""
+        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._threads = asyncio.Semaphore(LAYINGS_MAX)
+        self._sees_files: dict[str, bool] = {}
+
+    async def answer(self, question: FilesQuestion) -> object:
+        """What ``Agent.answered`` is to be told."""
+        try:
+            match question:
+                case LayDown():
+                    return await self._lay_down(question)
+                case KeepFiles(needed):
+                    self._needed = dict(needed)
+                    await self._sweep()
+        except (LayingFailed, RuntimeFailure, OSError) as error:
+            return Unanswered(str(error))
+        return None
+
+    @cached_property
+    def _host(self) -> HostFiles:
+        """Not loaded on a host that has no such files."""
+        from gary.content.store import Store
+        from gary.files.host import HostFiles
+
+        free_bytes = self._config.disk_free_mb * 10**6
+        return HostFiles(self.places, Store(self._config.content_dir, free_bytes), free_bytes)
+
+    async def _lay_down(self, question: LayDown) -> tuple[Mount, ...]:
+        from gary.files.host import ordinary
+
+        deployment, fingerprint, service = question.deployment, question.fingerprint, question.service
+        if (needed := self._needed.get(deployment, frozenset())) is not None:
+            self._needed[deployment] = needed | {fingerprint}
+        async with self._turns.setdefault(deployment, asyncio.Lock()), self._threads:
+            if not await self._is_local(question.runtime):
+                if service.files:
+                    raise LayingFailed(NO_FILES)
+                return tuple(ordinary(mount, question.seedable) for mount in service.mounts)
+            if self._policy.declines:
+                await asyncio.to_thread(check_links, self._policy, service)
+            return await asyncio.to_thread(self._host.lay_down, deployment, fingerprint, service, question.seedable)
+
+    async def _is_local(self, name: str) -> bool:
+        """Whether that runtime sees this agent's files. A socket may lead out of a container, or into a machine."""
+        runtime = self._runtimes[name]
+        if isinstance(runtime, PathRuntime) and name not in self._sees_files:
+            self.places.disk.mkdir(0o700, exist_ok=True)
+            mark = self.places.disk / f".{os.urandom(8).hex()}"
+            mark.touch(0o600)
+            try:
+                self._sees_files[name] = await runtime.sees(str(mark))
+            finally:
+                mark.unlink()
+        return self._sees_files.get(name, True)
+
+    async def _sweep(self) -> None:
+        if not self.places.in_use() or not (deployments := self._host.deployments()):
+            return
+        # The core does not know the containers of an id that this host has lost.
+        present = [one.labels for runtime in self._runtimes.values() for one in await runtime.containers(None)]
+        for deployment in deployments:
+            async with self._turns.setdefault(deployment, asyncio.Lock()), self._threads:
+                if (needed := self._needed.get(deployment, frozenset())) is not None:
+                    mounted = {labels.fingerprint for labels in present if labels.deployment == deployment}
+                    await asyncio.to_thread(self._host.keep, deployment, needed | mounted)

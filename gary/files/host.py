@@ -1,0 +1,170 @@
+"""Laying down what containers mount, and removing it.
+
+In each of the ``Places`` a deployment has a directory. On the disk ``FINGERPRINT.uses`` there lists the trees that such
+containers mount, which are named by digest. Secrets and configs are ``FINGERPRINT.NUMBER``: every user of the host can
+read the paths of mounts, and a short value can be guessed from its digest.
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import io
+import os
+import shutil
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+from gary.content.errors import TransferFailed
+from gary.content.store import SHA256, Store
+from gary.files.archives import Rights, appearing, grant, remove, unpack, write
+from gary.files.errors import LayingFailed
+from gary.files.places import Places
+from gary.spec import File, FileKind, Mount, MountType, Payload, Service
+from gary.spec.limits import CREATE_HOST_PATH
+
+_USES = ".uses"
+
+
+class HostFiles:
+    """Methods block, and only one may run for a deployment at a time. They leave ``free_bytes`` of a disk."""
+
+    def __init__(self, places: Places, store: Store, free_bytes: int) -> None:
+        self._places = places
+        self._store = store
+        self._free_bytes = free_bytes
+
+    def lay_down(
+        self, deployment: str, fingerprint: str, service: Service, seedable: Collection[str]
+    ) -> tuple[Mount, ...]:
+        """The answer to ``LayDown``. Raises ``LayingFailed``."""
+        laid: dict[Mount | File, Mount] = {}
+        for number, file in enumerate(service.files):
+            with _about(f"the {file.kind} {file.name}"):
+                path = self._lay_file(deployment, f"{fingerprint}.{number}", file)
+            laid[file] = Mount(MountType.BIND, str(path), file.target, read_only=True)
+        # A seed may hold the path of another, so the outer one comes first.
+        for mount in sorted(service.mounts, key=lambda mount: mount.source):
+            laid[mount] = ordinary(mount, seedable)
+            with _about(mount.beside or mount.source):
+                if mount.read_only and mount.payload is not None:
+                    path = self._lay_tree(deployment, fingerprint, mount.payload)
+                    shared = tuple("z" if flag == "Z" else flag for flag in laid[mount].flags)
+                    laid[mount] = replace(laid[mount], source=str(path), flags=shared)
+                elif not mount.read_only and (mount.beside or mount.payload) and _is_missing(mount.source):
+                    if mount.source not in seedable:
+                        raise LayingFailed(f"its data are gone from {mount.source}; put them back, or make that path")
+                    self._seed(deployment, mount, service.user)
+        return (*(laid[mount] for mount in service.mounts), *(laid[file] for file in service.files))
+
+    def deployments(self) -> list[str]:
+        return sorted({path.name for root in self._places.in_use() for path in root.iterdir() if path.is_dir()})
+
+    def keep(self, deployment: str, fingerprints: Collection[str]) -> None:
+        """Remove all that was laid down for others. Raises ``OSError``."""
+        for directory in (root / deployment for root in self._places.in_use()):
+            kept = {*fingerprints, *(name for one in fingerprints for name in _used(directory / f"{one}{_USES}"))}
+            for path in sorted(directory.glob("*")):
+                if path.name.partition(".")[0] not in kept:
+                    # Half a tree must not be left under the name of the whole.
+                    remove(path if path.name.startswith(".") else path.rename(directory / f".{path.name}"))
+            if not any(directory.glob("*")):
+                remove(directory)
+
+    def _lay_file(self, deployment: str, name: str, file: File) -> Path:
+        if file.payload is None:
+            raise LayingFailed("the spec has no value for it; deploy it with `gary deploy`")
+        root = self._places.make_memory() if file.kind is FileKind.SECRET else self._places.disk
+        path = self._directory(root, deployment) / name
+        if not _has(path, file.payload):
+            with self._opened(deployment, file.payload) as source, appearing(path, replaces=True) as made:
+                write(source, made, Rights(file.uid, file.gid, file.mode))
+        return path
+
+    def _lay_tree(self, deployment: str, fingerprint: str, payload: Payload) -> Path:
+        directory = self._directory(self._places.disk, deployment)
+        path, uses = directory / payload.digest.removeprefix(SHA256), directory / f"{fingerprint}{_USES}"
+        if path.name not in _used(uses):
+            with uses.open("a") as file:
+                print("", path.name, file=file, flush=True)
+                os.fsync(file.fileno())
+        if not path.exists():
+            self._unpack(deployment, payload, path, is_written=False)
+        return path
+
+    def _seed(self, deployment: str, mount: Mount, user: str) -> None:
+        path = Path(mount.source)
+        if Path(os.path.realpath(path)).is_relative_to(self._places.state_dir) or self._places.holds(mount.source):
+            raise LayingFailed(f"{path} is in a directory of the agent; deploy from another directory")
+        for parent in reversed(path.parents):
+            if not parent.exists():
+                parent.mkdir(exist_ok=True)
+                parent.chmod(0o755)
+        if mount.payload is not None:
+            self._unpack(deployment, mount.payload, path, is_written=True)
+            return
+        # A program that does not start as root cannot take the directory itself.
+        uid, gid = (int(part) if part.isdecimal() and len(part) < 10 else 0 for part in user.partition(":")[::2])
+        with appearing(path) as made:
+            made.mkdir()
+            grant(made, Rights(uid, gid, 0o755), is_written=True)
+
+    def _unpack(self, deployment: str, payload: Payload, path: Path, *, is_written: bool) -> None:
+        if payload.data is None and shutil.disk_usage(path.parent).free < payload.size_bytes + self._free_bytes:
+            raise LayingFailed(f"the disk of {path.parent} is full; make room, or lower the setting disk_free_mb")
+        with self._opened(deployment, payload) as source, appearing(path) as made:
+            unpack(source, made, is_written=is_written)
+
+    def _opened(self, deployment: str, payload: Payload) -> io.FileIO | io.BytesIO:
+        if payload.data is not None:
+            return io.BytesIO(payload.data)
+        if self._store.discard_if_damaged(deployment, payload.digest):
+            raise LayingFailed("this host's copy was damaged; it is fetched again")
+        return io.FileIO(self._store.path(deployment, payload.digest))
+
+    def _directory(self, root: Path, deployment: str) -> Path:
+        directory = root / self._store.directory(deployment).name
+        root.mkdir(0o700, exist_ok=True)
+        directory.mkdir(0o700, exist_ok=True)
+        return directory
+
+
+def ordinary(mount: Mount, seedable: Collection[str]) -> Mount:
+    """``mount`` as a path of the host. The engine must not put an empty directory in the place of files or data."""
+    has_data = mount.beside and not mount.read_only and mount.source not in seedable
+    barred = (CREATE_HOST_PATH,) if mount.payload or has_data else ()
+    return replace(mount, beside="", payload=None, flags=tuple(flag for flag in mount.flags if flag not in barred))
+
+
+@contextmanager
+def _about(subject: str) -> Iterator[None]:
+    try:
+        yield
+    except (LayingFailed, TransferFailed) as error:
+        raise LayingFailed(f"cannot lay down {subject}: {error}") from error
+    except OSError as error:  # Without its path, which may be a digest.
+        cure = "; run the agent as root, or make the path by hand" if error.errno == errno.EACCES else ""
+        raise LayingFailed(f"cannot lay down {subject}: {error.strerror}{cure}") from error
+
+
+def _used(uses: Path) -> list[str]:
+    return uses.read_text(errors="replace").split() if uses.exists() else []
+
+
+def _has(path: Path, payload: Payload) -> bool:
+    if not os.access(path, os.R_OK):
+        return False
+    with path.open("rb") as file:
+        return SHA256 + hashlib.file_digest(file, "sha256").hexdigest() == payload.digest
+
+
+def _is_missing(path: str) -> bool:
+    try:
+        os.lstat(path)
+    except FileNotFoundError:
+        return True
+    except PermissionError:
+        return False  # The engine sees more than this agent, and refuses what is missing.
+    return False
