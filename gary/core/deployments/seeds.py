@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from gary.core.deployments.state import State
 from gary.identity import NodeId, Slot
-from gary.spec import Service
-from gary.spec.data import is_seeded, lies_in
+from gary.spec import Mount, Service
+from gary.spec.data import FILE, is_seeded, lies_in
 
 
 def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozenset[str]:
@@ -20,3 +22,16 @@ def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozen
     had = () if is_released else {source for home in here.values() for source in home.sources}
     wanted = (mount.source for mount in service.mounts if is_seeded(service, mount))
     return frozenset(source for source in wanted if not any(lies_in(one, source) for one in had))
+
+
+def with_versions(state: State, service: Service) -> Service:
+    """``service``, whose writable files may replace those of any other generation: a rollback brings back its own."""
+    known = [mount for spec in state.specs.values() for one in spec.services for mount in one.mounts]
+
+    def widened(mount: Mount) -> Mount:
+        if not mount.imprint.startswith(FILE):
+            return mount
+        later = (one.imprint for one in known if one.source == mount.source and mount.imprint in one.replaces)
+        return replace(mount, replaces=tuple(sorted({*mount.replaces, *later} - {""})))
+
+    return replace(service, mounts=tuple(map(widened, service.mounts)))

@@ -1,0 +1,40 @@
+"""Looking for a path on a host that may not be told it (rule 2).
+
+The host gets a *trail*: a salted hash for each directory on the way, and for the path. It learns how deep the path is,
+and the part of it that it has itself. It can also confirm a guess.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass
+from itertools import accumulate
+
+from gary.core.policy import Policy
+from gary.core.questions import Question
+
+
+@dataclass(frozen=True, slots=True)
+class Sought:
+    """``size_bytes_max``: what is larger is no copy of the user's, and is not read."""
+
+    trail: tuple[str, ...]
+    size_bytes_max: int
+
+
+@dataclass(frozen=True, slots=True)
+class Search(Question[tuple[str, ...]]):
+    """The imprint of what lies at each of ``sought``. No text: nothing does, or ``policy`` lets nobody mount it."""
+
+    salt: str
+    sought: tuple[Sought, ...]
+    policy: Policy
+
+
+def veiled(salt: str, text: str) -> str:
+    return hashlib.sha256(f"{salt}\0{text}".encode(errors="surrogatepass")).hexdigest()[:32]
+
+
+def trail(salt: str, path: str) -> tuple[str, ...]:
+    """That of an absolute, normalised ``path``."""
+    return tuple(veiled(salt, way) for way in accumulate(f"/{name}" for name in path.split("/") if name))
