@@ -256,6 +256,10 @@ class Cluster:
         left = self._left - self._expelled
         return [node for node in sorted(self._owners.get(deployment, ())) if node not in left]
 
+    def away(self) -> list[NodeId]:
+        """The nodes that are missing and may come back, as far as gossip remembers them."""
+        return sorted(self._missing.keys() - self._left - self._expelled)
+
     def missing_since(self, node: NodeId) -> float:
         """Since when ``node`` has not been alive; the agent's start if it was never seen."""
         return self._missing.get(node, self._forgotten.get(node, self._started_at))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 
@@ -24,7 +25,10 @@ def _imprint(question: Search, sought: Sought) -> str:
     for step in sought.trail:
         if not (path := _entry(path, question.salt, step)):
             return ""
-    if question.policy.objection(HostUse(paths=(path, os.path.realpath(path)))):
+    resolved = replace(question.policy, bind_dirs=tuple(map(os.path.realpath, question.policy.bind_dirs)))
+    if question.policy.objection(HostUse(paths=(path,))) or resolved.objection(
+        HostUse(paths=(os.path.realpath(path),))
+    ):
         return ""
     return imprint(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX))
 

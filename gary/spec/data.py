@@ -63,6 +63,11 @@ def is_seeded(service: Service, mount: Mount) -> bool:
     )
 
 
+def tail_of(mount: Mount) -> str:
+    """How the source of what lies beside the Compose file ends, in whichever checkout: ``/data``."""
+    return "".join(f"/{name}" for name in mount.beside.split("/") if name not in (".", ".."))
+
+
 def lies_in(path: str, other: str) -> bool:
     """Whether ``path`` is ``other``, or below it."""
     return path == other or path.startswith(other.rstrip("/") + "/")

@@ -18,7 +18,8 @@ from gary.core.deployments.placement import refusal, requirement
 from gary.core.deployments.state import Move, PromiseState, State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
-from gary.spec import Spec
+from gary.spec import Mount, Spec
+from gary.spec.data import UNKNOWN, is_seeded
 
 
 class DataCommands:
@@ -38,11 +39,13 @@ class DataCommands:
         elif slot in situation:
             self._check_that_it_waits(deployment, situation[slot])
         check_not_expelled(here)
-        answer = {
+        answer: Json = {
             "released": slot,
             "to": here.cluster.display_name(to) if to else None,
             "left": self._left(state, slot),
         }
+        if beginnings := _beginnings(state, slot):
+            answer["notes"] = beginnings
         draft = deployment.document.draft()
         release(draft, state, slot, to)
         deployment.write(draft, here.clock.now, lambda at: command.responder.end(answer))
@@ -83,6 +86,19 @@ class DataCommands:
         if home is None:
             return []
         return [{"node": home.node, "node_name": home.host, "sources": list(home.sources)}]
+
+
+def _beginnings(state: State, slot: Slot) -> list[str]:
+    """What a released slot finds at the paths that lay beside the Compose file."""
+    service = state.service(slot)
+    seeds = () if service is None else (mount for mount in service.mounts if is_seeded(service, mount))
+    return [f"on a host without {mount.source} it {_beginning(mount)}" for mount in seeds]
+
+
+def _beginning(mount: Mount) -> str:
+    if mount.payload is not None:
+        return "starts with what went along when that was deployed"
+    return "does not start: that never went along" if mount.imprint == UNKNOWN else "starts with an empty directory"
 
 
 def release(draft: Draft, state: State, slot: Slot, to: NodeId = "") -> None:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from functools import partial
 
 from gary import formats
 from gary import spec as specs
@@ -15,24 +16,30 @@ from gary.core.commands.lookup import DeploymentLookup
 from gary.core.commands.names import listed
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.operators import credential_in
+from gary.core.commands.search import Found, PathSearch
+from gary.core.commands.seeding import Hosts, Seeding, seeded, shown, to_search
+from gary.core.commands.succession import former_sources, seeds_of, with_host_paths, with_sources
 from gary.core.deployments.assignment import resilience
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.document import Document
+from gary.core.deployments.document import Document, Draft
+from gary.core.deployments.homes import HEARSAY, HOMES_SINCE
 from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.reconciler import COMPLETED
-from gary.core.deployments.state import Promise, State
+from gary.core.deployments.state import Move, Promise, State
 from gary.core.requests import Responder
 from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_of
-from gary.spec import Mode, Spec, SpecError
+from gary.spec import Mode, Mount, Spec, SpecError
 from gary.spec.pinning import with_followers, with_pins_of
+from gary.spec.revisions import with_versions_of
 
 DURABLE_WAIT_S = 20.0
 MEMBERS_MAX = 128
 INSTANCE_SIZE_BYTES = 16
 """Enough that nobody guesses one: whoever knows it has seen the document."""
 MARK_SIZE_BYTES = 6
+VERSION_SIZE_BYTES = 8
 _PINS = "the pins of its images"
 
 
@@ -46,18 +53,73 @@ class DeploymentCommands:
     def deploy(self, command: Command) -> None:
         """A deploy that was given at this node's own socket."""
         spec = self._spec(command)
-        deployment = self._lookup.to_deploy(spec.name)
-        if deployment is not None:
-            self._update(deployment, spec, command)
-            return
-        with _refusing_bad_specs(_PINS):
-            spec = with_pins_of((), spec)
-            specs.encode(spec)
-        self._create(self._lookup.id_of(spec.name), spec, command)
+        self._deploy(spec, self._lookup.to_deploy(spec.name), command)
 
     def update(self, command: Command, deployment: Deployment) -> None:
         """A deploy that an operator has sent to a member."""
-        self._update(deployment, self._spec(command, deployment), command)
+        self._deploy(self._spec(command, deployment), deployment, command)
+
+    def _deploy(self, given: Spec, deployment: Deployment | None, command: Command, found: Found | None = None) -> None:
+        """``found``: what hosts have at the paths that its services write; None: they have not been asked."""
+        id, spec = self._lookup.id_of(given.name), given
+        state = State() if deployment is None else deployment.state
+        if deployment is not None:
+            assert state.spec is not None
+            check_succession(deployment, spec, command)
+            spec = with_sources(spec, former_sources(state, spec), state.spec)
+            spec = with_host_paths(state.spec, spec, partial(self._completed, state))
+        if found is None and (mounts := to_search(state.spec, spec)):
+            done = partial(self._searched, given, state.effective, command)
+            PathSearch(self._node, id, spec, mounts, done).begin(self._to_ask(state, mounts))
+            return
+        seeding = Seeding()
+        if seeds_of(spec):
+            spec, seeding = seeded(state, spec, found or Found(), self._hosts(id, command))
+        seeding.host_paths = sorted({path for _, path in _beside(given) - _beside(spec)})
+        if deployment is None:
+            self._create(id, self._completed(state, spec), command, seeding)
+        else:
+            self._write(deployment, self._completed(state, spec), command, seeding)
+
+    def _completed(self, state: State, spec: Spec) -> Spec:
+        """``spec`` with the versions of secrets, the pins and the marks of restarts that earlier generations have."""
+        latest_first = [state.specs[one] for one in sorted(state.specs, key=lambda one: one.order, reverse=True)]
+        earlier = [] if state.spec is None else [state.spec, *latest_first]
+        with _refusing_bad_specs(_PINS):
+            spec = with_versions_of(earlier, spec, partial(self._node.random_hex, VERSION_SIZE_BYTES))
+            spec = with_pins_of(earlier, spec)
+            specs.encode(spec)
+        if state.spec is not None:
+            with _refusing_bad_specs():
+                spec = specs.with_restarts_of(state.spec, spec)
+                specs.encode(spec)
+        return spec
+
+    def _to_ask(self, state: State, mounts: Sequence[Mount]) -> list[NodeId]:
+        """Any other host may have a path that is new. One that is not matters on members only."""
+        cluster, known = self._node.cluster, seeds_of(state.spec)
+        nodes = state.holders if all(mount.beside in known for mount in mounts) else sorted(cluster.alive)
+        others = (node for node in nodes if node != self._node.node and node in cluster.alive)
+        return [node for node in others if cluster.reads(node) >= HOMES_SINCE]
+
+    def _searched(self, spec: Spec, before: Generation | None, command: Command, found: Found) -> None:
+        if command.responder.is_cancelled:
+            return
+        try:
+            deployment = self._lookup.to_deploy(spec.name)
+            if before == (None if deployment is None else deployment.state.effective):
+                self._deploy(spec, deployment, command, found)
+            else:
+                message = f"{spec.name} has changed while the hosts were asked for its paths"
+                command.responder.fail(CommandError(ErrorCode.CONFLICT, message, "nothing was deployed; try again"))
+        except CommandError as error:
+            command.responder.fail(error)
+
+    def _hosts(self, id: DeploymentId, command: Command) -> Hosts:
+        here, cluster = self._node, self._node.cluster
+        rooms = {node: room for node in cluster.alive if (room := cluster.room(node)) is not None}
+        have_homes = bool(cluster.owners(id) or here.retained_data.of(id))
+        return Hosts(rooms, cluster.display_name, cluster.away(), "" if command.operator else here.node, have_homes)
 
     def _spec(self, command: Command, deployment: Deployment | None = None) -> Spec:
         spec = spec_in(command, deployment)
@@ -70,6 +132,10 @@ class DeploymentCommands:
                 message = f"the spec has no key for the shared network {network.external_name!r}"
                 hint = f"'gary deploy' gets it; others ask for /v1/deployments/{network.external_name}/network"
                 raise CommandError(ErrorCode.BAD_REQUEST, message, hint)
+        for file in (file for service in spec.services for file in service.files):
+            if file.payload is None and not file.external:
+                message = f"the spec has no value for the {file.kind} {file.name!r}"
+                raise CommandError(ErrorCode.BAD_REQUEST, message, "'gary deploy' reads it")
         return specs.within(spec, self._node.upgrade.settled)
 
     def scale(self, command: Command, deployment: Deployment) -> None:
@@ -81,7 +147,7 @@ class DeploymentCommands:
             spec = specs.scaled(deployment.state.spec, counts)
         except SpecError as error:
             raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary status' lists the services") from error
-        self._write(deployment, spec, command)
+        self._write(deployment, spec, command, Seeding())
 
     def restart(self, command: Command, deployment: Deployment) -> None:
         """Replace the containers of one service, or of all but the jobs that have finished, as an update does."""
@@ -103,7 +169,7 @@ class DeploymentCommands:
                 state.spec, with_followers(state.spec, names), self._node.random_hex(MARK_SIZE_BYTES)
             )
             specs.encode(spec)
-        self._write(deployment, spec, command)
+        self._write(deployment, spec, command, Seeding())
 
     def remove(self, command: Command, deployment: Deployment) -> None:
         check_not_expelled(self._node)
@@ -129,7 +195,7 @@ class DeploymentCommands:
 
     # Writing a generation. It is told to others once it is durable.
 
-    def _create(self, id: DeploymentId, spec: Spec, command: Command) -> None:
+    def _create(self, id: DeploymentId, spec: Spec, command: Command, seeding: Seeding) -> None:
         """The first deploy of a name: this node becomes its first member and sponsor."""
         here, now = self._node, self._node.clock.now
         self._check_way_back(spec, formats.FIRST, command)
@@ -137,13 +203,15 @@ class DeploymentCommands:
         planned["without_network"] = self._hosts_without_network(spec)
         planned["warnings"] = self._warnings(spec, None, command)
         planned["notes"] += self._on_data_that_are_away(id)
+        _tell_of(seeding, planned)
         if command.says("dry_run"):
             command.responder.end(planned)
             return
         check_not_expelled(self._node)
         if here.advertising.is_draining:
             raise CommandError(ErrorCode.REFUSED, "this node is leaving", "deploy through another node")
-        document = self._first_document(id, spec, credential_in(command) if command.arguments.get("operator") else None)
+        operator = credential_in(command) if command.arguments.get("operator") else None
+        document = self._first_document(id, spec, operator, seeding)
         change = document.replica.heads()[0]
         deployment = here.adopt(id, document)
         deployment.replication.save(now)
@@ -167,7 +235,7 @@ class DeploymentCommands:
             warnings += updates.warnings(None if state is None else state.spec, spec)
         return warnings + (forecast.immovable(spec, rooms) if command.operation == "deploy" else [])
 
-    def _first_document(self, id: DeploymentId, spec: Spec, operator: Credential | None) -> Document:
+    def _first_document(self, id: DeploymentId, spec: Spec, operator: Credential | None, seeding: Seeding) -> Document:
         """A document with the first generation and this node as its only member. ``operator`` may command it."""
         here = self._node
         document = here.blank_document()
@@ -178,6 +246,7 @@ class DeploymentCommands:
         if here.upgrade.settled > formats.FIRST:
             draft.raise_format(here.upgrade.settled)
         draft.deploy(generation, spec, here.upgrade.settled)
+        _send_home(seeding, draft)
         if operator is not None:
             draft.grant(generation.instance, operator.key, operator.watchword)
         draft.stay(here.node)
@@ -193,22 +262,7 @@ class DeploymentCommands:
             return []
         return [f"{listed(away)}, away now, has data of an earlier deployment of that name: what they belong to waits"]
 
-    def _update(self, deployment: Deployment, spec: Spec, command: Command) -> None:
-        """A deploy of a name that is there already."""
-        old = deployment.state.spec
-        assert old is not None
-        check_succession(deployment, spec, command)
-        with _refusing_bad_specs(_PINS):
-            generations = deployment.state.specs
-            latest_first = sorted(generations, key=lambda one: one.order, reverse=True)
-            spec = with_pins_of([old, *(generations[one] for one in latest_first)], spec)
-            specs.encode(spec)
-        with _refusing_bad_specs():
-            spec = specs.with_restarts_of(old, spec)
-            specs.encode(spec)
-        self._write(deployment, spec, command)
-
-    def _write(self, deployment: Deployment, spec: Spec, command: Command) -> None:
+    def _write(self, deployment: Deployment, spec: Spec, command: Command, seeding: Seeding) -> None:
         """The next generation, unless it would be the same again."""
         here, state, now, responder = self._node, deployment.state, self._node.clock.now, command.responder
         assert state.spec is not None
@@ -220,6 +274,7 @@ class DeploymentCommands:
         planned["without_network"] = self._hosts_without_network(spec)
         planned["warnings"] = self._warnings(spec, state, command)
         planned["replicas_before"] = {service.name: service.replicas for service in state.spec.services}
+        _tell_of(seeding, planned)
         self._check_way_back(spec, state.format, command)
         if command.says("dry_run") or not is_new:
             responder.end(planned)
@@ -229,11 +284,15 @@ class DeploymentCommands:
         unable = deployment.unable_to_read(specs.needed_format(spec))
         if unable:
             names = sorted(map(here.cluster.display_name, unable))
+            if seeding.homes:
+                message = f"hosts have data of {listed(sorted(seeding.homes))}, and {listed(names)} cannot be told that"
+                raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary there, and deploy again")
             answer = {**planned, "waits_for": names, "needs": list(specs.needs(spec))}
             deployment.defer(PendingDeploy(generation, spec), lambda at: responder.end(answer))
             return
         draft = deployment.document.draft()
         draft.deploy(generation, spec, state.format)
+        _send_home(seeding, draft)
         change = deployment.write(draft, now)
         here.events.tell("deploy", f"generation {number} was deployed by {here.settings.name}", deployment=spec.name)
         self._answer_when_durable(deployment, change, {**planned, "stamp": views.stamp(generation)}, responder)
@@ -301,6 +360,24 @@ def check_succession(deployment: Deployment, spec: Spec, command: Command) -> No
         message = f"the name {spec.name!r} is taken by another application (its services: {running})"
         hint = "choose another with --name; or, if this file is its successor, say --replace"
         raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
+
+
+def _beside(spec: Spec) -> set[tuple[str, str]]:
+    return {(service.name, mount.beside) for service in spec.services for mount in service.mounts if mount.beside}
+
+
+def _tell_of(seeding: Seeding, planned: Json) -> None:
+    planned["notes"] += seeding.notes
+    planned["warnings"] += seeding.warnings
+    if seeding.host_paths:
+        planned["host_paths"] = seeding.host_paths
+        paths = listed([shown(path) for path in seeding.host_paths])
+        planned["notes"].append(f"each host uses its own {paths} as before, until the service changes in another way")
+
+
+def _send_home(seeding: Seeding, draft: Draft) -> None:
+    for slot, node in sorted(seeding.homes.items()):
+        draft.move(Move(slot, HEARSAY, node))
 
 
 def _has_completed(state: State, promise: Promise) -> bool:

@@ -22,6 +22,7 @@ from gary.core.commands.operators import OperatorCommands
 from gary.core.commands.orders import ClusterOperation, DeploymentOperation, OrderedOperations, Orders
 from gary.core.commands.relays import ORDER, Relays
 from gary.core.commands.resolve import ResolveCommands
+from gary.core.commands.search import SEARCH_PATHS, answer_search
 from gary.core.commands.status import StatusCommands
 from gary.core.commands.streams import Streams
 from gary.core.commands.trust import TrustCommands
@@ -90,6 +91,7 @@ class Commands:
             "version": cluster.version,
             "clock": doctor.clock,
             "dial_back": doctor.dial_back,
+            SEARCH_PATHS: partial(answer_search, here),
             "local_events": events.local_events,
         }
         self._of_fellows: Mapping[str, DeploymentOperation] = {
