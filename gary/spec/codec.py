@@ -21,7 +21,7 @@ from typing import Any, Final
 
 import msgpack
 
-from gary.spec import limits
+from gary.spec import external, limits
 from gary.spec.files import File, FileKind, Payload
 from gary.spec.model import (
     Alias,
@@ -103,7 +103,7 @@ def decode(data: bytes) -> Spec:
     try:
         plain = msgpack.unpackb(
             data,
-            max_str_len=limits.TEXT_MAX * 4,
+            max_str_len=limits.SIZE_BYTES_MAX,
             max_bin_len=0,
             max_ext_len=0,
             max_array_len=limits.ITEMS_MAX,
@@ -129,7 +129,11 @@ def from_json(value: object) -> Spec:
     where specs come from outside.
     """
     spec = _spec_in(value)
-    if not spec.services and [network.name for network in spec.networks] != [limits.DEFAULT_NETWORK]:
+    if spec.value is not None or spec.name.startswith(external.PREFIX):
+        has_value = spec.value is not None and spec.value.data is not None
+        if not has_value or not spec.name.startswith(external.PREFIX) or spec.services or spec.networks:
+            raise SpecError("value", f"with its data is all that a spec called {external.PREFIX}NAME has, and no other")
+    elif not spec.services and [network.name for network in spec.networks] != [limits.DEFAULT_NETWORK]:
         raise SpecError("services", "is empty; there must be at least one service")
     for service in spec.services:
         path = f"services.{service.name}"
@@ -204,7 +208,7 @@ def _as_mounted(service: Service) -> Service:
         else replace(one, beside="", payload=None, imprint="")
         for one in service.mounts
     )
-    files = (replace(one, payload=None if one.version else named(one.payload)) for one in service.files)
+    files = (replace(one, origin="", payload=None if one.version else named(one.payload)) for one in service.files)
     return replace(service, mounts=tuple(mounts), files=tuple(files))
 
 
@@ -237,7 +241,7 @@ def _unpacked(unread: Unread) -> dict[str, Any]:
 
 def _spec_out(spec: Spec) -> dict[str, Any]:
     services: dict[str, Any] = {}
-    for index, service in enumerate(spec.services):
+    for index, service in enumerate(external.with_values_once(spec).services):
         if service.name in services:
             raise SpecError(f"services[{index}]", f"there are two services called {service.name!r}")
         services[service.name] = _service_out(service)
@@ -375,11 +379,11 @@ _DEVICE = instance_of(
 
 def _inline(value: object, path: str) -> bytes:
     try:
-        data = base64.b64decode(_LONG(value, path), validate=True)
+        data = base64.b64decode(text(limits.SIZE_BYTES_MAX)(value, path), validate=True)
     except ValueError as error:
         raise SpecError(path, "must be base64") from error
-    if len(data) > limits.INLINE_BYTES_MAX:
-        raise SpecError(path, f"is {len(data)} bytes long; at most {limits.INLINE_BYTES_MAX} are taken")
+    if len(data) > external.VALUE_BYTES_MAX:
+        raise SpecError(path, f"is {len(data)} bytes long; at most {external.VALUE_BYTES_MAX} are taken")
     return data
 
 
@@ -410,6 +414,7 @@ _FILE = instance_of(
             "payload": _payload,
             "external": _FILE_NAME,
             "version": _WORD,
+            "origin": _WORD,
         },
         required=("kind", "name", "target"),
     ),
@@ -701,12 +706,17 @@ def _networks(value: object, path: str) -> tuple[Network, ...]:
     return tuple(sorted(found, key=lambda network: network.name))
 
 
+def _document_name(value: object, path: str) -> str:
+    return value if isinstance(value, str) and external.DOCUMENT_NAME.fullmatch(value) else _NAME(value, path)
+
+
 _SPEC = Record(
     {
-        "name": _NAME,
+        "name": _document_name,
         "services": map_of,
         "resilience": integer(1, limits.RESILIENCE_MAX),
         "networks": _networks,
+        "value": _payload,
     },
     required=("name", "services"),
 )
@@ -714,4 +724,4 @@ _SPEC = Record(
 
 def _spec_in(value: object, take: Take = Record.__call__) -> Spec:
     read = take(_SPEC, value, "")
-    return Spec(**{**read, "services": _services(read["services"], "services", take)})
+    return external.with_values_everywhere(Spec(**{**read, "services": _services(read["services"], "services", take)}))

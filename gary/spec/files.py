@@ -37,7 +37,8 @@ class File:
 
     ``payload``: the value itself, in no archive; None until it is read. ``external``: the name under which applications
     share it. ``version``: stands for the value in the fingerprint, so it changes when that does, and tells nothing of
-    it.
+    it. ``origin``: the generation of the external one's document that was taken up last. With it a node is let into
+    that document, so people are not shown it.
     """
 
     kind: FileKind
@@ -49,6 +50,7 @@ class File:
     payload: Payload | None = None
     external: str = ""
     version: str = ""
+    origin: str = field(default="", repr=False)
 
 
 def written(beside: str) -> str:

@@ -122,4 +122,6 @@ def _later(spec: Spec) -> Iterator[tuple[int, str]]:
         yield from ((_UNREAD_IS_KEPT_SINCE, join(path, key)) for key, _ in service.unread)
     if spec.networks:
         yield _NETWORKS_SINCE, "networks"
+    if spec.value is not None:
+        yield _PARTS_SINCE, "secrets"
     yield from ((_UNREAD_IS_KEPT_SINCE, join("", key)) for key, _ in spec.unread)

@@ -407,13 +407,14 @@ class Spec:
     ``services`` is sorted by name. ``resilience``: live members that shall hold the document.
 
     ``networks``: those about which there is something to say, sorted by name. Any other that a service names is a plain
-    one.
+    one. ``value``: it is no application either, but an external secret; see ``gary.spec.external``.
     """
 
     name: str
     services: tuple[Service, ...]
     resilience: int = RESILIENCE_DEFAULT
     networks: tuple[Network, ...] = ()
+    value: Payload | None = None
     unread: Unread = ()
 
     @property
