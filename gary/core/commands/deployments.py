@@ -31,6 +31,7 @@ from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_of
 from gary.spec import Mode, Mount, Spec, SpecError
+from gary.spec.data import FILE, TREE
 from gary.spec.pinning import with_followers, with_pins_of
 from gary.spec.revisions import with_versions_of
 
@@ -69,6 +70,7 @@ class DeploymentCommands:
             spec = with_sources(spec, former_sources(state, spec), state.spec)
             spec = with_host_paths(state.spec, spec, partial(self._completed, state))
         if found is None and (mounts := to_search(state.spec, spec)):
+            _check_seeds(mounts, command)
             done = partial(self._searched, given, state.effective, command)
             PathSearch(self._node, id, spec, mounts, done).begin(self._to_ask(state, mounts))
             return
@@ -362,6 +364,14 @@ def check_succession(deployment: Deployment, spec: Spec, command: Command) -> No
         raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
 
 
+def _check_seeds(mounts: Sequence[Mount], command: Command) -> None:
+    """Raises ``CommandError`` if the user has something at one of these paths, and the deploy does not bring it."""
+    for mount in mounts:
+        if mount.payload is None and mount.imprint.startswith((FILE, TREE)) and not command.says("dry_run"):
+            message = f"the spec lacks what lies at {shown(mount.beside)}"
+            raise CommandError(ErrorCode.BAD_REQUEST, message, "deploy again: 'gary deploy' packs it")
+
+
 def _beside(spec: Spec) -> set[tuple[str, str]]:
     return {(service.name, mount.beside) for service in spec.services for mount in service.mounts if mount.beside}
 
@@ -369,6 +379,8 @@ def _beside(spec: Spec) -> set[tuple[str, str]]:
 def _tell_of(seeding: Seeding, planned: Json) -> None:
     planned["notes"] += seeding.notes
     planned["warnings"] += seeding.warnings
+    if seeding.needless:
+        planned["seeds_needless"] = seeding.needless
     if seeding.host_paths:
         planned["host_paths"] = seeding.host_paths
         paths = listed([shown(path) for path in seeding.host_paths])

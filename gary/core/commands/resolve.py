@@ -19,7 +19,6 @@ from gary.core.commands.inquiry import Inquiry, Occasion
 from gary.core.commands.lookup import DeploymentLookup
 from gary.core.commands.member_engines import MemberEngines, login_in, refusing_bad_arguments
 from gary.core.commands.node import CommandedNode
-from gary.core.commands.succession import spent_seeds
 from gary.core.commands.tags import Findings, Meaning, Wish
 from gary.core.content.questions import Find, IssueTicket, Presence
 from gary.core.deployments.deployment import Deployment
@@ -61,8 +60,6 @@ class ResolveCommands:
             check_not_expelled(here)
         if deployment is not None:
             check_succession(deployment, spec, command)
-            spent = spent_seeds(deployment.state.spec, spec)
-            blobs = tuple(blob for blob in blobs if blob.digest not in spent)
         can_pin = here.upgrade.settled >= PINS and (deployment is None or not deployment.unable_to_read(PINS))
         if not can_pin and (built or blobs):
             raise not_upgraded(built)

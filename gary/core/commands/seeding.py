@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from gary.core.commands.names import listed
 from gary.core.commands.search import Found
-from gary.core.commands.succession import is_revised, likeliest, seeds_of, with_mounts, with_sources
+from gary.core.commands.succession import is_revised, likeliest, needless_seeds, seeds_of, with_mounts, with_sources
 from gary.core.deployments.homes import companions, group_of, home_of
 from gary.core.deployments.placement import Room, after, refusal, requirement, suits
 from gary.core.deployments.state import State
@@ -39,13 +39,14 @@ class Hosts:
 @dataclass(slots=True)
 class Seeding:
     """``homes``: the slots that are to start where their paths are already. ``host_paths``: what lies beside the
-    Compose file, and stays a path of the hosts.
+    Compose file, and stays a path of the hosts. ``needless``: the seeds that a command need not pack.
     """
 
     homes: dict[Slot, NodeId] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     host_paths: list[str] = field(default_factory=list)
+    needless: list[str] = field(default_factory=list)
 
 
 def to_search(old: Spec | None, spec: Spec) -> list[Mount]:
@@ -56,7 +57,7 @@ def to_search(old: Spec | None, spec: Spec) -> list[Mount]:
 
 def seeded(state: State, spec: Spec, found: Found, hosts: Hosts) -> tuple[Spec, Seeding]:
     """What to deploy for ``spec``. Raises ``CommandError`` if a service might start without data that there are."""
-    known, plan = seeds_of(state.spec), Seeding()
+    known, plan = seeds_of(state.spec), Seeding(needless=needless_seeds(state, spec))
     fresh = {path: mount for path, mount in seeds_of(spec).items() if path not in known}
     former = {path: likeliest(mount, found.former[path]) for path, mount in fresh.items() if path in found.former}
     spec = with_sources(spec, former)

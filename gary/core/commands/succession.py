@@ -23,21 +23,21 @@ def seeds_of(spec: Spec | None) -> dict[str, Mount]:
 def is_revised(before: Mount, mount: Mount) -> bool:
     """Whether it is a single file, and the user's copy is another than went along last."""
     are_files = before.imprint.startswith(FILE) and mount.imprint.startswith(FILE)
-    return are_files and before.imprint != mount.imprint and mount.payload is not None
+    return are_files and before.imprint != mount.imprint
 
 
-def spent_seeds(old: Spec | None, new: Spec) -> set[str]:
-    """The digests of what need not be uploaded for ``new``, since those paths have gone along before."""
-    known, spent, needed = seeds_of(old), set[str](), set[str]()
-    for service in new.services:
-        needed.update(one.payload.digest for one in service.files if one.payload)
-        for mount in service.mounts:
-            before = known.get(mount.beside) if is_seeded(service, mount) else None
-            if mount.payload is not None:
-                # The same one is offered again: all its copies may have been lost.
-                is_spent = before is not None and not is_revised(before, mount) and before.payload != mount.payload
-                (spent if is_spent else needed).add(mount.payload.digest)
-    return spent - needed
+def needless_seeds(state: State, spec: Spec) -> list[str]:
+    """The paths that a command need not pack, since they have gone along before.
+
+    While something fails, an unchanged one is offered again: all its copies may have been lost.
+    """
+    known = seeds_of(state.spec)
+    pairs = ((known[path], mount) for path, mount in sorted(seeds_of(spec).items()) if path in known)
+    return [
+        mount.beside
+        for before, mount in pairs
+        if not is_revised(before, mount) and not (state.is_failing and before.imprint == mount.imprint)
+    ]
 
 
 def former_sources(state: State, spec: Spec) -> dict[str, str]:
