@@ -14,6 +14,7 @@ import typer
 from gary.cli.client import Client, brief_status
 from gary.cli.exits import reports_errors
 from gary.cli.key_file import default_key_file
+from gary.cli.naming import applications
 from gary.cli.options import example
 from gary.config import default_socket
 
@@ -156,6 +157,8 @@ def _values(parameter: Any, place: _Place, begun: str) -> list[str]:
         return _parts(agent, kind, begun)
     if kind == "NETWORK":
         return [row["name"] for row in agent.call("ps")["deployments"] if row.get("network")]
+    if kind == "SECRET":
+        return [row["secret"]["name"] for row in agent.call("ps")["deployments"] if row.get("secret")]
     if kind in ("NODE", "HOST"):
         return [row["name"] for row in agent.call("nodes")["nodes"] if row["status"] != "expelled"]
     if kind.startswith("SERVICE=N"):
@@ -168,7 +171,7 @@ def _parts(agent: Client, kind: str, begun: str) -> list[str]:
     app, depth = begun.partition("/")[0], begun.count("/")
     more = "/" if kind.startswith("APP/") else ""
     if depth == 0:
-        return [row["name"] + more for row in agent.call("ps")["deployments"] if not row.get("network")]
+        return [name + more for name in applications(agent)]
     if depth > kind.count("/") or not app:
         return []
     status = brief_status(agent, app)

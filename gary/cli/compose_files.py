@@ -11,6 +11,7 @@ from pathlib import Path
 from gary.cli import render
 from gary.cli.client import Client
 from gary.cli.exits import BadInput
+from gary.cli.files.luggage import with_host_paths
 from gary.cli.naming import applications
 from gary.cli.terminal import say
 from gary.compose import Application, ComposeError, ComposeErrors, Source, read
@@ -94,8 +95,9 @@ def _named_by_variable(found: Application, agent: Client) -> Spec:
         return found.spec
     message = f"COMPOSE_PROJECT_NAME calls the application {new}, but {old} runs, as it is called without that"
     hint = f"--name {old} updates that one; --name {new} starts another, with volumes of its own"
-    as_before = replace(found.spec, name=old)
-    if render.changes(agent.call("deploy", spec=to_json(as_before), dry_run=True, replace=True)):
+    as_before = to_json(replace(with_host_paths(found), name=old))
+    has_files = any(service.files for service in found.spec.services)
+    if has_files or render.changes(agent.call("deploy", spec=as_before, dry_run=True, replace=True)):
         raise BadInput(message, hint=hint)
     say(f"warning: {message}: {hint}")
-    return as_before
+    return replace(found.spec, name=old)

@@ -104,20 +104,29 @@ def deploy(
     ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Run a Compose file on the cluster, or update what runs."""
+    """Run a Compose file on the cluster, or update what runs.
+
+    Secrets, configs and what is mounted from beside the file go along. GARY_FILES_MAX is the limit for one path
+    (default: 1g).
+    """
     from gary.cli.compose_files import Choice, chosen
+    from gary.cli.files.luggage import gathered
+    from gary.cli.files.parcels import Parcels
     from gary.cli.images.cargo import prepared
     from gary.spec import to_json
 
     choice = Choice(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
     found = chosen(choice, client(context))
-    spec, cargo = found.spec, prepared(found, client(context), build=build, dry_run=dry_run)
-    body = {"spec": to_json(spec), "dry_run": dry_run, "replace": replace}
+    body = {"dry_run": dry_run, "replace": replace}
     if no_way_back:
         body["no_way_back"] = True  # Left out otherwise: an agent that is not upgraded yet would refuse it.
     outcome = "nothing was to be changed" if dry_run else MAY_BE_DONE
-    with working(f"asking the cluster to take on {spec.name}"), _explaining_ctrl_c(outcome, spec.name):
-        answer = client(context).deploy(body, cargo)
+    with contextlib.ExitStack() as temporary_files:
+        parcels, app = Parcels(temporary_files), found.spec.name
+        luggage = gathered(found, client(context), body, parcels)
+        cargo = prepared(found, client(context), parcels, luggage.blobs, build=build, dry_run=dry_run)
+        with working(f"asking the cluster to take on {app}"), _explaining_ctrl_c(outcome, app):
+            answer = luggage.told(client(context).deploy({"spec": to_json(luggage.spec), **body}, cargo))
     _tell_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
     if answer.get("waits_for"):
         _wait_for_upgrade(answer, detach=detach)

@@ -56,4 +56,5 @@ def telling_services_apart(agent: Client, name: str, command: str) -> Iterator[N
 
 
 def applications(agent: Client) -> list[str]:
-    return [row["name"] for row in agent.call("ps").get("deployments", ()) if not row.get("network")]
+    rows = agent.call("ps").get("deployments", ())
+    return [row["name"] for row in rows if not row.get("network") and not row.get("secret")]

@@ -149,7 +149,7 @@ def deployments(answer: Answer) -> RenderableType:
         spare=("MEMBERS", "SERVICES"),
     )
     for row in _rows(answer, "deployments"):
-        if row.get("network"):
+        if row.get("network") or row.get("secret"):
             continue
         services = row.get("services")
         table.add(

@@ -23,7 +23,7 @@ from gary.compose.readers import text as text_of
 from gary.compose.service import Surroundings, read_service
 from gary.compose.slips import explained
 from gary.compose.sources import Source, default_env_files, variables
-from gary.compose.tree import Entry, Node, Table
+from gary.compose.tree import Entry, Node, Table, entries_under, under
 from gary.spec import Network, Service, Spec, SpecError, from_json, to_json
 from gary.spec.data import source_of
 from gary.spec.limits import (
@@ -46,13 +46,14 @@ class Application:
     """``own_name``: what its files or their directory call it; the spec may have been given another name.
 
     ``builds``: in the order in which to make them. ``declarations``: where the values of secrets and configs are; the
-    spec has none of them yet.
+    spec has none of them yet. ``with_partition``: the services that say ``x-gary.partition`` themselves.
     """
 
     spec: Spec
     own_name: str
     builds: tuple[Build, ...] = ()
     declarations: Declarations = field(default_factory=dict)
+    with_partition: frozenset[str] = frozenset()
 
 
 def load(
@@ -105,7 +106,9 @@ def read(
         raise ComposeErrors(explained(problems.errors, assembly.texts)) from wrong
     if problems.errors:
         raise ComposeErrors(explained(problems.errors, assembly.texts))
-    return Application(_canonical(spec, tree), own_name, builds, declarations)
+    written = entries_under(tree, "services")
+    with_partition = frozenset(one for one in written if under(written[one].value, "x-gary", "partition"))
+    return Application(_canonical(spec, tree), own_name, builds, declarations, with_partition)
 
 
 def default_name(directory: Path) -> str:

@@ -17,6 +17,7 @@ from gary.compose.mounts import table_of
 from gary.compose.readers import host_path, is_null, parsed, table, text, texts
 from gary.compose.tree import Entry, Node, Table, Text, under
 from gary.spec import File, FileKind, Mount
+from gary.spec.external import NAME, NAME_RULE
 from gary.spec.limits import FILE_MODE_MAX, FILE_NAME, FILE_NAME_RULE, OWNER_MAX
 
 _DIRECTORIES: Final = {FileKind.SECRET: "/run/secrets", FileKind.CONFIG: "/"}
@@ -58,7 +59,7 @@ def read_declarations(
 def _declared(
     kind: FileKind, directory: Path, lookups: Mapping[str, Lookup], problems: Problems, name: str, entry: Entry
 ) -> Declared:
-    _name(Text(entry.place, name))
+    _name(Text(entry.place, name), FILE_NAME, FILE_NAME_RULE)
     scope = keys.SECRET if kind is FileKind.SECRET else keys.CONFIG
     entries = table_of(entry.value, scope, problems)
     given = [key for key in _SOURCES if key in entries]
@@ -66,8 +67,8 @@ def _declared(
         raise Wrong(entries[given[1]].place, f"does not go with {given[0]}", "Remove one of the two")
     external = under(entry.value, "external")
     if external is not None and (isinstance(external, Table) or parsed(values.flag)(external)):
-        own = under(external, "name") or under(entry.value, "name")
-        return Declared(entry.place, external=_name(own) if own else name)
+        own = under(external, "name") or under(entry.value, "name") or Text(entry.place, name)
+        return Declared(entry.place, external=_name(own, NAME, NAME_RULE))
     if not given:
         raise Wrong(entry.place, "does not say where its value is", f"Add {', '.join(_SOURCES)} or external")
     node = entries[given[0]].value
@@ -80,9 +81,9 @@ def _declared(
     return Declared(node.place, variable=text(node), value=lookups[node.place.file](text(node)))
 
 
-def _name(node: Node) -> str:
-    if not FILE_NAME.fullmatch(text(node)):
-        raise Wrong(node.place, f"must be {FILE_NAME_RULE}", "Rename it")
+def _name(node: Node, pattern: re.Pattern[str], rule: str) -> str:
+    if not pattern.fullmatch(text(node)):
+        raise Wrong(node.place, f"must be {rule}", "Rename it")
     return text(node)
 
 

@@ -158,6 +158,8 @@ def _long(node: Table, directory: Path, volumes: Mapping[str, Mount], problems: 
     if not source:
         raise Wrong(node.place, "has no source, which type bind needs")
     bind = _bind(source, target, directory, entries["source"].value.place)
+    if not read_only and CREATE_HOST_PATH in options and not parsed(flag)(options[CREATE_HOST_PATH]):
+        bind = bind.of_the_host()  # To seed it would be to make it.
     return replace(bind, read_only=read_only, flags=_bind_flags(options))
 
 

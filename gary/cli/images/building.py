@@ -26,6 +26,8 @@ from gary.errors import CommandError, ErrorCode
 from gary.spec import Spec, Variant
 
 _OF_BUILDX: Final = frozenset({"cache_to", "entitlements", "privileged", "provenance", "sbom", "ssh"})
+_SECRET_VARIABLE: Final = "GARY_BUILD_SECRET_"
+"""Values go by the environment: every user can read arguments."""
 _LINES_KEPT: Final = 40
 _STEP: Final = re.compile(r"Step (\d+)/\d+ : ")
 _LINE: Final = re.compile(r"^ *(\d+) \| >>> |parse error (?:on )?line (\d+)", re.MULTILINE)
@@ -45,6 +47,7 @@ def check_tool(builds: Sequence[Build], docker: Docker) -> None:
     for build in builds:
         keys = sorted({one.key for one in build.options if one.value != "false"} & _OF_BUILDX)
         keys += ["additional_contexts"] if build.contexts else []
+        keys += ["secrets"] if build.secrets else []
         if keys and not docker.has_buildx:
             raise refusal(build, f"has {', '.join(keys)}, which only docker buildx knows", "Install buildx")
 
@@ -78,7 +81,15 @@ def command(build: Build, platform: str, name: str, images: Mapping[str, str], *
             words.append(option.flag if option.value is None else f"{option.flag}={option.value}")
     of_services = {OF_SERVICE + service: f"docker-image://{image}" for service, image in images.items()}
     words += [f"--build-context={key}={of_services.get(source, source)}" for key, source in build.contexts]
+    for index, (id, declared) in enumerate(build.secrets):
+        source = f"src={declared.path}" if declared.path else f"env={_SECRET_VARIABLE}{index}"
+        words.append(f"--secret={_field(f'id={id}')},{_field(source)}")
     return [*words, build.context]
+
+
+def _field(text: str) -> str:
+    """As a field of CSV, which is how buildx reads the value of ``--secret``."""
+    return '"' + text.replace('"', '""') + '"' if {",", '"'}.intersection(text) else text
 
 
 def _failed_line(text: str, step: int, output: str) -> int | None:
@@ -116,6 +127,7 @@ def _run(build: Build, words: Sequence[str], platform: str, docker: Docker) -> N
         inline.write(build.inline.encode())
         inline.seek(0)
         environment = {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **os.environ}
+        environment |= {f"{_SECRET_VARIABLE}{index}": one.value or "" for index, (_, one) in enumerate(build.secrets)}
         with subprocess.Popen(
             words, stdin=inline, stdout=output, stderr=subprocess.STDOUT, errors="replace", env=environment
         ) as process:

@@ -6,18 +6,28 @@ from collections.abc import Container, Sequence
 from functools import partial
 
 from gary.cli.client import Client, brief_status
+from gary.cli.files.parcels import Parcels
 from gary.cli.images import building, contexts, plans
 from gary.cli.images.docker import Docker
 from gary.cli.images.logins import logins
 from gary.cli.images.sending import send
 from gary.cli.terminal import say, working
 from gary.compose import Application, Build
+from gary.content.base import Blob
 from gary.core.trust.cargo import Cargo
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Origin, Pin, RuntimeName, Spec
 
 
-def prepared(application: Application, agent: Client, *, build: bool | None, dry_run: bool) -> Cargo:
+def prepared(
+    application: Application,
+    agent: Client,
+    parcels: Parcels,
+    blobs: tuple[Blob, ...],
+    *,
+    build: bool | None,
+    dry_run: bool,
+) -> Cargo:
     """``build``: what ``--build`` or ``--no-build`` says. A dry run checks all, and builds nothing."""
     spec, docker = application.spec, Docker()
     names = {one.image for one in spec.services if one.image and one.runtime is not RuntimeName.PROCESS}
@@ -30,7 +40,9 @@ def prepared(application: Application, agent: Client, *, build: bool | None, dry
     for image, variants in built.items():
         at_hand[image] = Pin(Origin.LOCAL, tuple(sorted(variants, key=lambda variant: variant.platform)))
     own = frozenset(one.image for one in due)
-    return Cargo(partial(send, agent.socket_path, docker, built), say, logins(names - own), at_hand, own)
+    return Cargo(
+        partial(send, agent.socket_path, docker, built, parcels), say, logins(names - own), at_hand, own, blobs
+    )
 
 
 def _built(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, dry_run: bool) -> building.Built:

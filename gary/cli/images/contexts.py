@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from gary.cli.exits import BadInput
+from gary.cli.files.values import value
 from gary.cli.render import size
 from gary.compose import Build, values
 from gary.compose.errors import Problems, Wrong
@@ -25,6 +26,8 @@ def check(builds: Sequence[Build]) -> None:
     """Raises ``BadInput`` with all that is wrong."""
     problems = Problems()
     for build in builds:
+        for _, declared in build.secrets:
+            problems.read(value, declared, None)
         try:
             problems.read(_check, build, None)
         except OSError as error:

@@ -1,13 +1,15 @@
-"""An image on its way from the user's engine to a member, with its progress."""
+"""An image or a blob on its way from the user's machine to a member, with its progress."""
 
 from __future__ import annotations
 
 import contextlib
+import re
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
+from gary.cli.files.parcels import Parcels
 from gary.cli.images.building import Built
 from gary.cli.images.docker import Docker
 from gary.cli.render import size
@@ -20,22 +22,29 @@ LINE_INTERVAL_S: Final = 5.0
 """Between two lines of progress in a log or a pipe."""
 
 
-def send(socket_path: Path, docker: Docker, built: Built, node: NodeId, ticket: Ticket, content: Content) -> None:
+def send(
+    socket_path: Path, docker: Docker, built: Built, parcels: Parcels, node: NodeId, ticket: Ticket, content: Content
+) -> None:
     """Returns when that node has all of it. Raises ``CommandError``."""
     from gary.content.errors import TransferFailed
     from gary.content.upload import open_tunnel, upload
 
-    assert isinstance(content, Image)
-    names = {variant.platform: name for variant, name in built.get(content.name, {}).items()}
-    whole_bytes = sum(one.size_bytes for one in content.pin.variants if one.platform == content.platform)
+    opened: contextlib.AbstractContextManager[IO[bytes]]
+    if isinstance(content, Image):
+        names = {variant.platform: name for variant, name in built.get(content.name, {}).items()}
+        name, what = content.name, f"{content.name} for {content.platform}"
+        whole_bytes = sum(one.size_bytes for one in content.pin.variants if one.platform == content.platform)
+        opened = docker.saved(names.get(content.platform, content.name))
+    else:
+        name, file = parcels.opened(content.digest)
+        what, whole_bytes, opened = name, content.size_bytes, contextlib.nullcontext(file)
     try:
-        with (
-            docker.saved(names.get(content.platform, content.name)) as stream,
-            _progress(f"{content.name} for {content.platform}", whole_bytes) as progress,
-        ):
+        with opened as stream, _progress(what, whole_bytes) as progress:
             upload(open_tunnel(socket_path, node, ticket), ticket, content, stream, progress)
     except TransferFailed as error:
-        message = f"{content.name} could not be sent: {error}; nothing was deployed"
+        # A secret may be guessed from its digest.
+        reason = error if isinstance(content, Image) else re.sub(r"(?:sha256:)?[0-9a-f]{12,}", "…", str(error))
+        message = f"{name} could not be sent: {reason}; nothing was deployed"
         raise CommandError(ErrorCode.UNAVAILABLE, message, "deploy again: what has arrived is kept") from error
 
 

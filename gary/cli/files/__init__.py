@@ -1,0 +1,1 @@
+"""What ``gary deploy`` takes along: secrets, configs, and what lies beside the Compose file."""
