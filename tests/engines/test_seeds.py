@@ -1,0 +1,46 @@
+"""What services write beside their Compose file, on hosts that do not share those directories."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from tests.engines.applications import application
+from tests.engines.hosts import Cluster
+
+pytestmark = pytest.mark.engine
+
+WRITTEN_WITHIN_S = 60.0
+
+
+def test_data_on_a_host_win_and_a_file_follows_the_user_until_the_service_writes_it(hosts: Cluster) -> None:
+    line = "cat /word /seed/first >> /data/rows; trap exit TERM; sleep 1000000 & wait"
+    file = application(1, name="shop", command=("sh", "-c", line))
+    file["services"]["web"]["volumes"] = ["./data:/data", "./seed:/seed", "./word:/word"]
+    with hosts.own_directories() as project:
+        desk, home = hosts.start_agents(2)
+        mine, theirs = desk.machine.outside(project), home.machine.outside(project)
+        for path, text in (
+            (mine / "compose.yaml", json.dumps(file)),
+            (mine / "data" / "rows", "sample "),
+            (mine / "seed" / "first", "seed "),
+            (theirs / "data" / "rows", "real "),
+        ):
+            path.parent.mkdir(exist_ok=True)
+            path.write_text(text)
+
+        def deploy(word: str, rows: str) -> Any:
+            (mine / "word").write_text(word)
+            answer = desk.agent.gary("deploy", str(project / "compose.yaml"))
+            hosts.eventually(lambda: (theirs / "data" / "rows").read_text() == rows, WRITTEN_WITHIN_S, rows)
+            return answer
+
+        assert f"./data is on {home.name} already" in str(deploy("one ", "real one seed "))
+        (mine / "seed" / "first").write_text("later ")
+        deploy("two ", "real one seed two seed ")
+        (theirs / "word").write_text("written ")
+        assert "./word has changed both" in str(deploy("three ", "real one seed two seed "))
+        assert (theirs / "word").read_text() == "written "
+        assert (mine / "data" / "rows").read_text() == "sample "

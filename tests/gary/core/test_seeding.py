@@ -1,0 +1,47 @@
+"""Decisions about what services write beside a Compose file, in cases that a healthy cluster does not show."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gary.core.commands.search import Found
+from gary.core.commands.seeding import Hosts, seeded
+from gary.core.commands.succession import former_sources
+from gary.core.deployments.placement import Room
+from gary.core.deployments.seeds import with_versions
+from gary.core.deployments.state import State
+from gary.errors import CommandError
+from gary.identity import Generation
+from gary.spec import Mount, MountType, Partition, Payload, Service, Spec
+
+MOUNT = Mount(MountType.BIND, "/srv/shop/db", "/db", beside="db", payload=Payload.of(b"1"), imprint="file:1")
+FULL = Hosts({"a": Room("a", runtimes=("docker",))}, str)
+
+
+def shop(mount: Mount = MOUNT) -> Spec:
+    return Spec("shop", (Service("web", image="img", mounts=(mount,), partition=Partition.HOLD),))
+
+
+def after(*mounts: Mount) -> State:
+    return State({Generation("i", clock, "a"): shop(mount) for clock, mount in enumerate(mounts)})
+
+
+def test_nothing_is_deployed_while_a_live_host_does_not_say_what_it_has() -> None:
+    with pytest.raises(CommandError, match=r"a did not say whether it has \./db"):
+        seeded(State(), shop(), Found(silent={"a": "no answer"}), FULL)
+
+
+@pytest.mark.parametrize(("imprint", "homes"), [("file:rows", {"web/1": "a"}), ("file:1", {})])
+def test_a_full_host_is_waited_for_if_it_has_more_than_a_copy(imprint: str, homes: dict[str, str]) -> None:
+    assert seeded(State(), shop(), Found({"db": {"a": imprint}}), FULL)[1].homes == homes
+
+
+def test_another_checkout_keeps_the_path_that_an_older_gary_has_deployed() -> None:
+    assert former_sources(after(MOUNT.of_the_host()), shop(replace(MOUNT, source="/home/db"))) == {"db": MOUNT.source}
+
+
+def test_a_rollback_brings_back_the_former_file() -> None:
+    state = after(MOUNT, replace(MOUNT, imprint="file:2", replaces=("file:1",)), MOUNT)
+    assert with_versions(state, state.services["web"]).mounts[0].replaces == ("file:2",)
