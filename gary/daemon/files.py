@@ -73,7 +73,7 @@ class Files:
             if not await self._is_local(question.runtime):
                 if service.files:
                     raise LayingFailed(NO_FILES)
-                return tuple(ordinary(mount, question.seedable) for mount in service.mounts)
+                return tuple(ordinary(service, mount, question.seedable) for mount in service.mounts)
             if self._policy.declines:
                 await asyncio.to_thread(check_links, self._policy, service)
             return await asyncio.to_thread(self._host.lay_down, deployment, fingerprint, service, question.seedable)

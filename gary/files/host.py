@@ -21,8 +21,10 @@ from gary.content.errors import TransferFailed
 from gary.content.store import SHA256, Store
 from gary.files.archives import Rights, appearing, grant, remove, unpack, write
 from gary.files.errors import LayingFailed
+from gary.files.imprints import imprint
 from gary.files.places import Places
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
+from gary.spec.data import EMPTY, FILE, TREE, has_home, is_seeded
 from gary.spec.limits import CREATE_HOST_PATH
 
 _USES = ".uses"
@@ -47,16 +49,14 @@ class HostFiles:
             laid[file] = Mount(MountType.BIND, str(path), file.target, read_only=True)
         # A seed may hold the path of another, so the outer one comes first.
         for mount in sorted(service.mounts, key=lambda mount: mount.source):
-            laid[mount] = ordinary(mount, seedable)
+            laid[mount] = ordinary(service, mount, seedable)
             with _about(mount.beside or mount.source):
                 if mount.read_only and mount.payload is not None:
                     path = self._lay_tree(deployment, fingerprint, mount.payload)
                     shared = tuple("z" if flag == "Z" else flag for flag in laid[mount].flags)
                     laid[mount] = replace(laid[mount], source=str(path), flags=shared)
-                elif not mount.read_only and (mount.beside or mount.payload) and _is_missing(mount.source):
-                    if mount.source not in seedable:
-                        raise LayingFailed(f"its data are gone from {mount.source}; put them back, or make that path")
-                    self._seed(deployment, mount, service.user)
+                elif is_seeded(service, mount):
+                    self._provide(deployment, service, mount, may_seed=mount.source in seedable)
         return (*(laid[mount] for mount in service.mounts), *(laid[file] for file in service.files))
 
     def deployments(self) -> list[str]:
@@ -94,10 +94,44 @@ class HostFiles:
             self._unpack(deployment, payload, path, is_written=False)
         return path
 
+    def _provide(self, deployment: str, service: Service, mount: Mount, *, may_seed: bool) -> None:
+        """See to a path that the service writes."""
+        path = Path(mount.source)
+        if _is_missing(mount.source):
+            if not may_seed:
+                raise LayingFailed(f"its data are gone from {path}; put them back, or make that path to start anew")
+            if mount.payload is None and mount.imprint not in ("", EMPTY):
+                raise LayingFailed(f"it did not go along with the deploy; copy it to {path} on this host")
+            self._seed(deployment, mount, service.user)
+        elif mount.payload is None:
+            return
+        elif may_seed and has_home(service) and mount.imprint.startswith(TREE) and _is_bare(path):
+            self._seed(deployment, mount, service.user)
+        elif mount.replaces and mount.imprint.startswith(FILE):
+            self._renew(deployment, mount.payload, path, set(mount.replaces) - {mount.imprint})
+
+    def _renew(self, deployment: str, payload: Payload, path: Path, outdated: Collection[str]) -> None:
+        """Replace a single file that is still as a former deploy has brought it. Its owner stays."""
+
+        def is_outdated() -> bool:
+            return not os.path.islink(path) and (found := imprint(path)).startswith(FILE) and found in outdated
+
+        if is_outdated():
+            self._check_outside(path)
+            with self._opened(deployment, payload) as source, appearing(path, replaces=True) as made:
+                unpack(source, made, is_written=True)
+                former = path.lstat()
+                grant(made, Rights(former.st_uid, former.st_gid, made.stat().st_mode & 0o777), is_written=True)
+                if not is_outdated():
+                    raise LayingFailed("it was written to meanwhile, and stays as it is")
+
+    def _check_outside(self, path: Path) -> None:
+        if Path(os.path.realpath(path)).is_relative_to(self._places.state_dir) or self._places.holds(str(path)):
+            raise LayingFailed(f"{path} is in a directory of the agent; deploy from another directory")
+
     def _seed(self, deployment: str, mount: Mount, user: str) -> None:
         path = Path(mount.source)
-        if Path(os.path.realpath(path)).is_relative_to(self._places.state_dir) or self._places.holds(mount.source):
-            raise LayingFailed(f"{path} is in a directory of the agent; deploy from another directory")
+        self._check_outside(path)
         for parent in reversed(path.parents):
             if not parent.exists():
                 parent.mkdir(exist_ok=True)
@@ -131,11 +165,12 @@ class HostFiles:
         return directory
 
 
-def ordinary(mount: Mount, seedable: Collection[str]) -> Mount:
+def ordinary(service: Service, mount: Mount, seedable: Collection[str]) -> Mount:
     """``mount`` as a path of the host. The engine must not put an empty directory in the place of files or data."""
-    has_data = mount.beside and not mount.read_only and mount.source not in seedable
+    has_data = is_seeded(service, mount) and mount.source not in seedable
     barred = (CREATE_HOST_PATH,) if mount.payload or has_data else ()
-    return replace(mount, beside="", payload=None, flags=tuple(flag for flag in mount.flags if flag not in barred))
+    flags = tuple(flag for flag in mount.flags if flag not in barred)
+    return replace(mount, beside="", payload=None, imprint="", replaces=(), flags=flags)
 
 
 @contextmanager
@@ -158,6 +193,12 @@ def _has(path: Path, payload: Payload) -> bool:
         return False
     with path.open("rb") as file:
         return SHA256 + hashlib.file_digest(file, "sha256").hexdigest() == payload.digest
+
+
+def _is_bare(path: Path) -> bool:
+    """Whether it is a directory without entries, whose place another can take."""
+    is_plain = os.path.isdir(path) and not path.is_symlink() and not path.is_mount()
+    return is_plain and os.access(path, os.R_OK) and not any(path.iterdir())
 
 
 def _is_missing(path: str) -> bool:

@@ -63,7 +63,7 @@ class ContentCommands:
 
 
 def report(stock: Stock) -> Json:
-    """This member's part of ``images``. It looks how far its transfers are, for the next report."""
+    """This member's part of ``images`` and ``large_files``. It looks how far its transfers are, for the next report."""
     said: Json = {}
     for key, item in stock.items.items():
         stored_bytes = 0 if item.presence is None else item.presence.stored_bytes
@@ -77,8 +77,20 @@ def images(
     state: State, view: ClusterView, names: Callable[[NodeId], str], reports: Mapping[NodeId, Json]
 ) -> list[Json]:
     """Who has each image of the effective spec. Of a public one any variant counts, of the others only all."""
+    return _copies(state, view, names, reports, of_images=True)
 
-    def image(parcel: Parcel) -> Json:
+
+def large_files(
+    state: State, view: ClusterView, names: Callable[[NodeId], str], reports: Mapping[NodeId, Json]
+) -> list[Json]:
+    """Likewise, of the secrets, configs and paths that are too large for the document."""
+    return _copies(state, view, names, reports, of_images=False)
+
+
+def _copies(
+    state: State, view: ClusterView, names: Callable[[NodeId], str], reports: Mapping[NodeId, Json], *, of_images: bool
+) -> list[Json]:
+    def row(parcel: Parcel) -> Json:
         is_public = parcel.origin is Origin.PUBLIC
         counts = any if is_public else all
         said = {node: [one.get("content", {}).get(key, {}) for key in parcel.keys] for node, one in reports.items()}
@@ -92,4 +104,4 @@ def images(
             "stored_bytes": sum(one.get("stored_bytes", 0) for node in said for one in said[node]),
         }
 
-    return [] if state.spec is None else [image(parcel) for parcel in parcels_of(state.spec)]
+    return [] if state.spec is None else [row(one) for one in parcels_of(state.spec) if one.is_image is of_images]

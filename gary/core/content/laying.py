@@ -7,10 +7,11 @@ from dataclasses import replace
 
 from gary.core.content.node import SuppliedNode
 from gary.core.content.questions import KeepFiles, LayDown
-from gary.core.deployments.seeds import seedable
+from gary.core.deployments.seeds import seedable, with_versions
 from gary.identity import DeploymentId, service_of
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, RuntimeName, Service
+from gary.spec.data import is_seeded
 
 RETRY_S = 30.0
 
@@ -19,7 +20,7 @@ _Needed = dict[DeploymentId, frozenset[str]]
 
 def has_files(service: Service) -> bool:
     """Whether anything is laid down, or looked for, before a container of it starts."""
-    return bool(service.files) or any(one.payload or (one.beside and not one.read_only) for one in service.mounts)
+    return bool(service.files) or any(one.payload or is_seeded(service, one) for one in service.mounts)
 
 
 class Laying:
@@ -55,7 +56,11 @@ class Laying:
 
         self._is_in_use, self._kept = True, None
         sources = seedable(deployment.state, here.node, labels.slot, service)
-        here.questions.ask(LayDown(labels.deployment, labels.fingerprint, runtime, service, sources), laid, ended)
+        if only_creates:  # The container before it may still write.
+            asked = replace(service, mounts=tuple(replace(mount, replaces=()) for mount in service.mounts))
+        else:
+            asked = with_versions(deployment.state, service)
+        here.questions.ask(LayDown(labels.deployment, labels.fingerprint, runtime, asked, sources), laid, ended)
 
     def consider(self, touched: Iterable[DeploymentId], *, is_sweep: bool) -> None:
         """Have removed what is not needed. While an engine is away, nobody knows what that is."""

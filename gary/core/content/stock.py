@@ -8,7 +8,7 @@ from gary.core.content.item import Item, Want
 from gary.core.content.needs import Parcel, blobs_of, contents_in, key_of, needed_to_run, retained, services_to_run
 from gary.core.content.node import SuppliedNode
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.seeds import seedable
+from gary.core.deployments.seeds import seedable, with_versions
 from gary.core.deployments.state import State
 from gary.identity import NodeId, service_of
 from gary.spec import PullPolicy, RuntimeName, Service
@@ -72,7 +72,8 @@ class Stock:
             return set()
         state, node = self._state, self._node.node
         slots = (promise.slot for promise in state.promises_of(node) if service_of(promise.slot) == service.name)
-        return {source for slot in slots for source in seedable(state, node, slot, service)}
+        renewed = {one.source for one in with_versions(state, service).mounts if set(one.replaces) - {one.imprint}}
+        return renewed.union(*(seedable(state, node, slot, service) for slot in slots))
 
     def consider(self) -> None:
         """Have come what is missing."""

@@ -53,6 +53,7 @@ from gary.core.deployments.wiring import Wiring, reason_to_decline, wiring
 from gary.identity import Claim, DeploymentId, Generation, Slot, index_of, service_of
 from gary.runtime.base import Container, ContainerState, Labels, StartRequest
 from gary.spec import Service
+from gary.spec.data import is_seeded
 
 ENGINE_NOTICE_S = 3.0
 """After this long without its engine a node says that it cannot know whether it keeps what it promised."""
@@ -230,7 +231,7 @@ class Keeper:
             if stated.yielding and has_to_stay:
                 stated = replace(stated, yielding=False)  # Whatever is wrong with it, nobody else could take it.
             if containers.get(promise.slot) and not stated.yielding and stated.state is not PromiseState.WITHDRAWN:
-                self._state_home(state, promise, draft)
+                self._state_home(state, promise, containers, draft)
             if stated != promise:
                 draft.promise(stated)
                 self._tell_of_change(state, promise, stated)
@@ -276,11 +277,13 @@ class Keeper:
             last = state.last_endings.get(slot)
             draft.end(Ending(self._node.node, slot, 0 if last is None else last.turn + 1, fingerprint, reason))
 
-    def _state_home(self, state: State, promise: Promise, draft: Draft) -> None:
+    def _state_home(self, state: State, promise: Promise, containers: Containers, draft: Draft) -> None:
         """Say that the slot's data are here, if it has any: its container is there, and is about to write to them."""
         node, slot, service = self._node.node, promise.slot, state.promised(promise)
         if state.format < HOMES_SINCE or service is None or not state.has_data(slot):
             return
+        if any(is_seeded(service, one) for one in service.mounts) and _container(state, containers, promise) is None:
+            return  # What is said to be here is not seeded any more.
         home, moved = state.at_home.get(slot), state.turns.get(slot)
         written = specs.sources(service)
         if home is None and (moved is None or moved.to in ("", node)) and self._is_synced_with_all():

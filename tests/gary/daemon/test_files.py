@@ -1,0 +1,34 @@
+"""What an agent lays down whose engine does not see its files."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from pathlib import Path
+
+from gary.config import AgentConfig
+from gary.core.content.questions import LayDown
+from gary.core.policy import Policy
+from gary.core.questions import Unanswered
+from gary.daemon.files import Files
+from gary.runtime.base import NO_FILES
+from gary.runtime.memory import MemoryRuntime
+from gary.spec import File, FileKind, Mount, MountType, Payload, Service
+
+
+class Elsewhere(MemoryRuntime):
+    async def sees(self, path: str) -> bool:
+        return False
+
+
+def test_an_engine_elsewhere_gets_its_own_paths_and_no_secrets(tmp_path: Path) -> None:
+    source = str(tmp_path / "data")
+
+    def answer(service: Service) -> object:
+        files = Files(AgentConfig(tmp_path), {"docker": Elsewhere()}, Policy())
+        return asyncio.run(files.answer(LayDown("shop", "f1", "docker", service, frozenset({source}))))
+
+    plain = (Mount(MountType.BIND, source, "/a"), Mount(MountType.BIND, source, "/b", read_only=True))
+    along = tuple(replace(mount, beside="data", payload=Payload.of(b"")) for mount in plain)
+    assert answer(Service("web", mounts=along)) == plain
+    assert answer(Service("web", files=(File(FileKind.SECRET, "key", "/key"),))) == Unanswered(NO_FILES)

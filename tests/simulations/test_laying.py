@@ -1,0 +1,97 @@
+"""How whole agents get large files from each other, have them laid down, and let them go."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary.runtime.base import NO_FILES
+from gary.runtime.memory import DEFAULT_CAPACITY
+from gary.spec import File, FileKind, Mount, MountType, Order, Payload, Update
+from simulations.cluster import Cluster
+from simulations.host import Host
+from tests.simulations.support import app, cluster_of, growth, runs, settled
+
+ONE, TWO = (Payload(f"sha256:{digit * 64}", 5_000_000) for digit in "12")
+SECRET = File(FileKind.SECRET, "key", "/run/secrets/key", payload=Payload.of(b"sesame"), version="1")
+
+
+def deploy(cluster: Cluster, payload: Payload, *, read_only: bool = True, **more: Any) -> None:
+    """Nobody has the blob yet."""
+    mount = Mount(MountType.BIND, "/srv/site", "/site", read_only=read_only, beside="site", payload=payload)
+    assert cluster.deploy(cluster.hosts[0], app(1, mounts=(mount,), **more)).error is None
+
+
+def bring(cluster: Cluster, payload: Payload) -> None:
+    host, id = next((host, id) for host in cluster.live() if host.agent for id in host.agent.deployments)
+    host.holdings.stored[id, payload.digest] = payload.size_bytes
+
+
+def holders(cluster: Cluster) -> list[Host]:
+    return [host for host in cluster.live() if ONE.size_bytes in host.holdings.stored.values()]
+
+
+def laid(cluster: Cluster) -> list[str]:
+    return [one.digest for host in cluster.live() for one in host.files.laid.values()]
+
+
+def status(cluster: Cluster) -> Any:
+    return cluster.answer(cluster.live()[0], "status", {"app": "shop"})
+
+
+def running(count: int, **more: Any) -> Cluster:
+    cluster = cluster_of(count, 1)
+    deploy(cluster, ONE, **more)
+    bring(cluster, ONE)
+    assert cluster.run_until(lambda: runs(cluster, 1) and len(holders(cluster)) >= 3, 60.0)
+    cluster.run(10.0)
+    return cluster
+
+
+def test_a_large_file_outlives_all_that_had_it_at_first_and_goes_with_its_application() -> None:
+    cluster = running(6)
+    (said,) = status(cluster)["large_files"]
+    assert (said["name"], len(said["held_by"]), said["wanted"]) == ("the path site", 3, 3)
+    assert not growth(cluster, 60.0)
+    for host in holders(cluster):
+        cluster.kill(host)
+        assert cluster.run_until(lambda: runs(cluster, 1) and len(holders(cluster)) >= 3, 60.0)
+    cluster.answer(cluster.live()[0], "remove", {"app": "shop"})
+    assert cluster.run_until(lambda: not holders(cluster) and not laid(cluster), 30.0)
+
+
+@pytest.mark.parametrize("order", Order)
+def test_the_old_container_keeps_its_files_until_the_new_ones_are_there(order: Order) -> None:
+    cluster = running(3)
+    before = cluster.started()
+    deploy(cluster, TWO, update=Update(order=order))
+    cluster.run(2.0)
+    assert (cluster.started(), laid(cluster)) == (before, [ONE.digest])
+    assert "it waits for the path site" in str(status(cluster))
+    bring(cluster, TWO)
+    assert cluster.run_until(lambda: laid(cluster) == [TWO.digest] and runs(cluster, 1), 60.0)
+
+
+def test_a_home_starts_after_a_reboot_although_nobody_has_its_seed() -> None:
+    cluster = running(3, read_only=False, files=(SECRET,))
+    (home,) = [host for host in cluster.hosts if host.files.own]
+    cluster.kill(home)
+    for host in cluster.hosts:
+        host.holdings.stored.clear()
+    cluster.start(home)
+    assert cluster.run_until(lambda: runs(cluster, 1, [home]), 60.0)
+    assert len(home.files.laid) == 1
+
+
+def test_a_node_whose_engine_is_elsewhere_declines_secrets() -> None:
+    cluster = Cluster(1)
+    for is_remote in (True, False):
+        cluster.add(capacity=replace(DEFAULT_CAPACITY, is_remote=is_remote))
+    cluster.form()
+    cluster.run(5.0)
+    settled(cluster, app(2, files=(SECRET,)))
+    assert runs(cluster, 2, cluster.hosts[1:])
+    cluster.kill(cluster.hosts[1])
+    assert cluster.run_until(lambda: NO_FILES in str(status(cluster)), 120.0, 5.0)
