@@ -148,6 +148,7 @@ ROUTES = (
     Route("GET", "/v1/deployments/{app}/endpoints", "endpoints"),
     Route("GET", "/v1/deployments/{app}/holders", "holders"),
     Route("GET", "/v1/deployments/{app}/network", "network"),
+    Route("GET", "/v1/deployments/{app}/secret", "secret"),
     Route(
         "POST",
         "/v1/deployments/{app}/grant",

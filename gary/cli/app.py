@@ -18,6 +18,7 @@ from gary.cli import (
     networks,
     nodes,
     operators,
+    secrets,
     simulate,
     trust,
     upgrade,
@@ -67,6 +68,7 @@ trust.add_to(app)
 upgrade.add_to(app)
 deployments.add_to(app)
 networks.add_to(app)
+secrets.add_to(app)
 operators.add_to(app)
 events.add_to(app)
 doctor.add_to(app)

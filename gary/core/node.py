@@ -31,6 +31,7 @@ from gary.core.effects import Effect, Exit, Expel, Observe
 from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
+from gary.core.external_secrets import ExternalSecrets
 from gary.core.gossip import Gossip
 from gary.core.inbox import Inbox
 from gary.core.mail import Mail
@@ -152,6 +153,9 @@ class Node:
             agent_wait_s,
         )
         self.shared_networks = SharedNetworks(
+            self.node, self.clock, self.cluster, self.enrolment, self.mail, self.deployments, self.evaluate
+        )
+        self.secrets = ExternalSecrets(
             self.node, self.clock, self.cluster, self.enrolment, self.mail, self.deployments, self.evaluate
         )
         self.networks = Networking(
@@ -453,6 +457,7 @@ class Node:
     def _drop(self, deployment: DeploymentId, *writes: Write) -> None:
         dropped = self.deployments.pop(deployment)
         self.supply.drop(deployment)
+        self.secrets.look_soon()
         waiting = [] if dropped.pending_deploy is None else [records.drop_waiting(deployment)]
         data = self.retained_data.remember(deployment, self._homes_to_remember(dropped.state))
         self.persist([DropDocument(deployment), *waiting, *data, *writes])
@@ -485,6 +490,7 @@ class Node:
 
     def evaluate_touched(self) -> None:
         if not self._touched:
+            self.secrets.consider()
             self.supply.consider()
         while self._touched:
             id = next(iter(self._touched))
@@ -494,6 +500,7 @@ class Node:
                 deployment.evaluate(self.clock.now)
             if not self._touched:
                 self.shared_networks.consider()
+                self.secrets.consider()
                 self.supply.consider()
         self.networks.consider()
 

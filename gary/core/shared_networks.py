@@ -116,8 +116,13 @@ class SharedNetworks:
             return
         self._asks += 1
         for id, key in sorted(missing.items()):
-            holders = [node for node in self._cluster.responsible(id) if node in self._cluster.alive]
-            first = self._asks * ASKED_MAX % max(1, len(holders))
-            for node in (holders[first:] + holders[:first])[:ASKED_MAX]:
-                self._mail.send(node, OrphanQuery(id, (), (proof_of_instance(key, self._node, node),)))
+            ask_to_be_let_in(self._node, self._cluster, self._mail, id, key, self._asks)
         self._clock.after(ASK_AGAIN_S, self._ask)
+
+
+def ask_to_be_let_in(here: NodeId, cluster: Cluster, mail: Mail, id: DeploymentId, instance: str, turn: int) -> None:
+    """Show some holders of a document that this node knows its ``instance``; others with each ``turn``."""
+    holders = [node for node in cluster.responsible(id) if node in cluster.alive]
+    first = turn * ASKED_MAX % max(1, len(holders))
+    for node in (holders[first:] + holders[:first])[:ASKED_MAX]:
+        mail.send(node, OrphanQuery(id, (), (proof_of_instance(instance, here, node),)))

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 _ANSWERED = frozenset(
     {
         *("version", "doctor", "events", "trust", "invitations", "volumes", "remove_volume"),
-        *("ps", "status", "promises", "endpoints", "holders", "network", "logs"),
+        *("ps", "status", "promises", "endpoints", "holders", "network", "secret", "logs"),
     }
 )
 """The operations that need neither the disk nor a peer."""

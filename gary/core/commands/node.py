@@ -17,6 +17,7 @@ from gary.core.effects import Effect
 from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
+from gary.core.external_secrets import ExternalSecrets
 from gary.core.networking import Networking
 from gary.core.questions import Questions
 from gary.core.requests import Requests
@@ -61,6 +62,7 @@ class CommandedNode(Protocol):
     tombstones: Tombstones
     retained_data: RetainedData
     networks: Networking
+    secrets: ExternalSecrets
     supply: Supply
 
     @property

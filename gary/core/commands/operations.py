@@ -22,6 +22,7 @@ from gary.core.commands.operators import OperatorCommands
 from gary.core.commands.orders import ClusterOperation, DeploymentOperation, OrderedOperations, Orders
 from gary.core.commands.relays import ORDER, Relays
 from gary.core.commands.resolve import ResolveCommands
+from gary.core.commands.secrets import SecretCommands
 from gary.core.commands.status import StatusCommands
 from gary.core.commands.streams import Streams
 from gary.core.commands.trust import TrustCommands
@@ -59,6 +60,7 @@ class Commands:
         volumes = VolumeCommands(here)
         self._lookup = lookup = DeploymentLookup(here)
         deployments = DeploymentCommands(here, lookup)
+        secrets = SecretCommands(here, lookup, deployments)
         engines = MemberEngines(here)
         resolve = ResolveCommands(here, lookup, engines)
         operators = OperatorCommands(here)
@@ -83,7 +85,7 @@ class Commands:
             "remove_volume": volumes.remove,
             "holders": lookup.holders,
             "resolve": resolve.resolve,
-            "deploy": deployments.deploy,
+            "deploy": secrets.deploy,
             "relay": self._relays.relay,
         }
         self._of_any_node: Mapping[str, ClusterOperation] = {
@@ -105,7 +107,8 @@ class Commands:
             "scale": deployments.scale,
             "restart": deployments.restart,
             "release": DataCommands(here).release,
-            "remove": deployments.remove,
+            "remove": secrets.remove,
+            "secret": secrets.secret,
             "network": deployments.network,
             "grant": operators.grant,
             "logs": logs.logs,
@@ -113,7 +116,7 @@ class Commands:
         ordered = {
             **self._of_deployments,
             "resolve": resolve.ordered,
-            "deploy": deployments.update,
+            "deploy": secrets.update,
             "events": events.of_deployment,
             "hello": operators.hello,
             "summary": status.summary,

@@ -33,6 +33,7 @@ from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec import DEFAULT_NETWORK, Pin
+from gary.spec.external import PREFIX
 
 Naming = Callable[[NodeId], str]
 KEPT, NOT_KEPT, UNKNOWN = "kept", "not kept", "unknown"
@@ -231,6 +232,20 @@ def network(state: State, view: ClusterView, names: Naming) -> Json:
     return {"network": {"internal": is_internal(state, DEFAULT_NETWORK), "containers": containers}}
 
 
+def users(state: State, view: ClusterView) -> list[Json]:
+    """The applications that use an external secret. ``current``: it has taken up the present value."""
+    guests = present_guests(state, view)
+    behind = {guest.service for guest in guests if not guest.is_healthy and guest.node in view.alive}
+    return [{"id": id, "current": id not in behind} for id in sorted({guest.service for guest in guests})]
+
+
+def secret(state: State, view: ClusterView) -> Json:
+    """What there is to say of an external secret; nothing of an application."""
+    if state.value is None:
+        return {}
+    return {"secret": {"name": state.name.removeprefix(PREFIX), "users": users(state, view)}}
+
+
 def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> Json:
     """One line of ``gary ps``."""
     assert state.effective is not None
@@ -244,6 +259,7 @@ def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> 
         "state": condition(state, view),
         "members": sorted(names(node) for node in live_members(state, view)),
         **network(state, view, names),
+        **secret(state, view),
     }
 
 

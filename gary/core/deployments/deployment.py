@@ -41,6 +41,7 @@ from gary.core.deployments.reconciler import Containers
 from gary.core.deployments.recruitment import Placement, Recruitment
 from gary.core.deployments.replication import Replication
 from gary.core.deployments.rollbacks import way_back
+from gary.core.deployments.secret_uptake import SecretUptake
 from gary.core.deployments.state import GONE, Move, Role, State
 from gary.core.deployments.wake_up import WakeUp
 from gary.core.effects import Alarm, SetAlarm
@@ -85,6 +86,7 @@ class Deployment:
         )
         self._node = here
         self._notices = Notices(here, document.state)
+        self._uptake = SecretUptake(here)
         self._alarm_at = 0.0
         self._alarm_token = 0
         self._look_at = now
@@ -276,8 +278,8 @@ class Deployment:
         released = tuple(slot for slot in slots if slot not in vacant)
         if released:
             self._node.mail.send(sender, Released(self.id, released, proofs(state, self._node.node, sender)))
-        # It shows that an application of its own may use this network.
-        is_guest = state.is_network and not slots
+        # It shows that an application of its own may use this network or secret.
+        is_guest = state.takes_guests and not slots
         if not (vacant or is_guest) or self.replication.unwritten or self.replication.refuse_if_too_old(sender):
             return
         draft = self.document.draft()
@@ -339,6 +341,7 @@ class Deployment:
             self._hand_over_retained_data(now)
             self._deploy_what_waited(now)
             self._go_back(now)
+            self._take_up_secrets(now, wake_up)
             self._keep_house(self.state, now, wake_up)
             if self._go_back(now):
                 wake_up.by(now)
@@ -347,6 +350,7 @@ class Deployment:
         self._look_at = wake_up.at
         self._set_alarm(min(self._look_at, compare_at), now)
         self._node.networks.look_soon()
+        self._node.secrets.look_soon()
         self._node.supply.look_soon(self.id)
 
     def _set_alarm(self, at: float, now: float) -> None:
@@ -396,10 +400,11 @@ class Deployment:
                 keeper.claim(draft, state, view, slot)
 
     def _state_guests(self, state: State, draft: Draft) -> None:
-        """If this is a network that applications share, say which containers of theirs are here."""
-        if not state.is_network or not self.replication.is_synced:
+        """If this is a network or a secret that applications share, say who uses it here."""
+        if not state.takes_guests or not self.replication.is_synced:
             return
-        present = {guest.slot: guest for guest in self._node.networks.guests(self.id)}
+        shared = self._node.networks if state.is_network else self._node.secrets
+        present = {guest.slot: guest for guest in shared.guests(self.id)}
         said = {guest.slot: guest for guest in state.guests if guest.node == self._node.node}
         for slot, guest in present.items():
             if guest != said.get(slot):
@@ -499,6 +504,15 @@ class Deployment:
             self._node.events.tell("deploy", words, deployment=self.name)
         self.write(draft, now)
         return True
+
+    def _take_up_secrets(self, now: float, wake_up: WakeUp) -> None:
+        """Write the generation that has the changed values of external secrets, if that is due."""
+        if not self.state.secrets or not self.replication.is_synced or self._node.is_expelled:
+            return
+        draft = self.document.draft()
+        self._uptake.consider(self.state, self.view(), draft, now, wake_up)
+        if draft:
+            self.write(draft, now)
 
     def _when_heard(self, then: Callable[[], None]) -> None:
         self.replication.when_durable(

@@ -23,7 +23,7 @@ network. What the facts add up to is a ``state.State``.
     endings/<node>/<slot>                  what <node> kept there has ended for good; by <node> alone
     trials/<node>/<slot>                   how the update of that slot goes at <node>; by <node> alone
     rollbacks/<node>/<service>             that service has gone back, and why; by <node>, which found so, alone
-    guests/<node>/<slot>                   in a network that applications share: a container of one; by <node> alone
+    guests/<node>/<slot>                   who uses a shared network or an external secret there; by <node> alone
     ranges/<node>/<network>, subnets/<node>/<network>, addresses/<node>/<network>/<slot>,
     virtuals/<node>/<network>/<service>    see ``addresses``; by <node> alone
 

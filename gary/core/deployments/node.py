@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Network
 from typing import Protocol
@@ -15,6 +15,7 @@ from gary.core.cluster import Cluster
 from gary.core.deployments.addresses import Guest
 from gary.core.deployments.connections import Shared
 from gary.core.deployments.document import Document
+from gary.core.deployments.secret_values import Value
 from gary.core.deployments.state import State
 from gary.core.effects import Effect
 from gary.core.engines import Engines
@@ -23,7 +24,7 @@ from gary.core.events import EventLog
 from gary.core.mail import Mail
 from gary.core.retained_data import RetainedData
 from gary.core.upgrade import Upgrade
-from gary.identity import DeploymentId, NodeId
+from gary.identity import DeploymentId, Generation, NodeId
 from gary.spec import Service
 
 
@@ -51,6 +52,19 @@ class PrivateNetworks(Protocol):
 
     def look_soon(self) -> None:
         """A deployment may want other networks than before."""
+
+
+class Secrets(Protocol):
+    """The external secrets whose documents are here. It has their users evaluated when they change."""
+
+    def values(self, origins: Mapping[str, Generation]) -> Mapping[str, Value]:
+        """Of those that are here, and have come as far as these generations."""
+
+    def guests(self, secret: DeploymentId) -> Collection[Guest]:
+        """The applications here that use it."""
+
+    def look_soon(self) -> None:
+        """A secret may have changed, or who uses it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +120,9 @@ class MemberNode(Protocol):
 
     @property
     def networks(self) -> PrivateNetworks: ...
+
+    @property
+    def secrets(self) -> Secrets: ...
 
     @property
     def supply(self) -> ContentSupply: ...

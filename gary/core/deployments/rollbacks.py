@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 
 from gary import spec as specs
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.secret_values import files_gone_back
 from gary.core.deployments.state import Rollback, State
 from gary.core.deployments.trials import failed_trials, is_halted
 from gary.core.deployments.update_plan import is_job, plan
@@ -82,6 +83,7 @@ def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:
         services[before.name] = replace(
             before,
             replicas=failed.replicas if failed.mode is before.mode else before.replicas,
+            files=files_gone_back(before, failed),
             update=failed.update,
             update_parallelism=failed.update_parallelism,
             rollback=failed.rollback,

@@ -24,8 +24,9 @@ from gary.core.deployments.addresses import (
     networks_of,
 )
 from gary.core.deployments.allocation import Allocation
+from gary.core.deployments.secret_values import origins
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
-from gary.spec import FailureAction, Mode, Network, Service, Spec
+from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
 
 UNKEPT_MAX = 128
 """For so many slots of one service keepers are looked for at a time."""
@@ -379,8 +380,23 @@ class State:
         """It is no application, but a network that applications share."""
         return self.spec is not None and self.spec.is_network
 
+    @property
+    def value(self) -> Payload | None:
+        """What it holds if it is no application, but an external secret."""
+        return None if self.spec is None else self.spec.value
+
+    @property
+    def takes_guests(self) -> bool:
+        """Applications share it, and their members are let in."""
+        return self.is_network or self.value is not None
+
+    @cached_property
+    def secrets(self) -> Mapping[str, Generation]:
+        """The external secrets that the effective spec uses: see ``secret_values.origins``."""
+        return {} if self.spec is None else origins(self.spec)
+
     def runs_on(self, node: NodeId) -> bool:
-        """Whether ``node`` keeps a slot of it, or has containers in the network that it is."""
+        """Whether ``node`` keeps a slot of it, or uses the network or the secret that it is."""
         return bool(self.promises_of(node)) or any(guest.node == node for guest in self.guests)
 
     @cached_property

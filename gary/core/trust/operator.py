@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import copy
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -115,7 +116,7 @@ class Operator:
 
         The answer lists the pinned ``images``. ``command`` deploys a spec as it is.
         """
-        name, spec = _name_in(DEPLOY, arguments), arguments["spec"]
+        name, spec = _name_in(DEPLOY, arguments), self._with_secrets(arguments["spec"])
         app = pseudonym(name, self.cluster)
         (found,) = self._ask("holders", {"app": app})
         resolved: Mapping[str, Any] = {}
@@ -157,7 +158,8 @@ class Operator:
         """The local agent answers if it holds the deployment; or it names the holders, and one of them does."""
         app = pseudonym(name, self.cluster)
         if operation == DEPLOY:
-            spec, notes = self._with_networks(arguments["spec"], is_planned=bool(arguments.get("dry_run")))
+            spec = self._with_secrets(arguments["spec"])
+            spec, notes = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
             (holders,) = self._ask("holders", {"app": app})
             for item in self._of_deployer(holders, DEPLOY, app, name, {**arguments, "spec": spec}):
                 yield {**item, "notes": [*item.get("notes", ()), *notes]} if notes else item
@@ -174,6 +176,35 @@ class Operator:
             yield from unpacked(self._order(found, operation, app, name, {**rest, BATCHES: True}))
         else:
             yield from self._order(found, operation, app, name, rest)
+
+    def _with_secrets(self, spec: Mapping[str, Any]) -> Mapping[str, Any]:
+        """``spec`` with the origins of its external secrets and configs, by which a member gets their values."""
+        if not _external_files(spec):
+            return spec
+        spec = copy.deepcopy(spec)
+        files = _external_files(spec)
+        origins = {name: self._origin_of_secret(name) for name in sorted({file["external"] for file in files})}
+        if missing := [name for name, origin in origins.items() if not origin]:
+            message = f"there is no external secret or config {', '.join(map(repr, missing))}; nothing was deployed"
+            hint = "; ".join(f"gary secret set {name} < FILE" for name in missing)
+            raise CommandError(ErrorCode.NOT_FOUND, message, hint)
+        for file in files:
+            file["origin"] = origins[file["external"]]
+        return spec
+
+    def _origin_of_secret(self, name: str) -> str:
+        """Empty: there is no such secret."""
+        from gary.spec.external import PREFIX
+
+        document = PREFIX + name
+        try:
+            *_, answer = self._about_deployment(document, "secret", {})
+        except CommandError as error:
+            if error.code is ErrorCode.NOT_FOUND:
+                return ""
+            message = f"the secret {name!r} cannot be used: {error.message}"
+            raise CommandError(error.code, message, error.hint.replace("APP", document)) from error
+        return str(answer.get("origin", ""))
 
     def _with_networks(self, spec: Mapping[str, Any], *, is_planned: bool) -> tuple[Mapping[str, Any], list[str]]:
         """``spec`` with the keys of the networks that it shares with other applications, and what was done for that.
@@ -363,6 +394,15 @@ def _name_in(operation: str, arguments: Mapping[str, Any]) -> str:
         return str(arguments.get("app") or "")
     spec = arguments.get("spec")
     return str(spec.get("name") or "") if isinstance(spec, Mapping) else ""
+
+
+def _external_files(spec: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """What is malformed is passed over: the member refuses it."""
+    services, files = spec.get("services"), []
+    for service in services.values() if isinstance(services, Mapping) else ():
+        if isinstance(service, Mapping) and isinstance(service.get("files"), list):
+            files += service["files"]
+    return [file for file in files if isinstance(file, dict) and isinstance(file.get("external"), str)]
 
 
 def _pinned(spec: Mapping[str, Any], resolved: Mapping[str, Any]) -> Mapping[str, Any]:
