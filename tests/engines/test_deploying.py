@@ -14,6 +14,7 @@ from tests.engines.applications import application, slots
 from tests.engines.canaries import canary, copied, files, found, memory, tapped, words_of
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host
+from tests.engines.planted import EXTERNAL, PLACES, piped, plant, read_inside
 
 pytestmark = pytest.mark.engine
 
@@ -48,13 +49,14 @@ def settled_members(hosts: Cluster, host: Host, name: str) -> set[str]:
 
 
 def test_01_twenty_replicas_run_on_five_hosts_and_nothing_of_them_comes_to_rest_on_a_sixth(hosts: Cluster) -> None:
-    words = {where: canary(where) for where in ("name", "image", "command", "value", "label")}
+    words = {where: canary(where) for where in ("name", "image", "command", "value", "label", *PLACES)}
     everyone = hosts.start_agents(6, labels=lambda host: ["role=spare" if host.number == 6 else "role=worker"])
     workers, outsider = everyone[:5], everyone[5]
     with (
         image_named(hosts, words["image"]) as image,
         tapped(outsider.machine.network) as wire,
         tapped(workers[1].machine.network) as control,
+        hosts.own_directories() as project,
     ):
         file = application(
             20,
@@ -65,14 +67,17 @@ def test_01_twenty_replicas_run_on_five_hosts_and_nothing_of_them_comes_to_rest_
             labels={"secret": words["label"]},
             constraints=("node.labels.role == worker",),
         )
-        deployed = hosts.deploy(workers[0], file)
+        piped(workers[0], words["external"], "secret", "set", EXTERNAL)
+        plant(file, workers[0].machine.outside(project), words)
+        deployed = workers[0].agent.gary("deploy", str(project / "compose.yaml"))
 
         assert hosts.each_once(slots(20), workers), hosts.report()
         assert {len(running) for running in hosts.running(workers).values()} == {4}, hosts.report()
         assert hosts.count([outsider]) == 0
 
         # what a member holds shows that the search finds what is there
-        assert found(words, memory(workers[1].agent.pid)) == sorted(words)
+        assert found(words, read_inside(workers[1])) == sorted(PLACES)
+        assert set(found(words, memory(workers[1].agent.pid))) >= words.keys() - {"large", "file", "tree"}
         assert found(words, files(workers[1].agent.directory)) != []
         # what travels is sealed by TLS, so nobody sees anything on the way, not even to a member
         assert control.received()
