@@ -43,8 +43,8 @@ class ExternalSecrets:
         self._mail = mail
         self._deployments = deployments
         self._evaluate = evaluate
-        self._seen: dict[DeploymentId, Generation | None] = {}
-        """The generations of the secrets here and of their users, when they were last told of each other."""
+        self._seen: dict[DeploymentId, tuple[Generation | None, frozenset[str]]] = {}
+        """Generation and instances of the secrets here and of their users, when they last heard of each other."""
         self._is_due = False
         self._asks = 0
         self._is_asking = False
@@ -82,7 +82,7 @@ class ExternalSecrets:
             return
         self._is_due = False
         states = ((id, deployment.state) for id, deployment in self._deployments.items())
-        seen = {id: state.effective for id, state in states if state.secrets or state.value is not None}
+        seen = {id: (state.effective, state.instances) for id, state in states if state.secrets or state.value}
         if seen == self._seen:
             return
         self._seen = seen

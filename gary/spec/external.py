@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from gary.spec.files import File, Payload
-from gary.spec.model import Spec
+from gary.spec.model import Service, Spec
 
 PREFIX: Final = "secret."
 """Before a secret's name it makes that of its document. No application's name has a dot."""
@@ -27,15 +27,15 @@ def external_files(spec: Spec) -> list[File]:
     return [file for service in spec.services for file in service.files if file.external]
 
 
-def with_external_files(spec: Spec, change: Callable[[File], File]) -> Spec:
-    """``spec`` with what ``change`` makes of each of them."""
+def with_external_files(service: Service, change: Callable[[File], File]) -> Service:
+    """``service`` with what ``change`` makes of each of them."""
+    return replace(service, files=tuple(change(file) if file.external else file for file in service.files))
+
+
+def _changed(spec: Spec, change: Callable[[File], File]) -> Spec:
     if not external_files(spec):
         return spec
-    services = (
-        replace(service, files=tuple(change(file) if file.external else file for file in service.files))
-        for service in spec.services
-    )
-    return replace(spec, services=tuple(services))
+    return replace(spec, services=tuple(with_external_files(service, change) for service in spec.services))
 
 
 def with_values_once(spec: Spec) -> Spec:
@@ -50,13 +50,13 @@ def with_values_once(spec: Spec) -> Spec:
         seen.add(file.payload)
         return file
 
-    return with_external_files(spec, once)
+    return _changed(spec, once)
 
 
 def with_values_everywhere(spec: Spec) -> Spec:
     """The inverse of ``with_values_once``."""
     payloads = (file.payload for file in external_files(spec))
     whole = {one.digest: one for one in payloads if one is not None and one.data is not None}
-    return with_external_files(
+    return _changed(
         spec, lambda file: replace(file, payload=file.payload and whole.get(file.payload.digest, file.payload))
     )

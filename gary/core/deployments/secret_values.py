@@ -8,12 +8,13 @@ also when its service goes back. So a value that has failed is not tried again u
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
 from gary.identity import Generation
 from gary.spec import File, Payload, Service, Spec
 from gary.spec.external import external_files, with_external_files
+from gary.spec.revisions import revised
 
 _VERSION_CHARACTERS = 32
 
@@ -49,7 +50,7 @@ def filled(spec: Spec, values: Mapping[str, Value], old: Spec | None) -> Spec:
             return replace(file, payload=None, version="")
         return _with_value(file, value, versions.get((file.external, value.payload), ""))
 
-    return with_external_files(spec, fill)
+    return _revised(spec, fill)
 
 
 def renewed(spec: Spec, values: Mapping[str, Value]) -> Spec:
@@ -61,13 +62,17 @@ def renewed(spec: Spec, values: Mapping[str, Value]) -> Spec:
             return file
         return _with_value(file, value, file.version if file.payload == value.payload else "")
 
-    return with_external_files(spec, renew)
+    return _revised(spec, renew)
 
 
 def files_gone_back(before: Service, failed: Service) -> tuple[File, ...]:
     """Those of ``before``, with their values of then, for a service that goes back from ``failed``."""
     tried = {file.external: file.origin for file in failed.files if file.external}
     return tuple(replace(file, origin=tried.get(file.external, file.origin)) for file in before.files)
+
+
+def _revised(spec: Spec, change: Callable[[File], File]) -> Spec:
+    return revised(spec, lambda service: with_external_files(service, change))
 
 
 def _with_value(file: File, value: Value, version: str) -> File:

@@ -1,0 +1,214 @@
+"""Applications share a secret, and follow its value whatever becomes of hosts."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
+from gary.errors import CommandError
+from gary.runtime.base import ContainerState
+from gary.runtime.memory import Behaviour
+from gary.spec import FailureAction, File, FileKind, Payload, Service, Spec, Update, to_json
+from gary.spec.external import VALUE_BYTES_MAX, secret
+from simulations.cluster import Cluster
+from simulations.host import Host
+from tests.simulations.support import SEEDS, Safely, app, asked, cluster_of, growth, settled
+
+seeds = pytest.mark.parametrize("seed", SEEDS)
+NAME, DOCUMENT = "DB.password", "secret.DB.password"
+FILE = File(FileKind.SECRET, "password", "/run/secrets/password", external=NAME)
+SHOP = app(3, files=(FILE,))
+BLOG = Spec("blog", (Service("other", "other"), Service("php", "php", files=(replace(FILE, kind=FileKind.CONFIG),))))
+
+
+def put(cluster: Cluster, value: bytes, host: Host | None = None, name: str = NAME) -> Any:
+    return cluster.answer(host or cluster.hosts[0], "deploy", {"spec": to_json(secret(name, value))})
+
+
+def using(count: int, seed: int, *specs: Spec, **options: Any) -> Cluster:
+    cluster = cluster_of(count, seed, **options)
+    put(cluster, b"first")
+    cluster.run(2.0)
+    for host, spec in zip(reversed(cluster.hosts), specs, strict=False):
+        settled(cluster, spec, host)
+    return cluster
+
+
+def values(cluster: Cluster, hosts: Sequence[Host] = ()) -> list[bytes | None]:
+    """What the running containers were made with, by their fingerprints."""
+    found = []
+    for host in hosts or cluster.live():
+        assert host.agent is not None
+        files = {
+            deployment.state.fingerprints[generation, service.name]: service.files
+            for deployment in host.agent.deployments.values()
+            for generation, spec in deployment.state.specs.items()
+            for service in spec.services
+        }
+        for container in host.engine.present(cluster.clock.now):
+            if container.state is ContainerState.RUNNING:
+                found += [one.payload.data for one in files.get(container.labels.fingerprint, ()) if one.payload]
+    return found
+
+
+def holders(cluster: Cluster, name: str) -> set[str]:
+    hosts = cluster.live()
+    return {one.name for one in hosts if one.agent and any(it.name == name for it in one.agent.deployments.values())}
+
+
+def summary(cluster: Cluster, name: str) -> Any:
+    return next(one for one in cluster.answer(cluster.live()[0], "ps")["deployments"] if one["name"] == name)
+
+
+def are_current(cluster: Cluster, name: str = DOCUMENT) -> list[bool]:
+    return [user["current"] for user in summary(cluster, name)["secret"]["users"]]
+
+
+@seeds
+def test_a_changed_value_replaces_its_users_one_after_the_other_and_the_same_one_nothing(seed: int) -> None:
+    cluster = cluster_of(8, seed)
+    cluster.watch(safely := Safely())
+    put(cluster, b"first")
+    cluster.run(2.0)
+    settled(cluster, SHOP, cluster.hosts[7])
+    settled(cluster, BLOG, cluster.hosts[6])
+    assert values(cluster) == [b"first"] * 4
+    started = cluster.started()
+    put(cluster, b"first", cluster.hosts[3])
+    settled(cluster, SHOP)
+    assert (cluster.started(), summary(cluster, "shop")["generation"]) == (started, 1)
+
+    def is_replaced() -> bool:
+        assert sum(slot.startswith("web/") for slot in cluster.running()) >= 2
+        return values(cluster) == [b"second"] * 4
+
+    put(cluster, b"second", cluster.hosts[4])
+    assert cluster.run_until(is_replaced, 60.0, 0.05)
+    assert len(started.keys() & cluster.started().keys()) == 1
+    settled(cluster, SHOP)
+    assert [summary(cluster, name)["generation"] for name in ("shop", "blog")] == [2, 2]
+    cluster.run(90.0)
+    assert holders(cluster, DOCUMENT) == holders(cluster, "shop") | holders(cluster, "blog")
+    assert are_current(cluster) == [True, True]
+    assert growth(cluster, 70.0) == safely.violations == []
+
+
+def test_no_answer_has_the_value_or_its_digest() -> None:
+    cluster = using(3, 1, SHOP)
+    answers = [put(cluster, b"second")]
+    cluster.run(20.0)
+    operator = cluster.operator(cluster.hosts[0])
+    for operation in ("ps", "status", "promises", "endpoints", "events"):
+        for name in (DOCUMENT, "shop"):
+            answers += operator.command(operation, {"app": name})
+    answers += operator.command("deploy", {"spec": to_json(SHOP), "dry_run": True})
+    assert answers[-1]["generation"] == 2
+    for word in ("second'", "c2Vjb25k", Payload.of(b"second").digest[7:19]):
+        assert word not in repr(answers)
+
+
+def test_a_missing_secret_is_an_error_with_the_command_to_type() -> None:
+    cluster = cluster_of(1, 1)
+    assert f"gary secret set {NAME} < FILE" in repr(cluster.deploy(cluster.hosts[0], SHOP).error)
+    assert cluster.answer(cluster.hosts[0], "ps")["deployments"] == []
+
+
+def test_only_who_may_command_a_secret_may_use_it() -> None:
+    cluster = using(5, 1)
+    outside = next(host for host in cluster.hosts if host.name not in holders(cluster, DOCUMENT))
+    colleague = cluster.operator(outside, KeyPair(b"c" * SEED_SIZE_BYTES))
+    for spec in (SHOP, secret(NAME, b"theirs")):
+        with pytest.raises(CommandError, match="may not command"):
+            list(colleague.command("deploy", {"spec": to_json(spec)}))
+    for origin, words in (("", "has no origin"), (f"{'0' * 32}.1.{outside.node}", "did not get the secret")):
+        with pytest.raises(CommandError, match=words):
+            list(asked(cluster, outside, "deploy", {"spec": to_json(app(1, files=(replace(FILE, origin=origin),)))}))
+    cluster.answer(outside, "grant", {"app": DOCUMENT, "operator": colleague.credential(DOCUMENT)})
+    list(colleague.command("deploy", {"spec": to_json(SHOP), "dry_run": True}))
+    cluster.run(2.0)
+    assert outside.name not in holders(cluster, DOCUMENT)
+    list(colleague.command("deploy", {"spec": to_json(SHOP)}))
+    assert cluster.run_until(lambda: values(cluster) == [b"first"] * 3, 30.0)
+
+
+@seeds
+def test_a_secret_stays_while_it_is_used_also_through_restarts_and_epochs(seed: int) -> None:
+    cluster = using(5, seed, SHOP, BLOG, changes_per_epoch=10)
+    for host in cluster.hosts:
+        cluster.restart(host)
+        cluster.run(3.0)
+        put(cluster, host.name.encode())
+        cluster.run(10.0)
+    assert cluster.run_until(lambda: values(cluster) == [cluster.hosts[-1].name.encode()] * 4, 60.0)
+    first = cluster.hosts[0]
+    assert "used by 2 applications" in repr(cluster.command(first, "remove", {"app": DOCUMENT}).error)
+    cluster.answer(first, "remove", {"app": "blog"})
+    settled(cluster, app(3))
+    cluster.run(60.0)
+    assert len(holders(cluster, DOCUMENT)) == 3
+    cluster.answer(first, "remove", {"app": DOCUMENT})
+    assert cluster.run_until(lambda: not holders(cluster, DOCUMENT), 30.0)
+
+
+@seeds
+def test_a_deploy_and_a_new_value_on_two_sides_of_a_partition_both_count(seed: int) -> None:
+    cluster = using(3, seed, SHOP)
+    cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
+    cluster.run(30.0)
+    assert cluster.deploy(cluster.hosts[2], app(4, files=(FILE,))).error is None
+    cluster.run(5.0)
+    put(cluster, b"second")
+    cluster.run(30.0)
+    assert set(values(cluster, cluster.hosts[:2])) == {b"second"}
+    assert set(values(cluster, cluster.hosts[2:])) == {b"first"}
+    cluster.heal()
+    assert cluster.run_until(lambda: values(cluster) == [b"second"] * 4, 180.0)
+
+
+@seeds
+def test_of_two_secrets_that_were_made_apart_the_later_one_wins(seed: int) -> None:
+    cluster = cluster_of(4, seed)
+    cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
+    cluster.run(20.0)
+    for host, spec, value in ((cluster.hosts[0], SHOP, b"earlier"), (cluster.hosts[2], BLOG, b"later")):
+        put(cluster, value, host)
+        settled(cluster, spec, host)
+    cluster.heal()
+    assert cluster.run_until(lambda: values(cluster) == [b"later"] * 4, 180.0)
+
+
+@seeds
+def test_a_value_that_was_rolled_back_is_not_tried_again_until_somebody_deploys(seed: int) -> None:
+    spec = app(2, files=(FILE,), update=Update(failure_action=FailureAction.ROLLBACK, monitor_s=10.0))
+    cluster = using(3, seed, spec)
+    for host in cluster.hosts:
+        host.engine.behave("img", Behaviour(ends_after_s=3.0))
+    put(cluster, b"wrong")
+    assert cluster.run_until(lambda: b"wrong" in values(cluster), 30.0)
+    for host in cluster.hosts:
+        host.engine.behave("img", Behaviour())
+    cluster.run(90.0)
+    assert values(cluster) == [b"first"] * 2
+    assert (summary(cluster, "shop")["generation"], are_current(cluster)) == (3, [False])
+    assert cluster.deploy(cluster.hosts[0], spec).error is None
+    assert cluster.run_until(lambda: values(cluster) == [b"wrong"] * 2, 60.0)
+
+
+def test_the_largest_value_serves_several_services_and_a_second_one_is_too_much() -> None:
+    large = b"x" * VALUE_BYTES_MAX
+    services = [Service(name, "img", files=(FILE,)) for name in "ab"]
+    spec = Spec("shop", (*services, Service("c", "img", files=(replace(FILE, external="shop"),))))
+    cluster = using(2, 1)
+    put(cluster, b"small", name="shop")
+    settled(cluster, spec)
+    put(cluster, large)
+    assert cluster.run_until(lambda: values(cluster).count(large) == 2, 30.0)
+    put(cluster, large.upper(), name="shop")
+    cluster.run(10.0)
+    assert are_current(cluster, "secret.shop") == [False]
+    assert "is not taken up" in repr(list(cluster.operator(cluster.hosts[0]).command("events", {"app": "shop"})))
+    assert "with its external secrets" in repr(cluster.deploy(cluster.hosts[0], spec).error)
