@@ -37,6 +37,7 @@ from gary.storage.memory import MemoryStorage
 from gossip import Roll, SwimConfig
 from simulations import notary
 from simulations.clock import Clock
+from simulations.content.files import IN_MEMORY
 from simulations.driver import Driver
 from simulations.host import AnyAgent, Host
 from simulations.network import Endpoint, Link, Network
@@ -285,6 +286,7 @@ class Cluster:
         if with_host and self.wire is not None and host.private_network is not None:
             self.wire.take_out(host.private_network)
         if with_host:
+            host.files.lose(IN_MEMORY)
             host.engine.lose_power(self.clock.now)
 
     def pause(self, host: Host) -> None:

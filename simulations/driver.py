@@ -346,6 +346,8 @@ class Driver:
     def _make(self, host: Host, request: StartRequest, make: Callable[[StartRequest, float], Container]) -> Container:
         image = self.couriers.image_for(host, request.service)
         container = make(request, self._clock.now)
+        if request.service.mounts:
+            host.files.mounted.setdefault(container.id, request.service.mounts)
         if image:
             host.holdings.runs.setdefault(container.id, image)
         return container

@@ -16,6 +16,7 @@ from gary.storage.base import Write
 from gary.storage.memory import MemoryStorage
 from gossip import VERSIONS, Timer, VersionRange
 from gossip.transport import Credentials
+from simulations.content.files import Files
 from simulations.content.holdings import Holdings
 from simulations.releases.agent import ReleasedAgent
 from simulations.timing import Timing
@@ -50,7 +51,7 @@ class Host:
     and ``far_timers`` when the longest are due. ``mark``: its name in a trace. ``release``: the released version whose
     agent it runs from the next start on; empty: the present one. ``machine`` grows when another one takes its place,
     which has nothing of what was on it. ``private_network``: what connects its containers to others', if anything; it
-    ``lacks_network`` if it cannot have that. ``holdings``: its images and blobs.
+    ``lacks_network`` if it cannot have that. ``holdings``: its images and blobs. ``files``: what containers mount.
     """
 
     name: str
@@ -94,6 +95,7 @@ class Host:
     private_network: MemoryNetwork | None = None
     lacks_network: bool = False
     holdings: Holdings = field(default_factory=Holdings)
+    files: Files = field(default_factory=Files)
 
     def __post_init__(self) -> None:
         self.mark = self.name.encode()

@@ -11,11 +11,22 @@ from dataclasses import replace
 from typing import Any, Final, TypeVar
 
 from gary.content.base import Blob, Content, Image, Source, Ticket
-from gary.core.content.questions import AskRegistry, Fetch, Find, IssueTicket, Keep, LookAtImage, Presence, Pull
+from gary.core.content.questions import (
+    AskRegistry,
+    Fetch,
+    Find,
+    IssueTicket,
+    Keep,
+    KeepFiles,
+    LayDown,
+    LookAtImage,
+    Presence,
+    Pull,
+)
 from gary.core.questions import Question, Unanswered
 from gary.identity import DeploymentId
 from gary.runtime.errors import ImageMissing, RuntimeFailure
-from gary.spec import Pin, Service
+from gary.spec import Mount, Pin, Service
 from simulations.clock import Clock
 from simulations.content.holdings import Permit
 from simulations.content.images import ContentFailed, Registry, variant_of
@@ -61,6 +72,8 @@ class Couriers:
             IssueTicket: self._issue,
             Fetch: self._fetch,
             Keep: self._keep,
+            LayDown: self._lay_down,
+            KeepFiles: self._keep_files,
         }
 
     def give(self, host: Host, name: str, pin: Pin) -> None:
@@ -81,7 +94,7 @@ class Couriers:
 
     def ask(self, host: Host, question: Question[Any], tell: Callable[[object], None]) -> None:
         """``tell`` the answer or ``Unanswered``, in time."""
-        self.is_used |= not isinstance(question, Keep)
+        self.is_used |= not isinstance(question, Keep | KeepFiles)
         self._go_on(host, host.life, self._answering[type(question)](host, question), tell)
 
     def upload(self, host: Host, ticket: Ticket, content: Content, tell: Callable[[object], None]) -> None:
@@ -194,6 +207,17 @@ class Couriers:
         if host.storage.failing is not None:
             self._counters["content_without_room"] += 1
             raise ContentFailed("no space left on device")
+
+    # Files
+
+    def _lay_down(self, host: Host, question: LayDown) -> Steps[tuple[Mount, ...]]:
+        yield ANSWER_S
+        self._counters["files_laid"] += 1
+        return host.files.lay_down(question, host.holdings, has_room=host.storage.failing is None)
+
+    def _keep_files(self, host: Host, question: KeepFiles) -> Steps[None]:
+        yield ANSWER_S
+        host.files.keep(question.needed)
 
     # Transfers
 

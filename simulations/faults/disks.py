@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
+from simulations.content.files import ON_DISK
 from simulations.faults.base import Mend, World, without_agents
 from simulations.host import Host
 
@@ -139,10 +140,12 @@ class DiskRestored:
 
 def _wipe(host: Host) -> None:
     host.storage.wipe()
+    host.files.lose(ON_DISK)
     host.holdings.stored.clear()
 
 
 def _restore(host: Host) -> None:
     assert host.backup is not None
     host.storage.restore(host.backup)
+    host.files.lose(ON_DISK)
     host.holdings.stored.clear()

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from gossip import VERSIONS, VersionRange
+from simulations.content.files import Files
 from simulations.content.holdings import Holdings
 from simulations.faults.base import Mend, World, nothing, without_agents
 from simulations.host import Host
@@ -39,6 +40,7 @@ def _empty(host: Host, now: float) -> None:
     host.machine += 1
     host.backup = None
     host.holdings = Holdings()
+    host.files = Files()
     host.storage.wipe()
     for container in host.engine.present(now):
         host.engine.vanish(container.id)
