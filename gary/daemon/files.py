@@ -11,6 +11,7 @@ from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
 from gary.core.content.questions import KeepFiles, LayDown
+from gary.core.paths import Search
 from gary.core.policy import Policy
 from gary.core.questions import Unanswered
 from gary.daemon.host_access import check_links
@@ -23,7 +24,7 @@ from gary.spec import Mount
 if TYPE_CHECKING:
     from gary.files.host import HostFiles
 
-FilesQuestion = LayDown | KeepFiles
+FilesQuestion = LayDown | KeepFiles | Search
 
 LAYINGS_MAX = 3
 """At one time. The loop's other threads stay free."""
@@ -39,6 +40,7 @@ class Files:
         """The core's last word, and what it has asked for since."""
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._threads = asyncio.Semaphore(LAYINGS_MAX)
+        self._searching = asyncio.Lock()
         self._sees_files: dict[str, bool] = {}
 
     async def answer(self, question: FilesQuestion) -> object:
@@ -47,6 +49,8 @@ class Files:
             match question:
                 case LayDown():
                     return await self._lay_down(question)
+                case Search():
+                    return await self._search(question)
                 case KeepFiles(needed):
                     self._needed = dict(needed)
                     await self._sweep()
@@ -77,6 +81,15 @@ class Files:
             if self._policy.declines:
                 await asyncio.to_thread(check_links, self._policy, service)
             return await asyncio.to_thread(self._host.lay_down, deployment, fingerprint, service, question.seedable)
+
+    async def _search(self, question: Search) -> object:
+        from gary.files.search import search
+
+        try:
+            async with self._searching:
+                return await asyncio.to_thread(search, question)
+        except OSError as error:
+            return Unanswered(str(error.strerror))  # Without the path: this node may be no member.
 
     async def _is_local(self, name: str) -> bool:
         """Whether that runtime sees this agent's files. A socket may lead out of a container, or into a machine."""

@@ -114,7 +114,7 @@ class HostFiles:
         """Replace a single file that is still as a former deploy has brought it. Its owner stays."""
 
         def is_outdated() -> bool:
-            return not os.path.islink(path) and (found := imprint(path)).startswith(FILE) and found in outdated
+            return (found := imprint(path)).startswith(FILE) and found in outdated and not path.is_symlink()
 
         if is_outdated():
             self._check_outside(path)
@@ -197,8 +197,8 @@ def _has(path: Path, payload: Payload) -> bool:
 
 def _is_bare(path: Path) -> bool:
     """Whether it is a directory without entries, whose place another can take."""
-    is_plain = os.path.isdir(path) and not path.is_symlink() and not path.is_mount()
-    return is_plain and os.access(path, os.R_OK) and not any(path.iterdir())
+    is_plain = os.access(path, os.R_OK) and path.is_dir() and not path.is_symlink() and not path.is_mount()
+    return is_plain and not any(path.iterdir())
 
 
 def _is_missing(path: str) -> bool:

@@ -86,10 +86,10 @@ def test_a_home_starts_after_a_reboot_although_nobody_has_its_seed() -> None:
 
 
 def test_a_node_whose_engine_is_elsewhere_declines_secrets() -> None:
-    cluster = Cluster(1)
+    cluster = Cluster(0, 1)
     for is_remote in (True, False):
         cluster.add(capacity=replace(DEFAULT_CAPACITY, is_remote=is_remote))
-    cluster.form()
+    cluster.join_all()
     cluster.run(5.0)
     settled(cluster, app(2, files=(SECRET,)))
     assert runs(cluster, 2, cluster.hosts[1:])

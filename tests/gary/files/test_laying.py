@@ -136,7 +136,7 @@ def test_no_seed_hides_data_or_their_loss(node: Node) -> None:
     with pytest.raises(LayingFailed, match="did not go along"):
         node.lay(node.mount(None, imprint=UNKNOWN))
     (node.lay(node.mount(None)) / "rows").touch()
-    assert os.listdir(node.lay(node.mount(TREE, imprint="tree:1"))) == ["rows"]
+    assert list(node.lay(node.mount(TREE, imprint="tree:1")).iterdir()) == [node.data / "rows"]
 
 
 def test_no_seed_goes_into_the_state_directory(node: Node) -> None:
