@@ -167,13 +167,11 @@ class Agent:
             raise AgentError(f"{target} at {self._name}: {status} {answer.decode(errors='replace')}")
         return answer
 
-    def run(self, *command: str, timeout_s: float = CLI_TIMEOUT_S) -> CommandResult:
+    def run(self, *command: str, stdin: str = "", timeout_s: float = CLI_TIMEOUT_S) -> CommandResult:
         """Run ``gary command`` on the agent's machine, whatever its exit code."""
         environment = {"GARY_SOCKET": str(self.directory / "agent.sock"), "NO_COLOR": "1", **self.docker_environment}
         entering = self._machine.entering(self._release.command(*command), environment)
-        done = subprocess.run(
-            entering, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=timeout_s, check=False
-        )
+        done = subprocess.run(entering, input=stdin, capture_output=True, text=True, timeout=timeout_s, check=False)
         return CommandResult(done.returncode, done.stdout, done.stderr)
 
     def gary(self, *command: str, timeout_s: float = CLI_TIMEOUT_S) -> Any:

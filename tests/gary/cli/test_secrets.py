@@ -1,0 +1,57 @@
+"""What ``gary secret`` takes, and what it says."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from gary.errors import CommandError, ErrorCode
+from gary.spec import SpecError, from_json, to_json
+from gary.spec.external import VALUE_BYTES_MAX, secret
+from tests.gary.agent_double import AgentDouble, PreparedCommands
+from tests.gary.cli.support import gary
+
+
+@pytest.mark.parametrize(
+    ("answer", "words"),
+    [({"created": True}, "made"), ({"durable_on": ["a"]}, "changed"), ({"durable_on": []}, "that value already")],
+)
+def test_set_sends_its_input_as_it_is_and_says_what_came_of_it(
+    agent: AgentDouble, commands: PreparedCommands, answer: object, words: str
+) -> None:
+    commands.answers = {"deploy": answer}
+    assert words in gary(agent, "secret", "set", "DB.key", text="hunter2\r\n").output
+    assert from_json(commands.given[-1][1]["spec"]) == secret("DB.key", b"hunter2\r\n")
+
+
+@pytest.mark.parametrize(
+    ("typed", "size"), [("key hunter2", 1), ("key=hunter2", 1), ("k" * 65, 1), ("key", 0), ("key", VALUE_BYTES_MAX + 1)]
+)
+def test_bad_input_is_refused_and_not_repeated(
+    agent: AgentDouble, commands: PreparedCommands, typed: str, size: int
+) -> None:
+    result = gary(agent, "secret", "set", *typed.split(), text="x" * size)
+    assert (result.exit_code, commands.asked) == (2, [])
+    assert "hunter2" not in result.output
+
+
+@pytest.mark.parametrize("more", [{"name": "shop"}, {"value": None}, {"services": {"web": {"image": "nginx"}}}])
+def test_nothing_is_both_a_secret_and_an_application(more: dict[str, Any]) -> None:
+    with pytest.raises(SpecError, match="value"):
+        from_json(to_json(secret("key", b"x")) | more)
+
+
+def test_ls_names_the_users_in_view_and_ps_shows_no_secret(agent: AgentDouble, commands: PreparedCommands) -> None:
+    users = [{"id": "1", "current": False}, {"id": "abcdef0123", "current": True}]
+    row = {"name": "secret.token", "generation": 2, "members": ["a"], "secret": {"name": "token", "users": users}}
+    commands.answers = {"ps": {"deployments": [row, {"name": "shop", "id": "1"}]}}
+    assert "token 2 abcdef01, shop (older value) a" in " ".join(gary(agent, "secret", "ls").output.split())
+    assert "token" not in gary(agent, "ps").output
+
+
+def test_rm_says_that_there_is_no_such_secret(agent: AgentDouble, commands: PreparedCommands) -> None:
+    commands.answers = {"remove": CommandError(ErrorCode.NOT_FOUND, "there is no deployment of that name")}
+    result = gary(agent, "secret", "rm", "key")
+    assert result.exit_code == 4
+    assert "no secret 'key'" in result.output
