@@ -17,6 +17,7 @@ from gary.identity import NodeId
 from gary.spec import Origin, Pin, from_json
 from simulations.cluster import Cluster, said_in
 from simulations.content.images import LOGIN
+from simulations.content.stand_ins import blobs_of
 from simulations.content.workshop import Workshop
 from simulations.host import Host
 
@@ -81,6 +82,8 @@ class Errand:
         self._arguments = arguments
         self._entropy = entropy
         self._images = images
+        spec = from_json(arguments["spec"]) if operation == "deploy" else None
+        self._blobs = blobs_of(spec) if spec else ()
         self._uploaded = uploaded
         self._wall_s = host.wall_offset_s + cluster.clock.now
         self._answers: list[Sequence[Reply]] = []
@@ -96,7 +99,7 @@ class Errand:
             ask=partial(self._ask, at_hand),
         )
         try:
-            if self._images:
+            if self._images or self._blobs:
                 return [operator.deploy(self._arguments, self._cargo(at_hand))]
             return list(operator.command(self._operation, self._arguments))
         except CommandError as error:
@@ -112,7 +115,7 @@ class Errand:
     def _cargo(self, at_hand: Iterator[Sequence[Reply]]) -> Cargo:
         built = {name: pin for name, pin in self._images.items() if pin.origin is Origin.LOCAL}
         logins = {name: LOGIN for name, pin in self._images.items() if pin.origin is Origin.PRIVATE}
-        return Cargo(partial(self._upload, at_hand), lambda line: None, logins, built, frozenset(built))
+        return Cargo(partial(self._upload, at_hand), lambda line: None, logins, built, frozenset(built), self._blobs)
 
     def _upload(self, at_hand: Iterator[Sequence[Reply]], node: NodeId, ticket: Ticket, content: Content) -> None:
         replies = next(at_hand, None)

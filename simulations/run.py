@@ -13,6 +13,7 @@ from gary import __version__
 from gary.core.agent import Agent
 from gary.identity import Slot
 from gary.spec import Mount, MountType, Partition, Service, Spec, to_json
+from gary.spec.external import external_files
 from simulations.build import build
 from simulations.checkers import Checkers, healed, safety
 from simulations.checkers.acknowledged import Acknowledged
@@ -23,8 +24,10 @@ from simulations.checkers.books import Books
 from simulations.checkers.histories import Histories
 from simulations.checkers.images import ContentScope, without_images
 from simulations.checkers.membership import expelled, staying
+from simulations.checkers.mounts import Mounts
 from simulations.checkers.steadiness import Steadiness
 from simulations.content.images import LOGIN
+from simulations.content.stand_ins import FORMS, external, filled, with_files
 from simulations.content.workshop import Workshop, as_written
 from simulations.faults.base import World
 from simulations.faults.operators import desks
@@ -45,6 +48,8 @@ REST_S = 20.0
 ORDERS_KNOWN_S = 1.0
 RELEASE_AGAIN_S = 10.0
 DEPLOY_AGAIN_S = 30.0
+SECRETS_KNOWN_S = 3.0
+"""External secrets are set at the beginning, and who uses one is deployed no sooner than this."""
 CANARY_SIZE_MIN = 6
 """Shorter names may be anywhere by chance."""
 
@@ -63,7 +68,7 @@ class Run:
         bearers = Bearers(self.cluster, books)
         workshop = Workshop(self.cluster, scenario.images)
         self.orders = Orders(self.cluster, bearers, workshop)
-        watching = (*safety(books, _canaries(self._specs)), Histories(self.cluster, self.orders))
+        watching = (*safety(books, _canaries(self._specs)), Histories(self.cluster, self.orders), Mounts(self.cluster))
         judging = (*healed(Acknowledged(self.orders, bearers), books), ContentScope(self.cluster, books))
         self.checkers = Checkers(watching, judging, Steadiness(), Answering())
         self.cluster.watch(books, *self.checkers.safety)
@@ -165,10 +170,12 @@ class Run:
         for host, group in self._hosts:
             if group.joins_s is not None:
                 after(group.joins_s + self._rng.uniform(0.0, group.within_s), self._entering.start, host)
-        specs = iter(self._specs)
+        for name in sorted({file.external for spec in self._specs for file in external_files(spec)}):
+            self._deploy(external(name))
         for deployments in self.scenario.deployments:
-            for _ in _specs(deployments):
-                after(deployments.at_s + self._rng.uniform(0.0, deployments.within_s), self._deploy, next(specs))
+            for spec in _specs(deployments):
+                at_s = deployments.at_s + self._rng.uniform(0.0, deployments.within_s)
+                after(max(at_s, SECRETS_KNOWN_S) if external_files(spec) else at_s, self._deploy, spec)
         self._back_up()
         self._schedule.begin(self.scenario.faults, self.scenario.chance)
 
@@ -320,12 +327,17 @@ def _specs(group: Deployments) -> list[Spec]:
     if group.compose is not None:
         return [replace(group.compose, name=name) for name in names]
     services = _with_data(group) if group.volume else (Service("web", image=group.image, replicas=group.replicas),)
-    return [Spec(name, _connected(services, group)) for name in names]
+    if group.files:
+        services = tuple(map(with_files, services))
+    return [filled(Spec(name, _connected(services, group))) for name in names]
 
 
 def _with_data(group: Deployments) -> tuple[Service, ...]:
     """One service that writes, and one that reads, if anybody does."""
     mount = Mount(MountType.BIND if group.volume.startswith("/") else MountType.VOLUME, group.volume, "/data")
+    if group.volume.startswith("./"):
+        beside = group.volume.removeprefix("./")
+        mount = Mount(MountType.BIND, f"/srv/{group.title}/{beside}", "/data", beside=beside)
     writer = Service("web", image=group.image, replicas=group.replicas, mounts=(mount,), partition=Partition.HOLD)
     reads = (replace(mount, read_only=True),)
     return writer, *([Service("reader", image=group.image, replicas=group.readers, mounts=reads)] * bool(group.readers))
@@ -341,4 +353,5 @@ def _connected(services: tuple[Service, ...], group: Deployments) -> tuple[Servi
 def _canaries(specs: list[Spec]) -> list[bytes]:
     words = {spec.name for spec in specs} | {service.image for spec in specs for service in spec.services}
     words.add(LOGIN.fields["password"])
-    return [word.encode() for word in sorted(words) if len(word) >= CANARY_SIZE_MIN]
+    values = FORMS if any(service.files for spec in specs for service in spec.services) else ()
+    return [*(word.encode() for word in sorted(words) if len(word) >= CANARY_SIZE_MIN), *values]

@@ -20,6 +20,7 @@ from simulations.checkers.decisions import Decisions
 from simulations.checkers.durability import Durability
 from simulations.checkers.images import Copies, SameImage, Supply
 from simulations.checkers.membership import Membership, Trust
+from simulations.checkers.mounts import Uptake
 from simulations.checkers.rollout import Rollout
 from simulations.checkers.scope import Scope
 from simulations.checkers.steadiness import Quiet, Steadiness
@@ -79,6 +80,7 @@ def healed(acknowledged: Acknowledged, books: Books | None = None) -> tuple[Chec
         Members(),
         SameImage(),
         Copies(),
+        Uptake(),
         acknowledged,
         Quiet(),
         Connections(),

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.identity import DeploymentId, Generation, NodeId
-from gary.spec import FailureAction, Spec, from_json
+from gary.spec import FailureAction, Service, Spec, from_json
 from gary.storage.base import Table
 from simulations.checkers.books import Books, buried_on
 from simulations.checkers.membership import expelled
@@ -122,10 +122,18 @@ def says(order: Order, spec: Spec, gone_back: Collection[str] = ()) -> bool:
     if order.operation == "scale":
         sizes = order.arguments["services"]
         return all(services[name].replicas == size for name, size in sizes.items() if name in services)
-    wanted = {service.name: service for service in from_json(order.arguments["spec"]).services}
+    ordered = from_json(order.arguments["spec"])
+    if ordered.value != spec.value:
+        return False
+    wanted = {service.name: service for service in ordered.services}
     may_go_back = {name for name, one in wanted.items() if one.update.failure_action is FailureAction.ROLLBACK}
     excused = may_go_back.intersection(gone_back)
     return services.keys() == wanted.keys() and all(
-        services[name].replicas == service.replicas and (services[name].image == service.image or name in excused)
+        services[name].replicas == service.replicas and (_runs(services[name]) == _runs(service) or name in excused)
         for name, service in wanted.items()
     )
+
+
+def _runs(service: Service) -> tuple[object, ...]:
+    """What operators change by an update."""
+    return service.image, *(file.payload for file in service.files if not file.external)

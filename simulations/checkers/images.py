@@ -15,6 +15,7 @@ from simulations.checkers.books import Books
 from simulations.checkers.membership import staying
 from simulations.checkers.wholeness import held
 from simulations.cluster import Cluster
+from simulations.content.stand_ins import blobs_of
 from simulations.host import Host
 
 WANT_S_MAX: Final = 45.0
@@ -85,7 +86,7 @@ class SameImage(Checker):
 
 class Copies(Checker):
     name = "copies"
-    about = "as many members as resilience says have each image that is not public"
+    about = "as many members as resilience says have each large file, and each image that is not public"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         for spec, name, count, members in _copies(cluster):
@@ -123,7 +124,7 @@ class ContentScope(Checker):
 
 
 def without_images(cluster: Cluster) -> list[Spec]:
-    """The deployments with an image that no member has or can pull: only an operator can bring it."""
+    """The deployments with an image or a file that no member has or can pull: only an operator can bring it."""
     lost = {spec.name for spec, _, count, _ in _copies(cluster) if not count}
     private = {name for name, pin in cluster.registry.tags.items() if pin.origin is Origin.PRIVATE}
     return [
@@ -134,8 +135,10 @@ def without_images(cluster: Cluster) -> list[Spec]:
 
 
 def _copies(cluster: Cluster) -> Iterator[tuple[Spec, str, int, int]]:
-    """For each variant of an image that is not public: how many have it, of how many members."""
+    """For each blob, and each variant of an image that is not public: how many have it, of how many members."""
     for id, spec, members in _deployed(cluster):
+        for blob in blobs_of(spec):
+            yield spec, "a large file", sum(host.holdings.has(id, blob) for host in members), len(members)
         for name, pin in {service.image: service.pin for service in spec.services}.items():
             for variant in pin.variants if pin is not None and pin.origin is not Origin.PUBLIC else ():
                 count = sum(host.holdings.has(id, Blob(variant.id, variant.size_bytes)) for host in members)

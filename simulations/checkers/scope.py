@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import base64
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from gary.core.effects import Effect, Notify, Reply
 from gary.core.messages import Invitation, Snapshot, Sync
 from gary.identity import DeploymentId
+from gary.spec import Spec
 from gary.storage.base import AppendChanges, DropDocument, PutSnapshot, Write
 from gossip import Lane, Send
 from gossip.transport import GUEST
@@ -16,6 +18,7 @@ from simulations.checkers.books import Books
 from simulations.checkers.frames import carried, messages
 from simulations.cluster import Cluster
 from simulations.content.images import LOGIN
+from simulations.content.stand_ins import FORMS
 from simulations.host import Host
 
 START_SIZE = 4
@@ -93,7 +96,7 @@ class Scope(Checker):
         """Whether a member of a document that has ``word`` has named ``node``; ``host`` may hold some of them."""
         documents = self._documents[word]
         for id, deployment in host.agent.deployments.items() if host.agent is not None else ():
-            if id not in documents and word in repr(deployment.state.specs).encode():
+            if id not in documents and word in _text_of(deployment.state.specs.values()):
                 documents.add(id)
             self._books.name_members(host, id)
         return any(node in self._books.named.get(id, ()) for id in documents)
@@ -118,5 +121,16 @@ class Scope(Checker):
 
     def _tells(self, cluster: Cluster, host: Host, how: str, said: str) -> None:
         for word in self._canaries.found_in(said.encode()):
-            if not self._may_see(host, host.node, word):
+            if word in FORMS:
+                self.found(cluster, f"what {host.name} {how} shows the value of a secret, config or file")
+            elif not self._may_see(host, host.node, word):
                 self.found(cluster, f"what {host.name} {how} shows {word!r}, and it is no member")
+
+
+def _text_of(specs: Collection[Spec]) -> bytes:
+    """With the values, which no ``repr`` has."""
+    services = [service for spec in specs for service in spec.services]
+    payloads = [spec.value for spec in specs] + [file.payload for service in services for file in service.files]
+    payloads += [mount.payload for service in services for mount in service.mounts]
+    values = [payload.data for payload in payloads if payload and payload.data]
+    return b" ".join([repr(list(specs)).encode(), *values, *map(base64.b64encode, values)])

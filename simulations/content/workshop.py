@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from gary.spec import Origin, Pin, Spec
+from gary.spec import Origin, Pin, Service, Spec
 from simulations.cluster import Cluster
 from simulations.content.images import PLATFORM, SIZE_BYTES, made
 from simulations.units import Bytes
@@ -54,4 +54,11 @@ class Workshop:
 
 def as_written(spec: Spec) -> Spec:
     """Without what a deploy has added to the file."""
-    return replace(spec, services=tuple(replace(service, pin=None, edition="") for service in spec.services))
+    return replace(spec, services=tuple(map(_as_written, spec.services)))
+
+
+def _as_written(service: Service) -> Service:
+    files = (
+        replace(one, payload=None if one.external else one.payload, version="", origin="") for one in service.files
+    )
+    return replace(service, pin=None, edition="", files=tuple(files))

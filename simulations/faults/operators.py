@@ -8,7 +8,9 @@ from dataclasses import dataclass, replace
 from typing import ClassVar
 
 from gary.spec import Spec, fingerprint, to_json
+from gary.spec.external import external_files
 from simulations.cluster import Cluster
+from simulations.content.stand_ins import edited, external
 from simulations.content.workshop import as_written
 from simulations.faults.base import Mend, World, nothing
 from simulations.faults.engines import keep_ending
@@ -44,7 +46,10 @@ class Scale:
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """``app`` (empty: one by chance) gets another image, in all its services; or new versions of declared ones."""
+    """``app`` (empty: one by chance) gets another image, in all its services; or new versions of declared ones.
+
+    Its secrets, configs and files get other values. As often, one of its external secrets is set in place of all that.
+    """
 
     app: str = ""
     image: str = ""
@@ -58,10 +63,15 @@ class Update:
         spec = _spec(world, app, holders)
         if spec is None:
             return None
+        edition, shared = str(len(world.given)), external_files(spec)
+        if shared and not self.image and world.rng.random() < 0.5:
+            _deploy(world, external(world.rng.choice(shared).external, edition))
+            return nothing
+        written, spec = spec, edited(spec, edition)
         declared = {} if self.image else world.workshop.images_of(spec)
         for name in declared:
             world.workshop.make(name)
-        if not declared:
+        if self.image or (not declared and spec == written):
             image = self.image or f"{spec.services[0].image.partition('@')[0]}@{world.rng.randrange(10**6)}"
             spec = _with_image(spec, image)
         world.order(_desk(world, holders), "deploy", app, {"spec": to_json(spec)})

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from simulations import units
 from simulations.scenarios.model import Deployments, Hosts, Scenario
+from simulations.scenarios.projects import outline
 from simulations.scenarios.reader import Problem, ScenarioError, read
 
 _SHIPPED = files("simulations.scenarios") / "shipped"
@@ -16,7 +17,7 @@ _SHIPPED = files("simulations.scenarios") / "shipped"
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A scenario as it was written: ``text``, ``file`` for errors, and the ``files`` that it names, by their names."""
+    """A scenario as it was written: ``text``, ``file`` for errors, and outlines of the ``files`` that it names."""
 
     file: str
     text: str
@@ -29,7 +30,7 @@ class Source:
 
     def _opened(self, name: str) -> str:
         if name not in self.files:
-            self.files[name] = (Path(self.file).parent / name).read_text(encoding="utf-8")
+            self.files[name] = outline(Path(self.file).parent / name)
         return self.files[name]
 
 

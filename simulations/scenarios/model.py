@@ -115,6 +115,7 @@ class Deployments:
     so many containers of another service only read that.
     ``networks``: its containers are in so many private networks, each with another service that is in that one alone;
     0: they are in the default one, if any deployment has networks.
+    ``files``: its containers mount secrets, a config, and a directory that goes along.
     ``at_s``: when they are deployed, each on a host of its own, all within ``within_s``.
     """
 
@@ -125,6 +126,7 @@ class Deployments:
     volume: str = ""
     readers: int = 0
     networks: int = 0
+    files: bool = False
     compose: Spec | None = None
     at_s: Seconds = 0.0
     within_s: Seconds = 0.0

@@ -9,15 +9,15 @@ from __future__ import annotations
 import re
 import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import MISSING, dataclass, fields
-from pathlib import Path
+from dataclasses import MISSING, dataclass, fields, replace
 from types import UnionType
 from typing import Annotated, Any, Final, TypeVar, Union, get_args, get_origin, get_type_hints
 
-from gary.compose import ComposeErrors, load
+from gary.compose import ComposeErrors
 from gary.spec import Origin, Spec
 from gary.spec.platforms import platform
 from simulations import units
+from simulations.content.workshop import Declared
 from simulations.faults.base import Fault
 from simulations.faults.catalogue import KINDS
 from simulations.faults.hosts import Upgrade
@@ -25,6 +25,7 @@ from simulations.faults.images import TagMoved
 from simulations.releases.archive import releases
 from simulations.scenarios import places
 from simulations.scenarios.model import Hosts, Planned, Scenario
+from simulations.scenarios.projects import in_outline
 
 T = TypeVar("T")
 SIZE_CHARACTERS_MAX: Final = 1_000_000
@@ -65,7 +66,7 @@ class ScenarioError(Exception):
 
 
 def read(text: str, file: str, opened: Callable[[str], str], sets: Sequence[tuple[str, str]] = ()) -> Scenario:
-    """The scenario that ``text`` is; ``file`` names it in errors. ``opened(name)``: the text of a file that it names.
+    """The scenario that ``text`` is; ``file`` names it in errors. ``opened(name)``: the outline of a Compose file.
 
     ``sets``: keys (``hosts.0.count``) with other values than the text has. Raises ``ScenarioError``.
     """
@@ -82,7 +83,14 @@ def read(text: str, file: str, opened: Callable[[str], str], sets: Sequence[tupl
     reader.judge(scenario)
     if reader.problems:
         raise ScenarioError(file, reader.problems)
-    return scenario
+    return _with_built(scenario, reader.built)
+
+
+def _with_built(scenario: Scenario, built: set[str]) -> Scenario:
+    """What a Compose file builds is a local image for all hosts, unless the scenario declares it."""
+    platforms = tuple(sorted({platform(f"linux/{hosts.architecture}") for hosts in scenario.hosts}))
+    names = sorted(built - {image.name for image in scenario.images})
+    return replace(scenario, images=(*scenario.images, *(Declared(name, platforms=platforms) for name in names)))
 
 
 def key_of(field: str) -> str:
@@ -95,6 +103,7 @@ def key_of(field: str) -> str:
 class _Reader:
     def __init__(self, lines: dict[places.Path, int], opened: Callable[[str], str]) -> None:
         self.problems: list[Problem] = []
+        self.built: set[str] = set()
         self._lines = lines
         self._opened = opened
 
@@ -294,7 +303,7 @@ class _Reader:
     def _compose(self, given: object, path: places.Path) -> Any:
         try:
             name = units.word(given)
-            return load(Path(name), {}, text=self._opened(name))
+            spec, built = in_outline(name, self._opened(name))
         except ComposeErrors as errors:
             for error in errors.errors:
                 self.wrong(path, str(error))
@@ -302,6 +311,9 @@ class _Reader:
             self.wrong(path, f"{name} cannot be read: {error.strerror}")
         except ValueError as error:
             self.wrong(path, str(error))
+        else:
+            self.built.update(built)
+            return spec
         return _WRONG
 
 

@@ -8,6 +8,7 @@ import json
 import os
 import time
 from collections.abc import Iterator, Mapping
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -17,10 +18,11 @@ from typer.main import get_command
 from gary.api.routes import ROUTES
 from gary.cli.app import app
 from gary.spec import File, FileKind, Payload, Service, Spec, to_json
+from gary.spec.external import PREFIX
 from tests.engines.applications import SLEEP, application
 from tests.engines.canaries import canary, found
 from tests.engines.engines import IMAGE, request
-from tests.engines.hosts import Cluster, Host, in_parallel
+from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host, in_parallel
 from tests.engines.planted import EXTERNAL, PLACES, SECRETS, piped, plant, read_inside
 
 LOOKING = {
@@ -37,6 +39,7 @@ LOOKING = {
 }
 """With their exit codes. These are given with ``--json``, too."""
 OTHERS = {
+    f"status {PREFIX}{EXTERNAL}": 0,
     "nodes": 0,
     "version": 0,
     "upgrade": 0,
@@ -72,11 +75,11 @@ def of_routes(host: Host, word: str) -> Iterator[tuple[str, bytes]]:
     secret = File(FileKind.SECRET, "small", "/small", payload=Payload.of(word.encode()))
     spec = to_json(Spec("shop", (Service("web", image=IMAGE, command=SLEEP, files=(secret,)),)))
     plan = json.dumps({"spec": spec, "dry_run": True, "replace": True})
+    bodies = {"plan": plan, "damaged": plan.replace('"data": "', '"data": "!!!!'), "cut": plan[:-1]}
     for route in ROUTES:
-        name = "shop" if route.method == "GET" else "absent"
-        path = "/".join(name if part.startswith("{") else part for part in route.path.split("/"))
-        bodies = {"plan": plan, "damaged": plan.replace('"data": "', '"data": "!!!!'), "cut": plan[:-1]}
-        for how, body in bodies.items() if route.method == "POST" else [("", "")]:
+        names = ("shop", PREFIX + EXTERNAL) if route.method == "GET" else ("absent",)
+        for name, (how, body) in product(names, bodies.items() if route.method == "POST" else [("", "")]):
+            path = "/".join(name if part.startswith("{") else part for part in route.path.split("/"))
             status, answer = request(host.agent.socket, route.method, path, body.encode())
             if route.op in ("status", "deploy", "resolve"):
                 assert (status == 200) == (how in ("", "plan")), (route.op, how, answer)
@@ -140,7 +143,7 @@ def test_no_value_is_seen_in_any_command_route_log_event_metric_process_or_engin
         said.update(of_routes(other, new["small"]))
         for line in IN_TURN:
             give(line, key=f"{'0' * 64}:{'0' * 32}")
-        hosts.eventually_each_once(["web/1"])
+        hosts.eventually_each_once(["web/1"], TAKE_OVER_TIMEOUT_S, "one replica is left")
         (runner,) = (host for host in (desk, other) if host.running())
         assert found(new, read_inside(runner)) == sorted(PLACES)
         said.update({f"{where} of {host}": data for host in (desk, other) for where, data in of_host(host, since_s)})

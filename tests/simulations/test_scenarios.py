@@ -152,7 +152,8 @@ def test_scenarios_that_ship_can_be_read_and_say_what_they_are(name: str) -> Non
 
 def test_the_scenarios_that_were_promised_are_there() -> None:
     assert names() == [
-        *("bad-day", "clock-chaos", "flapping-links", "majority-loss", "mixed-versions", "one-left-standing"),
+        *("bad-day", "changing-secrets"),
+        *("clock-chaos", "flapping-links", "majority-loss", "mixed-versions", "one-left-standing"),
         *(
             "poison-document",
             "registry-loss",

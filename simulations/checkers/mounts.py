@@ -1,0 +1,96 @@
+"""Secrets, configs and files are where their containers are, and are those of their generations."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from gary.core.content.questions import KeepFiles
+from gary.core.effects import Ask, Effect, StartContainer
+from gary.identity import service_of
+from gary.runtime.base import Container, Labels, StartRequest
+from gary.spec import Mount, Payload, Service
+from gary.spec.external import PREFIX, external_files
+from simulations.checkers.base import Checker
+from simulations.checkers.wholeness import held
+from simulations.cluster import Cluster
+from simulations.host import Host
+
+
+class Mounts(Checker):
+    """What a container should find is read in the document when its start is asked for. What it does find is what lies
+    at the paths that it was made with, when it begins to run.
+    """
+
+    name = "mounts"
+    about = "no container starts without what it mounts, or with another generation's, or loses it while it runs"
+    watches = (StartContainer, Ask)
+
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__()
+        self._cluster = cluster
+        self._asked: dict[Labels, Service] = {}
+        cluster.driver.watch_starts(self._started)
+
+    def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
+        if isinstance(effect, StartContainer):
+            self._expect(host, effect.request.labels)
+        elif isinstance(effect, Ask) and isinstance(effect.question, KeepFiles) and host.files.laid:
+            self._sweeps(host, effect.question)
+
+    def _expect(self, host: Host, labels: Labels) -> None:
+        assert host.agent is not None
+        deployment = host.agent.deployments.get(labels.deployment)
+        for generation, spec in deployment.state.specs.items() if deployment else ():
+            service = spec.service(service_of(labels.slot))
+            if str(generation) == labels.generation and service and (service.files or service.mounts):
+                self._asked[labels] = service
+
+    def _started(self, host: Host, request: StartRequest) -> None:
+        service = self._asked.get(request.labels)
+        if service is None:
+            return
+        mounts = next((mounts for one, mounts in self._running(host) if one.name == request.name), None)
+        for what in () if mounts is None else self._flaws(host, service, mounts):
+            self.found(self._cluster, f"{host.name} starts {request.labels.slot} {what}")
+
+    def _flaws(self, host: Host, service: Service, mounts: tuple[Mount, ...]) -> Iterator[str]:
+        sources = {mount.target: mount.source for mount in mounts}
+        wanted: dict[str, Payload | None] = {file.target: file.payload for file in service.files}
+        wanted |= {mount.target: mount.payload for mount in service.mounts if mount.read_only and mount.payload}
+        for target, payload in wanted.items():
+            laid = host.files.laid.get(sources.get(target, ""))
+            if laid is None or payload is None:
+                yield f"without {target}"
+            elif laid.digest != payload.digest:
+                yield f"with another generation's {target}"
+        for mount in service.mounts:
+            if mount.payload and not mount.read_only and sources.get(mount.target) not in host.files.own:
+                yield f"without {mount.target}"
+
+    def _sweeps(self, host: Host, question: KeepFiles) -> None:
+        for container, mounts in self._running(host):
+            needed = question.needed.get(container.labels.deployment, ())
+            for mount in mounts:
+                laid = host.files.laid.get(mount.source)
+                if laid and needed is not None and laid.fingerprint not in needed:
+                    self.found(self._cluster, f"{host.name} removes {mount.target} while {container.labels.slot} runs")
+
+    def _running(self, host: Host) -> list[tuple[Container, tuple[Mount, ...]]]:
+        now = self._cluster.clock.now
+        living = host.engine.living(now)
+        return [(one, host.files.mounted.get(one.id, ())) for one in host.engine.present(now) if one.id in living]
+
+
+class Uptake(Checker):
+    """An application that has gone back by itself has the former value on purpose."""
+
+    name = "uptake"
+    about = "applications have the present values of their external secrets"
+
+    def judge(self, cluster: Cluster) -> Iterator[str]:
+        states = {state.name: state for of in held(cluster).values() for state in of.values()}
+        for name, state in states.items():
+            for file in external_files(state.spec) if state.spec and not state.gone_back else ():
+                secret = states.get(PREFIX + file.external)
+                if secret and secret.spec and secret.spec.value != file.payload:
+                    yield f"{name} has another value of {file.external} than was set"
