@@ -10,6 +10,7 @@ from gary.core.commands.search import Found
 from gary.core.commands.succession import is_revised, likeliest, needless_seeds, seeds_of, with_mounts, with_sources
 from gary.core.deployments.homes import companions, group_of, home_of
 from gary.core.deployments.placement import Room, after, refusal, requirement, suits
+from gary.core.deployments.seeds import IN_PLACE
 from gary.core.deployments.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, NodeId, Slot, service_of
@@ -92,7 +93,8 @@ def _version(state: State, before: Mount, mount: Mount, found: Found, hosts: Hos
         hint = "; your copy does not go along again, as it would with ':ro'" if is_changed else ""
         plan.notes.append(f"{path} stays as the service has it, at {mount.source}{hint}")
         return before
-    versions, users = (*before.replaces, before.imprint), _users(state, mount, {})
+    versions = tuple(one for one in (*before.replaces, before.imprint) if one.startswith(FILE))
+    users = _users(state, mount, {})
     imprints = found.imprints.get(mount.beside, {})
     writers = [node for node in users if imprints.get(node, mount.imprint) not in (*versions, mount.imprint)]
     if writers:
@@ -105,6 +107,9 @@ def _version(state: State, before: Mount, mount: Mount, found: Found, hosts: Hos
     unseen = [node for node in users if node not in imprints]
     proviso = f"; on {hosts.named(unseen)} it is used unless the service has changed its own" if unseen else ""
     plan.notes.append(f"{path} has changed and goes along ({_size(mount)}){proviso}")
+    # There it may be the user's only copy, or what the service has written to it.
+    if having := [node for node in users if imprints.get(node) == mount.imprint]:
+        versions = (*(() if having == users else versions), IN_PLACE + mount.imprint)
     return replace(mount, replaces=versions[-VERSIONS_MAX:])
 
 
@@ -187,12 +192,16 @@ def _room_after(services: Sequence[Service], room: Room) -> Room | None:
 
 def _tell_of_fresh(state: State, mount: Mount, found: Found, hosts: Hosts, plan: Seeding) -> None:
     path, imprints = shown(mount.beside), found.imprints.get(mount.beside, {})
+    own = [node for node, imprint in imprints.items() if _is_own(mount, imprint)]
     if mount.beside in found.former:
         plan.notes.append(f"{path} stays as an earlier deployment of that name has left it, at {mount.source}")
+        if mount.imprint.startswith(FILE) and own:
+            plan.warnings.append(
+                f"{path} on {hosts.named(own)} differs from yours, and is kept; copy yours there, or mount it with ':ro'"
+            )
         return
     users = _users(state, mount, plan.homes)
     having = [node for node in users if node in imprints]
-    own = [node for node, imprint in imprints.items() if _is_own(mount, imprint)]
     if mount.imprint == UNKNOWN and (lacking := _lacking(state, mount, own, hosts, plan.homes)):
         message = (
             f"{path} is too large to go along or cannot be read, and {listed(lacking)} may run on a host without it"

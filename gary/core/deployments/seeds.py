@@ -9,6 +9,9 @@ from gary.identity import NodeId, Slot
 from gary.spec import Mount, Service
 from gary.spec.data import FILE, is_seeded, lies_in
 
+IN_PLACE = "in place "
+"""With a file's own imprint in ``Mount.replaces``: a host had this version before the deploy, so nothing undoes it."""
+
 
 def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozenset[str]:
     """The sources that ``node`` may make for ``slot`` if they are missing.
@@ -26,7 +29,8 @@ def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozen
 
 def with_versions(state: State, service: Service) -> Service:
     """``service``, whose writable files may replace those of any other generation: a rollback brings back its own."""
-    known = [mount for spec in state.specs.values() for one in spec.services for mount in one.mounts]
+    mounts = (mount for spec in state.specs.values() for one in spec.services for mount in one.mounts)
+    known = [mount for mount in mounts if IN_PLACE + mount.imprint not in mount.replaces]
 
     def widened(mount: Mount) -> Mount:
         if not mount.imprint.startswith(FILE):

@@ -11,7 +11,7 @@ from gary.core.commands.seeding import Hosts, seeded
 from gary.core.commands.succession import former_sources
 from gary.core.deployments.placement import Room
 from gary.core.deployments.seeds import with_versions
-from gary.core.deployments.state import State
+from gary.core.deployments.state import Home, State
 from gary.errors import CommandError
 from gary.identity import Generation
 from gary.spec import Mount, MountType, Partition, Payload, Service, Spec
@@ -42,6 +42,9 @@ def test_another_checkout_keeps_the_path_that_an_older_gary_has_deployed() -> No
     assert former_sources(after(MOUNT.of_the_host()), shop(replace(MOUNT, source="/home/db"))) == {"db": MOUNT.source}
 
 
-def test_a_rollback_brings_back_the_former_file() -> None:
-    state = after(MOUNT, replace(MOUNT, imprint="file:2", replaces=("file:1",)), MOUNT)
-    assert with_versions(state, state.services["web"]).mounts[0].replaces == ("file:2",)
+@pytest.mark.parametrize(("at_home", "undone"), [("file:1", ("file:2",)), ("file:2", ())])
+def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(at_home: str, undone: tuple[str, ...]) -> None:
+    running = replace(after(MOUNT), homes=(Home("a", "web/1", 0, 0, (MOUNT.source,), "a"),))
+    spec, _ = seeded(running, shop(replace(MOUNT, imprint="file:2")), Found({"db": {"a": at_home}}), FULL)
+    state = after(MOUNT, *spec.services[0].mounts, MOUNT)
+    assert with_versions(state, state.services["web"]).mounts[0].replaces == undone
