@@ -87,9 +87,14 @@ class Files:
 
         try:
             async with self._searching:
-                return await asyncio.to_thread(search, question)
+                found = await asyncio.to_thread(search, question)
         except OSError as error:
             return Unanswered(str(error.strerror))  # Without the path: this node may be no member.
+        try:
+            counts = not any(found) or all([await self._is_local(name) for name in self._runtimes])
+        except RuntimeFailure:
+            counts = True  # An engine that is away does not make the data less.
+        return found if counts else ("",) * len(found)
 
     async def _is_local(self, name: str) -> bool:
         """Whether that runtime sees this agent's files. A socket may lead out of a container, or into a machine."""

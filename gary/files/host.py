@@ -12,6 +12,7 @@ import hashlib
 import io
 import os
 import shutil
+import threading
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -28,6 +29,7 @@ from gary.spec.data import EMPTY, FILE, TREE, has_home, is_seeded
 from gary.spec.limits import CREATE_HOST_PATH
 
 _USES = ".uses"
+_TURNS = 64
 
 
 class HostFiles:
@@ -37,6 +39,8 @@ class HostFiles:
         self._places = places
         self._store = store
         self._free_bytes = free_bytes
+        self._turns = [threading.Lock() for _ in range(_TURNS)]
+        """By the hash of a written path, which two deployments may have in common."""
 
     def lay_down(
         self, deployment: str, fingerprint: str, service: Service, seedable: Collection[str]
@@ -56,7 +60,8 @@ class HostFiles:
                     shared = tuple("z" if flag == "Z" else flag for flag in laid[mount].flags)
                     laid[mount] = replace(laid[mount], source=str(path), flags=shared)
                 elif is_seeded(service, mount):
-                    self._provide(deployment, service, mount, may_seed=mount.source in seedable)
+                    with self._turns[hash(mount.source) % _TURNS]:
+                        self._provide(deployment, service, mount, may_seed=mount.source in seedable)
         return (*(laid[mount] for mount in service.mounts), *(laid[file] for file in service.files))
 
     def deployments(self) -> list[str]:

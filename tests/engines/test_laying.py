@@ -76,7 +76,8 @@ async def engine_sees(host: Host, path: Path) -> bool:
 
 def test_what_a_service_mounts_is_there_after_an_update_without_the_agent_and_after_a_reboot(hosts: Cluster) -> None:
     with hosts.own_directories() as path:
-        first, second, third = hosts.start_agents(3, arguments=("--bind-dir", str(path), "--agent-wait-s", "600"))
+        policy = ("--bind-dir", str(path / "data"), "--bind-dir", str(path / "new"))
+        first, second, third = hosts.start_agents(3, arguments=policy)
         project = first.machine.outside(path)
         write_project(project)
         assert [asyncio.run(engine_sees(host, path / "key")) for host in (first, second)] == [True, False]

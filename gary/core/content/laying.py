@@ -52,7 +52,7 @@ class Laying:
             if is_kept and labels.fingerprint in self._promised(labels.deployment):
                 operate(runtime, replace(request, service=replace(service, mounts=mounts, files=())))
             else:
-                ended("it was not wanted any more when its files were laid down")
+                ended("")  # It is not wanted any more, which is no failure of what comes next.
 
         self._is_in_use, self._kept = True, None
         sources = seedable(deployment.state, here.node, labels.slot, service)
