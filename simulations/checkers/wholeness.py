@@ -8,6 +8,7 @@ from gary.core.deployments.assignment import wanted_slots
 from gary.core.deployments.state import PromiseState, Role, State
 from gary.identity import DeploymentId, Slot
 from gary.runtime.base import Container, ContainerState
+from gary.spec.external import PREFIX, external_files
 from simulations.checkers.base import Checker
 from simulations.checkers.books import Books
 from simulations.checkers.membership import expelled, staying
@@ -110,12 +111,21 @@ class Members(Checker):
                 continue
             promisers = {p.node for p in state.promises if p.state is not PromiseState.WITHDRAWN}
             runners = {node for node in promisers if not state.is_gone(node)}
+            if state.spec.value is not None:
+                runners = {host.node for host in staying(cluster) if host.name in states and _uses(host, state.name)}
             guards = max(len(runners & set(live)), min(state.spec.resilience, len(live)))
             if len(states) != guards:
                 yield f"{state.name} has {len(states)} members ({', '.join(states)}), and {guards} are enough"
             stated = {node for node, member in state.members.items() if member.role is Role.MEMBER and node in live}
             if {live[node] for node in stated} != set(states):
                 yield f"{state.name} names other members than those that hold it"
+
+
+def _uses(host: Host, secret: str) -> bool:
+    """Whether it is a member of an application that uses the external secret whose document is called so."""
+    assert host.agent is not None
+    specs = filter(None, (deployment.state.spec for deployment in host.agent.deployments.values()))
+    return any(PREFIX + file.external == secret for spec in specs for file in external_files(spec))
 
 
 def _containers(cluster: Cluster) -> Iterator[tuple[Host, Container]]:

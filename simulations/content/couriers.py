@@ -23,6 +23,7 @@ from gary.core.content.questions import (
     Presence,
     Pull,
 )
+from gary.core.paths import Search, trail
 from gary.core.questions import Question, Unanswered
 from gary.identity import DeploymentId
 from gary.runtime.errors import ImageMissing, RuntimeFailure
@@ -74,6 +75,7 @@ class Couriers:
             Keep: self._keep,
             LayDown: self._lay_down,
             KeepFiles: self._keep_files,
+            Search: self._search,
         }
 
     def give(self, host: Host, name: str, pin: Pin) -> None:
@@ -218,6 +220,11 @@ class Couriers:
     def _keep_files(self, host: Host, question: KeepFiles) -> Steps[None]:
         yield ANSWER_S
         host.files.keep(question.needed)
+
+    def _search(self, host: Host, question: Search) -> Steps[tuple[str, ...]]:
+        yield ANSWER_S
+        found = {trail(question.salt, path): imprint for path, imprint in host.files.own.items()}
+        return tuple(found.get(one.trail, "") for one in question.sought)
 
     # Transfers
 
