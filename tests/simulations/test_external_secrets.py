@@ -212,3 +212,15 @@ def test_the_largest_value_serves_several_services_and_a_second_one_is_too_much(
     assert are_current(cluster, "secret.shop") == [False]
     assert "is not taken up" in repr(list(cluster.operator(cluster.hosts[0]).command("events", {"app": "shop"})))
     assert "with its external secrets" in repr(cluster.deploy(cluster.hosts[0], spec).error)
+
+
+def test_a_secret_outlives_holders_that_leave_or_die() -> None:
+    cluster = using(5, 1, SHOP)
+    leaving, dying, staying = [host for host in cluster.hosts if host.name in holders(cluster, "shop")][:3]
+    assert cluster.command(leaving, "leave", {"timeout_s": 60.0}, 70.0).error is None
+    cluster.run(2.0)
+    put(cluster, b"second", staying)
+    cluster.kill(dying)
+    rest = [host for host in cluster.hosts if host not in (leaving, dying)]
+    assert cluster.run_until(lambda: values(cluster, rest) == [b"second"] * 3, 120.0)
+    assert cluster.run_until(lambda: holders(cluster, DOCUMENT) == {host.name for host in rest}, 30.0)
