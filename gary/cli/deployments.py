@@ -294,6 +294,8 @@ def release(
     print(f"released {app}/{answer.get('released', name)}" + (f" to {answer['to']}" if answer.get("to") else ""))
     for left in answer.get("left", ()):
         print(f"what it had stays on {left['node_name']}: {', '.join(left['sources'])}")
+    for note in answer.get("notes", ()):
+        say(wrapped(f"note: {note}"))
 
 
 @reports_errors

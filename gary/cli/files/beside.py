@@ -22,7 +22,8 @@ _NAMED_MAX = 3
 class Beside:
     """Looks at each path once. What it has to tell is kept by ``Mount.beside``.
 
-    ``plans``: what a dry run says. ``notes``: what every deploy says. ``obstacles``: why a path cannot go along.
+    ``plans``: what a dry run says. ``notes``: what every deploy says. ``obstacles``: why a read-only path
+    cannot go along.
     """
 
     def __init__(self, spec: Spec, parcels: Parcels, size_bytes_max: int) -> None:
@@ -83,7 +84,10 @@ class Beside:
             tree = survey(Path(mount.source), self._size_bytes_max, data)
             self._payloads[key] = self._parcels.add_archive(written(mount.beside), packed(tree, mount_points))
         except CannotGo as obstacle:
-            self.obstacles[mount.beside] = obstacle
+            if mount.read_only:
+                self.obstacles[mount.beside] = obstacle
+            else:  # The cluster knows whether a host has it.
+                self.notes[mount.beside] = [f"does not go along: it {obstacle}"]
             return None
         self.notes[mount.beside] = list(_notes(tree, [os.path.relpath(one, mount.source) for one in data]))
         if mount.read_only:

@@ -40,7 +40,7 @@ def test_every_key_reaches_the_tool_and_a_base_is_built_first() -> None:
     [
         ("build: [a]", "must be a mapping"),
         ("build: {contxt: a}", "Is it context"),
-        ("build: {secrets: [a]}", "not supported yet"),
+        ("build: {secrets: [a]}", "does not declare"),
         ("build: {dockerfile: a, dockerfile_inline: b}", "does not go with dockerfile"),
         ("build: {platforms: [arm64]}, platform: amd64", "lacks linux/amd64"),
         ("build: {additional_contexts: [a=service:web]}", "in a circle"),

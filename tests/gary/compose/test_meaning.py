@@ -120,11 +120,11 @@ PLAIN = Service("web", image="nginx")
         ("expose: [9000, '53/udp', 7000-7001]", {"expose": (Port(53, "udp"), Port(7000), Port(7001), Port(9000))}),
         (
             "volumes: [./conf:/etc/conf:ro]",
-            {"mounts": (Mount(MountType.BIND, "/srv/app/conf", "/etc/conf", read_only=True),)},
+            {"mounts": (Mount(MountType.BIND, "/srv/app/conf", "/etc/conf", read_only=True, beside="conf"),)},
         ),
         (
             "volumes: ['./~name:/b']",
-            {"mounts": (Mount(MountType.BIND, "/srv/app/~name", "/b"),), "partition": Partition.HOLD},
+            {"mounts": (Mount(MountType.BIND, "/srv/app/~name", "/b", beside="~name"),), "partition": Partition.HOLD},
         ),
         (
             "volumes: ['/a/../b:/b']",
@@ -157,7 +157,7 @@ PLAIN = Service("web", image="nginx")
         ),
         (
             "volumes: [{type: bind, source: ../x, target: /x, read_only: true, bind: {create_host_path: false}}]",
-            {"mounts": (Mount(MountType.BIND, "/srv/x", "/x", read_only=True),)},
+            {"mounts": (Mount(MountType.BIND, "/srv/x", "/x", read_only=True, beside="../x"),)},
         ),
         (
             "volumes: [{type: volume, source: data, target: /x}]\nx-gary: {partition: heal}",
@@ -244,7 +244,7 @@ PLAIN = Service("web", image="nginx")
             },
         ),
         ("tmpfs: /tmp", {"mounts": (Mount(MountType.TMPFS, "", "/tmp"),)}),
-        ("volumes: ['./x:/x:ro,cached']", {"mounts": (Mount(MountType.BIND, "/srv/app/x", "/x", read_only=True),)}),
+        ("volumes: ['./x:/x:ro,cached']", {"mounts": (Mount(MountType.BIND, "/srv/app/x", "/x", True, beside="x"),)}),
         (
             "volumes: [{type: bind, source: /a, target: /a, read_only: true, consistency: cached}]",
             {"mounts": (Mount(MountType.BIND, "/a", "/a", read_only=True),)},

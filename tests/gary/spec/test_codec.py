@@ -21,6 +21,8 @@ from gary.spec import (
     DeviceRequest,
     EndpointMode,
     FailureAction,
+    File,
+    FileKind,
     Healthcheck,
     Hook,
     Mode,
@@ -30,6 +32,7 @@ from gary.spec import (
     Order,
     Origin,
     Partition,
+    Payload,
     Pin,
     Port,
     PullPolicy,
@@ -138,6 +141,7 @@ EVERYTHING = replace(
     pre_stop=(Hook(("drain",)),),
     pin=Pin(Origin.PRIVATE, (Variant("linux/amd64", "sha256:" + "a" * 64, 1024),), "sha256:" + "b" * 64),
     edition="0123456789ab",
+    files=(File(FileKind.SECRET, "key", "/key", 1, 2, 0o400, Payload.of(b"\0\xff"), version="a"),),
 )
 
 names = st.from_regex(r"[a-z0-9][a-z0-9_-]{0,20}", fullmatch=True).filter(lambda name: name != "witness")

@@ -13,6 +13,7 @@ from gary.spec import (
     Healthcheck,
     Mount,
     MountType,
+    Payload,
     Port,
     PullPolicy,
     Resources,
@@ -30,7 +31,8 @@ from tests.gary.spec.test_codec import ALL_OF_0_1, EVERYTHING
 PLAIN = Service("db", image="postgres:16")
 LATER: dict[type, dict[str, Any]] = {
     Port: {"host_range": "9090-9095"},
-    Mount: {"flags": ("nocopy",), "subpath": "a", "driver": "b", "options": (("c", ""),), "labels": (("d", ""),)},
+    Mount: {"flags": ("nocopy",), "subpath": "a", "driver": "b", "options": (("c", ""),), "labels": (("d", ""),)}
+    | {"beside": "e", "payload": Payload.of(b"f"), "imprint": "g", "replaces": ("h",)},
 }
 READ_BY_0_1 = {
     Port: "container protocol host host_ip",
@@ -65,7 +67,7 @@ def test_parts_of_a_service_have_no_fields_that_the_table_cannot_name(part: type
 
 
 def test_each_later_field_of_a_port_or_a_mount_survives_and_needs_a_later_format() -> None:
-    mount = Mount(MountType.VOLUME, "data", "/data")
+    mount = Mount(MountType.BIND, "/data", "/data")
     services = [replace(PLAIN, mounts=(replace(mount, **{field: value}),)) for field, value in LATER[Mount].items()]
     services.append(replace(PLAIN, ports=(Port(80, **LATER[Port]),)))
     services.append(replace(PLAIN, constraints=(Constraint("node.platform.os", True, "linux"),)))

@@ -1,0 +1,120 @@
+"""``secrets`` and ``configs`` in Compose files."""
+
+from __future__ import annotations
+
+import posixpath
+from pathlib import Path
+
+import pytest
+
+from gary.cli.images.building import command
+from gary.compose import Application, ComposeError, ComposeErrors, Source, load, read
+from tests.gary.compose.judge import config, write
+
+FILES = {
+    "compose.yaml": """
+include: [sub/compose.yaml]
+services:
+  web:
+    image: x
+    secrets:
+      - file
+      - {source: variable, target: db/password, uid: "999", gid: "70", mode: 0440}
+      - {source: shared, target: /etc/key, mode: "400"}
+      - {source: old, mode: 288}
+      - {source: included, mode: 0o600}
+    configs: [text, {source: file, target: etc/app.conf}]
+secrets:
+  file: {file: ./a.txt}
+  variable: {environment: WORD, name: other, labels: {a: b}}
+  shared: {external: true, name: Tls.key}
+  old: {external: {name: older}}
+configs:
+  text: {content: "a ${WORD} $$b"}
+  file: {file: conf/app.conf, external: false}
+""",
+    "compose.override.yaml": "{services: {web: {secrets: [{source: file, uid: '1'}]}}, secrets: {file: {file: b.txt}}}",
+    "sub/compose.yaml": "secrets: {included: {file: ./c.txt}}",
+}
+
+
+def application(service: str, top: str = "") -> Application:
+    text = f"services: {{web: {{image: x, {service}}}}}\n{top}"
+    return read([Source(Path("/shop/compose.yaml"), text)], {"WORD": "hunter2"}.get)
+
+
+def test_they_mean_what_they_mean_to_compose(tmp_path: Path) -> None:
+    write(tmp_path, FILES)
+    theirs = config(tmp_path, environment={"WORD": "w"})
+    ours = read([Source(tmp_path / name) for name in list(FILES)[:2]], {"WORD": "w"}.get)
+    assert {one.target: (one.name, one.uid, one.gid, one.mode) for one in ours.spec.services[0].files} == {
+        posixpath.join(directory, one.get("target", one["source"])): (
+            one["source"],
+            int(one.get("uid", 0)),
+            int(one.get("gid", 0)),
+            int(one.get("mode", "444"), 8),
+        )
+        for key, directory in (("secrets", "/run/secrets"), ("configs", "/"))
+        for one in theirs["services"]["web"][key]
+    }
+    assert {key: one.path or one.variable or one.external or one.value for key, one in ours.declarations.items()} == {
+        (kind, name): one.get("file") or one.get("environment") or one.get("content") or one["name"]
+        for kind in ("secret", "config")
+        for name, one in theirs[f"{kind}s"].items()
+    }
+
+
+@pytest.mark.parametrize(
+    ("service", "declared", "reason"),
+    [
+        ("secrets: [a=hunter2]", "{file: a}", "does not declare.*which has a"),
+        ("configs: [a]", "{file: a}", "does not declare"),
+        ("secrets: a", "{file: a}", "must be a list"),
+        ("secrets: [{target: b}]", "{file: a}", "has no source"),
+        ("secrets: [{source: a, uid: www}]", "{file: a}", "uid"),
+        ("secrets: [{source: a, mode: 04755}]", "{file: a}", "such as 0440"),
+        ("secrets: [{source: a, target: .}]", "{file: a}", "is a directory"),
+        ("secrets: [a], command: x, x-gary: {runtime: process}", "{file: a}", "a process sees"),
+        ("build: {secrets: [a]}", "{external: true}", "is external"),
+        ("", "{file: a, content: hunter2}", "does not go with file"),
+        ("", "hunter2", "does not say where its value is"),
+        ("", "{external: true, name: a/b}", "letters, digits"),
+        ("", "{content: 'a${hunter2!}'}", "begins no variable"),
+        ("", "{content: !hunter2 }", "Put the value in quotes"),
+        ("", "{content: *hunter2 }", "no anchor"),
+        ("", "{content: 'hunter2}", "is not YAML"),
+    ],
+)
+def test_a_mistake_is_told_without_the_value(service: str, declared: str, reason: str) -> None:
+    with pytest.raises(ComposeErrors, match=reason) as caught:
+        application(service, f"secrets: {{a: {declared}}}")
+    assert "hunter" not in str(caught.value)
+
+
+def test_a_warning_does_not_quote_the_rest_of_a_password() -> None:
+    warnings: list[ComposeError] = []
+    text = "{name: a, services: {a: {image: x}}, configs: {a: {content: pa$hunter2}}}"
+    load(None, {}, text=text, warn=warnings.append)
+    assert "Write $$" in str(warnings)
+    assert "hunter" not in str(warnings)
+
+
+def test_a_mount_goes_before_a_secret_at_its_target() -> None:
+    found = application("secrets: [a], volumes: ['/a:/run/secrets/a']", "secrets: {a: {file: a}}")
+    assert not found.spec.services[0].files
+
+
+def test_only_relative_paths_that_are_not_said_to_be_the_hosts_lie_beside() -> None:
+    never_made = "{type: bind, source: f, target: /f, bind: {create_host_path: false}}"
+    volumes = f"volumes: ['.:/a', '../b/:/b', '/shop/c:/c', '~/d:/d', './nfs/e:/e', {never_made}]"
+    (web,) = application(volumes, "x-gary: {same_everywhere: [./nfs]}").spec.services
+    assert [one.beside for one in web.mounts] == [".", "../b", "", "", "", ""]
+
+
+def test_the_secrets_of_a_build_are_in_no_argument_and_not_in_the_spec() -> None:
+    top = "secrets: {a: {file: 'x,y'}, b: {environment: WORD}}"
+    found = application("build: {secrets: [a, {source: b, target: token}]}", top)
+    words = command(found.builds[0], "linux/amd64", "x", {}, has_buildx=True)
+    assert words[-3:-1] == ['--secret=id=a,"src=/shop/x,y"', "--secret=id=token,env=GARY_BUILD_SECRET_1"]
+    assert not found.spec.services[0].files
+    assert "hunter" not in repr(found)

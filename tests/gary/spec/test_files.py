@@ -1,0 +1,61 @@
+"""What secrets, configs and files replace, and what is told of them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from gary.compose import load
+from gary.spec import Action, Payload, Service, Spec, SpecError, changes, decode, encode, fingerprint
+from gary.spec.pinning import with_followers
+from gary.spec.revisions import revised, with_versions_of
+
+TEXT = """
+services:
+  db: {image: x, secrets: [word], volumes: ['./conf:/conf:ro', './data:/data']}
+  app: {image: x, depends_on: {db: {condition: service_started, restart: true}}}
+  web: {image: x, depends_on: {app: {condition: service_started, restart: true}}}
+secrets: {word: {file: word}}
+"""
+
+
+def deployed(*earlier: Spec, word: bytes = b"a", conf: bytes = b"", data: bytes = b"") -> Spec:
+    def filled(service: Service) -> Service:
+        files = tuple(replace(one, payload=Payload.of(word)) for one in service.files)
+        mounts = tuple(replace(one, payload=Payload.of(conf if one.read_only else data)) for one in service.mounts)
+        return replace(service, files=files, mounts=mounts)
+
+    spec = revised(load(Path("/shop/compose.yaml"), {}, text=TEXT), filled)
+    return decode(encode(with_versions_of(earlier, spec, lambda: f"v{len(earlier)}")))
+
+
+def replaced(old: Spec, new: Spec) -> dict[str, str]:
+    return {one.service: one.detail for one in changes(old, new) if one.action is Action.REPLACE}
+
+
+def test_the_same_secret_changes_nothing_also_after_another() -> None:
+    first = deployed()
+    assert deployed(first) == first == deployed(deployed(first, word=b"b"), first)
+
+
+def test_what_has_changed_is_named_and_replaces_its_users_and_their_followers() -> None:
+    first, followers = deployed(), dict.fromkeys(("app", "web"), "what it depends on changed")
+    assert replaced(first, deployed(first, word=b"b")) == {"db": "secrets ~word", **followers}
+    assert replaced(first, deployed(first, conf=b"b")) == {"db": "files ~./conf", **followers}
+    assert replaced(first, deployed(first, data=b"b")) == {}
+    assert with_followers(first, ["db"]) == {"db", "app", "web"}
+
+
+def test_neither_fingerprint_nor_repr_depends_on_the_value_of_a_secret() -> None:
+    one, other = deployed(word=b"a"), deployed(word=b"b")
+    assert list(map(fingerprint, one.services)) == list(map(fingerprint, other.services))
+    assert repr(one) == repr(other)
+
+
+def test_bytes_that_are_not_of_their_digest_are_refused() -> None:
+    db = deployed().services[1]
+    files = (replace(db.files[0], payload=replace(Payload.of(b"a"), data=b"b")),)
+    with pytest.raises(SpecError, match="is not of that digest"):
+        encode(Spec("shop", (replace(db, files=files),)))
