@@ -75,7 +75,8 @@ def deploy(
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Say what would change, and change nothing.")] = False,
     detach: Annotated[
-        bool, typer.Option("--detach", "-d", help="End as soon as the deployment and its images are on enough nodes.")
+        bool,
+        typer.Option("--detach", "-d", help="End as soon as the deployment, its images and files are on enough nodes."),
     ] = False,
     build: Annotated[
         bool | None,
@@ -414,7 +415,7 @@ def _wait_for_upgrade(answer: Answer, *, detach: bool) -> None:
 def _wait_for_copies(client: Client, answer: Answer, timeout_s: float) -> None:
     from gary.cli.images.copies import wait_for_copies
 
-    if any(image.get("origin") != "public" for image in answer.get("images", ())):
+    if answer.get("has_large_files") or any(image.get("origin") != "public" for image in answer.get("images", ())):
         with _explaining_ctrl_c("the deployment goes on", str(answer.get("name"))):
             wait_for_copies(client, answer, timeout_s)
 

@@ -89,8 +89,8 @@ def _picture(status: Answer) -> object:
 
 
 def arrived(status: Answer) -> list[object]:
-    """Changes for as long as images travel."""
-    return [image.get("stored_bytes") for image in status.get("images", ())]
+    """Changes for as long as images or files travel."""
+    return [row.get("stored_bytes") for key in ("images", "large_files") for row in status.get(key, ())]
 
 
 def _is_settled(status: Answer) -> bool:
@@ -98,7 +98,8 @@ def _is_settled(status: Answer) -> bool:
     if updates.are_under_way(status):
         return False
     slots = status.get("slots", ())
-    if any("waits for the image" in str(slot.get("reason")) for slot in slots):
+    travelling = ("image", "path", "secret", "config")
+    if any(f"waits for the {what}" in str(slot.get("reason")) for slot in slots for what in travelling):
         return False
     states = [slot.get("job") or slot.get("state") for slot in slots if not _WAITING.search(str(slot.get("reason")))]
     # Who waits for another slot is under way for as long as nothing is wrong with the others: a job may take long.

@@ -188,7 +188,7 @@ def status(answer: Answer) -> RenderableType:
         parts += ["", Text("Waiting for an upgrade", _UNDERWAY), *(Text(f"  {line}") for line in lines)]
     if lines := updates.lines(answer):
         parts += ["", Text("Updates", _UNDERWAY), *map(_indented, lines)]
-    if lines := [*missing(answer), *map(scarcity, scarce_images(answer))]:
+    if lines := [*missing(answer), *map(scarcity, scarce_content(answer))]:
         parts += ["", Text("Missing", _BAD), *map(_indented, lines)]
     return Group(*parts)
 
@@ -221,15 +221,16 @@ def images(answer: Answer) -> RenderableType:
     return table
 
 
-def scarce_images(answer: Answer) -> list[Answer]:
-    """Those that fewer members have than should."""
-    counted = [row for row in _rows(answer, "images") if isinstance(row.get("wanted"), int)]
+def scarce_content(answer: Answer) -> list[Answer]:
+    """The images and large files that fewer members have than should."""
+    named = [{**row, "name": f"image {_cell(row.get('name'))}"} for row in _rows(answer, "images")]
+    counted = [row for row in (*named, *_rows(answer, "large_files")) if isinstance(row.get("wanted"), int)]
     return [row for row in counted if len(list(_list(row.get("held_by")))) < row["wanted"]]
 
 
 def scarcity(image: Answer) -> str:
     copies = f"{len(list(_list(image.get('held_by'))))} of {_cell(image.get('wanted'))} copies"
-    return f"image {_cell(image.get('name'))}: {copies}: {_cell(image.get('reason')) or 'more are on their way'}"
+    return f"{_cell(image.get('name'))}: {copies}: {_cell(image.get('reason')) or 'more are on their way'}"
 
 
 def own_networks(answer: Answer) -> RenderableType:

@@ -49,7 +49,8 @@ def test_what_is_built_runs_on_all_hosts_and_what_cannot_be_changes_nothing(
         build = {"args": {"WORD": word}, "network": "none", **more}
         web = {"command": "sleep 100000", "network_mode": "none", "stop_signal": "KILL", "deploy": {"mode": "global"}}
         file = tmp_path / "compose.yaml"
-        file.write_text(json.dumps({"name": tool, "services": {"web": {**web, "build": build}}}))
+        secrets = {"a": {"file": "page"}, "b": {"environment": "TOKEN"}}
+        file.write_text(json.dumps({"name": tool, "secrets": secrets, "services": {"web": {**web, "build": build}}}))
         done = first.agent.run("deploy", str(file), *flags)
         assert done.exit_code == ends_with, done
         return done.talk + done.output
@@ -77,5 +78,12 @@ def test_what_is_built_runs_on_all_hosts_and_what_cannot_be_changes_nothing(
     assert "Dockerfile:6; nothing was deployed" in deploy("wrong", ends_with=1)
     assert hosts.placed(both) == placed
 
-    deploy("two", dockerfile_inline=DOCKERFILE.replace("$", "$$"))
-    assert page() == [tool, "two"]
+    inline = DOCKERFILE.replace("$", "$$")
+    if tool == "classic":
+        deploy("two", dockerfile_inline=inline)
+        assert page() == [tool, "two"]
+    else:
+        (tmp_path / ".env").write_text("TOKEN=hunter2")
+        inline += "RUN --mount=type=secret,id=a --mount=type=secret,id=b cat /run/secrets/* >> /page"
+        assert "hunter2" not in deploy("two", dockerfile_inline=inline, secrets=["a", "b"])
+        assert page() == [tool, "two", tool, "hunter2"]

@@ -37,6 +37,7 @@ class Luggage:
 
     def told(self, answer: Answer) -> Answer:
         """``answer`` with these notes, but for the paths that the cluster has left to the hosts."""
+        answer = {**answer, "has_large_files": True} if self.blobs else answer
         paths = sorted(self.notes.keys() - set(answer.get("host_paths", ())))
         notes = [f"{written(path)} {note}" if path else note for path in paths for note in self.notes[path]]
         return {**answer, "notes": [*notes, *answer.get("notes", ())]} if notes else answer

@@ -1,4 +1,4 @@
-"""The wait until enough members have each image that no public registry has."""
+"""The wait until enough members have each large file, and each image that no public registry has."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def wait_for_copies(
     while True:
         status = status_or_error(client, app)
         if not isinstance(status, GaryError):
-            scarce = render.scarce_images(status)
+            scarce = render.scarce_content(status)
             if not scarce and (watch.is_awaited(status) or watch.is_later(status.get("generation"))):
                 return
             lines = list(map(render.scarcity, scarce))
@@ -47,6 +47,6 @@ def wait_for_copies(
         raise why_unknown(app, status, clock() - hopeful_at)
     if not lines:
         raise NotWhole(f"{app}: this change is not in effect; what is, and where it came from: gary events {app}")
-    head = f"{app}: too few members have its images after {clock() - started:.0f} s."
+    head = f"{app}: too few members have its images or files after {clock() - started:.0f} s."
     tail = f"It stays deployed, and they go on trying: gary status {app} --watch"
     raise NotWhole("\n".join([head, *(wrapped(f"  {line}") for line in lines), tail]))

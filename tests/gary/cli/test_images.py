@@ -160,8 +160,9 @@ def test_copies_are_waited_for_while_they_travel_and_not_when_they_cannot(
         wait(held_by("a", reason="b: the disk is full"))
 
 
-def test_an_update_that_waits_for_its_image_is_not_stuck() -> None:
-    slot = a_slot("web/1", "healthy", current=False, reason="before its update it waits for the image nginx")
+@pytest.mark.parametrize("what", ["image nginx", "path site"])
+def test_an_update_that_waits_for_its_image_is_not_stuck(what: str) -> None:
+    slot = a_slot("web/1", "healthy", current=False, reason=f"before its update it waits for the {what}")
     watch = Watch("g1", 300, 0)
     assert {watch.judge(a_status("updating", slot), now) for now in (0, 100)} == {Progress.GOING_ON}
 

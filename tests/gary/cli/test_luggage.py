@@ -16,7 +16,7 @@ from gary.cli.files.trees import CannotGo, packed, survey
 from gary.spec import Mount, Partition, Payload, Service, from_json, needed_format
 from gary.spec.data import UNKNOWN
 from tests.gary.agent_double import FIRST_QUESTIONS, AgentDouble, PreparedCommands
-from tests.gary.cli.support import DEPLOYED, gary
+from tests.gary.cli.support import DEPLOYED, WHOLE, gary
 from tests.gary.compose.judge import write
 
 
@@ -115,6 +115,14 @@ def test_what_does_not_fit_into_the_spec_is_offered_as_blobs(project: Project) -
     payloads = [one.payload for one in project.web.mounts if one.payload]
     assert 0 < sum(len(one.data or b"") for one in payloads) <= INLINE_TOTAL_BYTES_MAX
     assert [one["digest"] for one in project.sent("resolve")["blobs"]] == [it.digest for it in payloads if not it.data]
+
+
+def test_a_deploy_waits_for_the_copies_of_large_files(project: Project, commands: PreparedCommands) -> None:
+    write(project.directory, {"conf/a": "x" * 100_000})
+    project.deploy("volumes: ['./conf:/conf:ro']")
+    commands.answers["status"] = WHOLE | {"large_files": [{"name": "the path conf", "held_by": ["a"], "wanted": 2}]}
+    result = gary(project.agent, "deploy", project.directory / "compose.yaml", "-d", "--timeout", "0")
+    assert (result.exit_code, "the path conf: 1 of 2 copies" in result.stderr) == (1, True)
 
 
 def test_a_seed_that_the_cluster_does_not_need_is_not_packed(project: Project) -> None:
