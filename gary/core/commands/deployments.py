@@ -65,10 +65,9 @@ class DeploymentCommands:
         id, spec = self._lookup.id_of(given.name), given
         state = State() if deployment is None else deployment.state
         if deployment is not None:
-            assert state.spec is not None
             check_succession(deployment, spec, command)
             spec = with_sources(spec, former_sources(state, spec), state.spec)
-            spec = with_host_paths(state.spec, spec, partial(self._completed, state))
+            spec = with_host_paths(state, spec, partial(self._completed, state))
         if found is None and (mounts := to_search(state.spec, spec)):
             _check_seeds(mounts, command)
             done = partial(self._searched, given, state.effective, command)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 
 from gary import spec as specs
-from gary.core.deployments.state import State
+from gary.core.deployments.state import PromiseState, State
 from gary.identity import service_of
 from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.data import FILE, is_seeded, lies_in, tail_of
@@ -81,12 +81,13 @@ def with_sources(spec: Spec, sources: Mapping[str, str], old: Spec | None = None
     return with_mounts(spec, moved)
 
 
-def with_host_paths(old: Spec, spec: Spec, completed: Callable[[Spec], Spec]) -> Spec:
-    """``spec``, in which services that ``old`` has with paths of the hosts keep those, unless they change anyway.
+def with_host_paths(state: State, spec: Spec, completed: Callable[[Spec], Spec]) -> Spec:
+    """``spec``, in which services that run with paths of the hosts keep those, unless they change anyway.
 
     So a file that Gary 0.1 has deployed replaces and moves nothing. ``completed`` adds what else a deploy takes over.
     """
-    plain = {(one.name, mount.source) for one in old.services for mount in one.mounts if _is_of_host(mount)}
+    working = [one for one in state.services.values() if not _has_only_failed(state, one.name)]
+    plain = {(one.name, mount.source) for one in working for mount in one.mounts if _is_of_host(mount)}
 
     def stripped(names: Collection[str]) -> Spec:
         def strip(service: Service, mount: Mount) -> Mount:
@@ -98,7 +99,7 @@ def with_host_paths(old: Spec, spec: Spec, completed: Callable[[Spec], Spec]) ->
     all_plain = stripped({name for name, _ in plain})
     if all_plain == spec:
         return spec
-    running = {specs.fingerprint(one): one for one in old.services}
+    running = {specs.fingerprint(one): one for one in working}
     same = {one.name: was for one in completed(all_plain).services if (was := running.get(specs.fingerprint(one)))}
     # Below /tmp or /etc a path of the host is no data, and no reason to hold.
     services = (
@@ -106,6 +107,13 @@ def with_host_paths(old: Spec, spec: Spec, completed: Callable[[Spec], Spec]) ->
         for one, given in zip(stripped(same).services, spec.services, strict=True)
     )
     return replace(spec, services=tuple(services))
+
+
+def _has_only_failed(state: State, service: str) -> bool:
+    """Then there is nothing to disturb, and a path that the hosts lack may be the cause."""
+    promises = [one for one in state.promises if service_of(one.slot) == service and state.is_current(one)]
+    has_failed = any(one.state is PromiseState.FAILING or state.failed_at(one.slot) for one in promises)
+    return has_failed and not any(one.once_healthy for one in promises)
 
 
 def with_mounts(spec: Spec, change: Callable[[Service, Mount], Mount]) -> Spec:

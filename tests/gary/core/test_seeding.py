@@ -8,12 +8,12 @@ import pytest
 
 from gary.core.commands.search import Found
 from gary.core.commands.seeding import Hosts, seeded
-from gary.core.commands.succession import former_sources
+from gary.core.commands.succession import former_sources, with_host_paths
 from gary.core.deployments.placement import Room
 from gary.core.deployments.seeds import with_versions
-from gary.core.deployments.state import Home, State
+from gary.core.deployments.state import Home, Promise, PromiseState, State
 from gary.errors import CommandError
-from gary.identity import Generation
+from gary.identity import Claim, Generation
 from gary.spec import Mount, MountType, Partition, Payload, Service, Spec
 
 MOUNT = Mount(MountType.BIND, "/srv/shop/db", "/db", beside="db", payload=Payload.of(b"1"), imprint="file:1")
@@ -36,6 +36,13 @@ def test_nothing_is_deployed_while_a_live_host_does_not_say_what_it_has() -> Non
 @pytest.mark.parametrize(("imprint", "homes"), [("file:rows", {"web/1": "a"}), ("file:1", {})])
 def test_a_full_host_is_waited_for_if_it_has_more_than_a_copy(imprint: str, homes: dict[str, str]) -> None:
     assert seeded(State(), shop(), Found({"db": {"a": imprint}}), FULL)[1].homes == homes
+
+
+@pytest.mark.parametrize("has_run", [False, True])
+def test_a_path_of_the_hosts_goes_along_if_its_service_has_never_run(has_run: bool) -> None:
+    promise = Promise("a", "web/1", Claim(1, "a"), Generation("i", 0, "a"), 1, PromiseState.FAILING, has_run)
+    state = replace(after(MOUNT.of_the_host()), promises=(promise,))
+    assert with_host_paths(state, shop(), lambda spec: spec) == (state.spec if has_run else shop())
 
 
 def test_another_checkout_keeps_the_path_that_an_older_gary_has_deployed() -> None:
