@@ -88,7 +88,7 @@ def _packed(spec: Spec, beside: Beside, planned: Callable[[Spec], Answer]) -> Sp
     spec = revised(spec, lambda one: beside.seeded(one, wanted))
     if paths := sorted(beside.obstacles.keys() - at_hosts):
         problems = tuple(_refusal(path, beside.obstacles[path]) for path in paths)
-        hint = "an absolute path is the host's own, and so is one under x-gary.same_everywhere: neither goes along"
+        hint = "or put it on the hosts yourself, and write its absolute path"
         raise BadInput(f"{', '.join(map(written, paths))} cannot go along; nothing was deployed", problems, hint)
     return spec
 
