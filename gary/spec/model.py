@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
+from gary.spec.files import File, Payload
 from gary.spec.limits import RESILIENCE_DEFAULT
 from gary.spec.pins import Pin
 
@@ -90,6 +91,11 @@ class Mount:
     ``flags``: of a bind mount its propagation, ``z``, ``Z``, ``create_host_path``, ``recursive=HOW``; of a volume
     ``nocopy``; of a tmpfs its options. ``subpath``: the part of a volume that is mounted. ``driver``, its ``options``
     and ``labels``: what a volume is made with.
+    ``beside``: of a bind mount that is written relative to the Compose file, its path from the project's directory, as
+    ``conf/nginx.conf``, ``../shared`` or ``.``. ``payload``: a tar of what lies there. Its first entry, a file or a
+    directory, is called ``.``; the others ``a``, ``a/b``, parents first. They are files, directories and symbolic
+    links. If the mount is writable it is a seed: what a home begins with. ``imprint``: what the user's copy of a
+    writable path held. ``replaces``: the imprints of a writable file's former versions, which this one replaces.
     """
 
     type: MountType
@@ -103,6 +109,14 @@ class Mount:
     driver: str = ""
     options: tuple[tuple[str, str], ...] = ()
     labels: tuple[tuple[str, str], ...] = ()
+    beside: str = ""
+    payload: Payload | None = None
+    imprint: str = field(default="", repr=False)
+    replaces: tuple[str, ...] = field(default=(), repr=False)
+
+    def of_the_host(self) -> Mount:
+        """The same mount with nothing that goes along."""
+        return replace(self, beside="", payload=None, imprint="", replaces=())
 
     @property
     def is_external(self) -> bool:
@@ -280,6 +294,7 @@ class Service:
     ``settings``: those of ``gary.spec.settings``, sorted. ``hostname`` may hold ``gary.spec.templates``.
     ``pin``: what ``image`` meant when it was deployed. ``edition``: what stands for that image in the fingerprint, if
     its containers are older than the pin: the identity of a former pin of the same image, or ``UNPINNED``.
+    ``files``: its secrets and configs, sorted by target.
     """
 
     name: str
@@ -361,6 +376,7 @@ class Service:
     pre_stop: tuple[Hook, ...] = ()
     pin: Pin | None = None
     edition: str = ""
+    files: tuple[File, ...] = ()
     unread: Unread = ()
 
     @property
@@ -391,13 +407,14 @@ class Spec:
     ``services`` is sorted by name. ``resilience``: live members that shall hold the document.
 
     ``networks``: those about which there is something to say, sorted by name. Any other that a service names is a plain
-    one.
+    one. ``value``: it is no application either, but an external secret; see ``gary.spec.external``.
     """
 
     name: str
     services: tuple[Service, ...]
     resilience: int = RESILIENCE_DEFAULT
     networks: tuple[Network, ...] = ()
+    value: Payload | None = None
     unread: Unread = ()
 
     @property
