@@ -9,7 +9,7 @@ import pytest
 
 from gary.runtime.base import NO_FILES
 from gary.runtime.memory import DEFAULT_CAPACITY
-from gary.spec import File, FileKind, Mount, MountType, Order, Payload, Update
+from gary.spec import File, FileKind, Mount, MountType, Order, Partition, Payload, Update
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import app, cluster_of, growth, runs, settled
@@ -75,7 +75,7 @@ def test_the_old_container_keeps_its_files_until_the_new_ones_are_there(order: O
 
 
 def test_a_home_starts_after_a_reboot_although_nobody_has_its_seed() -> None:
-    cluster = running(3, read_only=False, files=(SECRET,))
+    cluster = running(3, read_only=False, partition=Partition.HOLD, files=(SECRET,))
     (home,) = [host for host in cluster.hosts if host.files.own]
     cluster.kill(home)
     for host in cluster.hosts:
