@@ -40,7 +40,7 @@ def plant(file: dict[str, Any], directory: Path, words: Mapping[str, str]) -> Pa
     }
     configs = {"config": {"file": "./config"}, "inline": {"content": words["inline"]}}
     mounted = {"secrets": list(secrets), "configs": list(configs), "volumes": ["./file:/file:ro", "./tree:/tree:ro"]}
-    services = {"web": file["services"]["web"] | mounted}
+    services = file["services"] | {"web": file["services"]["web"] | mounted}
     path = directory / "compose.yaml"
     path.write_text(json.dumps(file | {"services": services, "secrets": secrets, "configs": configs}, indent=2))
     return path

@@ -1,0 +1,92 @@
+"""Containers get what they mount, and the checkers that say so can fail."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from gary.core.content.questions import KeepFiles
+from gary.core.effects import Ask, Reply, StartContainer
+from gary.spec import to_json
+from simulations.checkers.mounts import Uptake
+from simulations.content.files import IN_MEMORY, ON_DISK, Files
+from simulations.content.stand_ins import external, small
+from simulations.host import Host
+from simulations.run import Run
+from simulations.scenarios.library import Source, find
+
+SMALL = 'hosts = [{ count = 1 }]\ndeployments = [{ replicas = 1, files = true, volume = "./data" }]\n'
+
+
+def running() -> tuple[Run, Host]:
+    run = Run(Source("small.toml", SMALL).read(), until_s=10.0)
+    assert run.to_the_end().findings == []
+    assert run.cluster.running() == {"web/1": ["n0"]}
+    return run, run.cluster.hosts[0]
+
+
+def said(run: Run) -> list[str]:
+    return [finding.said for finding in run.checkers.findings]
+
+
+def test_values_change_while_hosts_reboot_and_each_container_gets_its_own() -> None:
+    run = Run(find("changing-secrets").read())
+    assert run.to_the_end().findings == []
+    changed = {order.app for order in run.orders.given[3:] if order.is_acknowledged}
+    assert changed > {"secret.token"}
+
+
+def test_a_reboot_takes_the_secrets_and_a_restart_of_the_agent_does_not() -> None:
+    run, host = running()
+    before = dict(host.files.laid)
+    run.cluster.restart(host)
+    run.cluster.run(5.0)
+    assert host.files.laid == before
+    run.cluster.kill(host)
+    assert sorted(path.rpartition("/")[2] for path in host.files.laid) == ["settings", "site"]
+    run.cluster.start(host)
+    assert run.cluster.run_until(lambda: bool(run.cluster.running()), 30.0)
+    assert (host.files.laid, said(run)) == (before, [])
+
+
+def mix_up(files: Files) -> None:
+    files.laid = {path: one._replace(digest=small("former").digest) for path, one in files.laid.items()}
+
+
+@pytest.mark.parametrize(
+    ("spoil", "what"),
+    [
+        (lambda files: files.lose(IN_MEMORY), "without /run/secrets/password"),
+        (lambda files: files.lose(ON_DISK), "without /site"),
+        (lambda files: files.own.clear(), "without /data"),
+        (mix_up, "with another generation's /run/secrets/token"),
+    ],
+)
+def test_a_start_without_what_belongs_to_it_is_found(spoil: Callable[[Files], None], what: str) -> None:
+    run, host = running()
+    run.cluster.driver.watch(StartContainer, lambda host, effect: spoil(host.files))
+    run.cluster.kill(host)
+    run.cluster.start(host)
+    assert run.cluster.run_until(lambda: bool(run.cluster.running()), 30.0)
+    assert f"n0 starts web/1 {what}" in said(run)
+
+
+def test_who_removes_what_a_running_container_mounts_is_found() -> None:
+    run, host = running()
+    run.cluster.act(host, lambda agent, now: [Ask(0, KeepFiles({}))])
+    assert "n0 removes /site while web/1 runs" in said(run)
+
+
+def test_a_value_in_an_answer_is_found_at_a_member_too() -> None:
+    run, host = running()
+    run.cluster.act(host, lambda agent, now: [Reply(0, to_json(external("token")))])
+    assert said(run) == ["what n0 answers at its socket shows the value of a secret, config or file"]
+
+
+def test_a_changed_secret_that_is_not_taken_up_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    run, host = running()
+    monkeypatch.setattr("gary.core.deployments.secret_uptake.SecretUptake.consider", lambda *arguments: None)
+    run.cluster.deploy(host, external("token", "next"))
+    run.cluster.run(5.0)
+    assert list(Uptake().judge(run.cluster)) == ["app has another value of token than was set"]
