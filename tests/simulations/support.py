@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import pytest
 
 from gary.core.effects import Effect
 from gary.core.messages import Message
-from gary.spec import Service, Spec
+from gary.core.trust.cargo import Cargo
+from gary.spec import Service, Spec, to_json
+from gary.spec.external import external_files
 from gary.storage.base import Write
 from gossip import Peer, Send
 from simulations.checkers import safety
@@ -19,6 +21,7 @@ from simulations.checkers.books import Books
 from simulations.checkers.frames import messages
 from simulations.checkers.steadiness import Steadiness
 from simulations.cluster import Cluster, said_in
+from simulations.content.stand_ins import blobs_of, external, with_files
 from simulations.host import Host
 
 SEEDS = (1, pytest.param(2, marks=pytest.mark.long))
@@ -96,6 +99,21 @@ def app(replicas: int, *, name: str = "shop", resilience: int = 3, **service: An
     return Spec(name, (Service("web", **{"image": "img", "replicas": replicas, **service}),), resilience)
 
 
+def planted(spec: Spec) -> Spec:
+    """With stand-ins in secrets (small, large and external), a config and a file; their canaries are ``FORMS``."""
+    return replace(spec, services=tuple(map(with_files, spec.services)))
+
+
+def deployed(cluster: Cluster, host: Host, spec: Spec) -> Mapping[str, Any]:
+    """Set its external secrets, upload its blobs, and deploy it, all through ``host``. Raises ``CommandError``."""
+    for file in external_files(spec):
+        cluster.answer(host, "deploy", {"spec": to_json(external(file.external))})
+    cargo = Cargo(
+        lambda node, ticket, blob: cluster.upload(host, ticket, blob), lambda line: None, blobs=blobs_of(spec)
+    )
+    return cluster.operator(host).deploy({"spec": to_json(spec)}, cargo)
+
+
 def cluster_of(count: int, seed: int, **options: Any) -> Cluster:
     """``count`` joined agents that have seen their containers' engines and each other."""
     cluster = Cluster(count, seed, **options)
@@ -137,8 +155,11 @@ def is_whole(cluster: Cluster, host: Host, app: str = "shop") -> bool:
 def settled(cluster: Cluster, spec: Spec, host: Host | None = None) -> Cluster:
     """Deploy ``spec`` and wait until it is whole."""
     host = host or cluster.hosts[0]
-    reply = cluster.deploy(host, spec)
-    assert reply.error is None, reply.error
+    if blobs_of(spec):
+        deployed(cluster, host, spec)
+    else:
+        reply = cluster.deploy(host, spec)
+        assert reply.error is None, reply.error
     assert cluster.run_until(lambda: is_whole(cluster, host, spec.name), 30.0, 0.5)
     cluster.run(2.0)
     return cluster

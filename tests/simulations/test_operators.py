@@ -17,8 +17,9 @@ from gary.core.trust.replay_guard import WINDOW_S
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Constraint, Spec, to_json
 from simulations.cluster import Cluster, Watcher
+from simulations.content.stand_ins import FORMS, edited
 from simulations.host import Host
-from tests.simulations.support import SEEDS, Safely, Tap, app, cluster_of, runs, settled
+from tests.simulations.support import SEEDS, Safely, Tap, app, cluster_of, deployed, planted, runs, settled
 
 seeds = pytest.mark.parametrize("seed", SEEDS)
 OTHER = KeyPair(b"another operator's key, 32 bytes")
@@ -90,10 +91,10 @@ def told(cluster: Cluster, kind: str) -> list[str]:
 
 @seeds
 def test_a_node_in_between_sees_nothing_of_what_it_passes_on_and_keeps_nothing(seed: int) -> None:
-    safety = Safely(*(word.encode() for word in CANARIES.values()))
+    safety = Safely(*(word.encode() for word in CANARIES.values()), *FORMS)
     cluster = cluster_of(6, seed)
     cluster.watch(safety)
-    settled(cluster, canary_app())
+    settled(cluster, planted(canary_app()))
     cluster.run(60.0)
     relaying = cluster.hosts[5]
     assert relaying.labels["zone"] == "z2"
@@ -101,18 +102,21 @@ def test_a_node_in_between_sees_nothing_of_what_it_passes_on_and_keeps_nothing(s
     for operation, arguments in COMMANDS[:3]:
         assert name in str(cluster.answer(relaying, "status", {"app": name}))
         assert cluster.answer(relaying, operation, {"app": name, **arguments})
-    assert [row["name"] for row in cluster.answer(relaying, "ps")["deployments"]] == [name]
+    assert [row["name"] for row in cluster.answer(relaying, "ps")["deployments"]] == [name, "secret.token"]
     # Each time some member answers, and one that has only guarded the document so far has no event about it.
     told = [item for _ in range(8) for item in cluster.operator(relaying).command("events", {"app": name})]
     assert any(item.get("deployment") == name for item in told)
-    assert cluster.answer(relaying, "deploy", {"spec": to_json(canary_app(3))})["generation"] == 2
+    assert deployed(cluster, relaying, edited(planted(canary_app(3)), "2"))["generation"] == 2
     assert cluster.answer(relaying, "scale", {"app": name, "services": {"web": 4}})["generation"] == 3
     cluster.answer(relaying, "grant", {"app": name, "operator": cluster.operator(relaying, OTHER).credential(name)})
     assert relaying.agent is not None
     assert relaying.agent.counters["requests_refused"] == 0
     assert not relaying.agent.deployments
     assert not {word for word in CANARIES.values() if word.encode() in memory(relaying.agent)}
-    member = next(host.agent for host in cluster.live() if host.agent is not None and host.agent.deployments)
+    assert not [form for form in FORMS if form in memory(relaying.agent)]
+    assert (relaying.holdings.stored, relaying.files.laid) == ({}, {})
+    member = next(host.agent for host in cluster.live() if host.files.laid)
+    assert any(form in memory(member) for form in FORMS)
     assert all(word.encode() in memory(member) for word in CANARIES.values()), "the search finds what is there"
     assert safety.violations == []
 

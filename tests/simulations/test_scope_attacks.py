@@ -50,8 +50,9 @@ from gossip.messages import Payload, frame, frame_head
 from gossip.messages import encode as encode_message
 from simulations.checkers.frames import messages as messages_in
 from simulations.cluster import Cluster
+from simulations.content.stand_ins import FORMS
 from simulations.host import Host
-from tests.simulations.support import SEEDS, Safely, Tap, app, asked, cluster_of, is_whole, runs, settled
+from tests.simulations.support import SEEDS, Safely, Tap, app, asked, cluster_of, is_whole, planted, runs, settled
 from tests.simulations.test_operators import counted, documents, told, two_members
 
 seeds = pytest.mark.parametrize("seed", SEEDS)
@@ -357,20 +358,22 @@ def test_an_agent_that_leads_to_another_deployment_is_found_out() -> None:
 
 @seeds
 def test_a_call_shows_only_what_is_needed_and_who_was_not_invited_gets_nothing(seed: int) -> None:
-    tap, safety = Tap(), Safely(CANARY.encode())
+    tap, safety = Tap(), Safely(CANARY.encode(), *FORMS)
     cluster = cluster_of(8, seed)
     cluster.watch(tap, safety)
     spec = app(2, name=f"{CANARY}-app", resilience=2, image=CANARY, environment=(("A", CANARY),))
-    settled(cluster, spec)
+    settled(cluster, planted(spec))
     cluster.run(60.0)
-    outside = [host for host in cluster.hosts if not host.storage.load().documents]
+    id = cluster.answer(cluster.hosts[0], "status", {"app": spec.name})["id"]
+    outside = [host for host in cluster.hosts if id not in host.storage.load().documents]
     assert len(outside) == 6
+    assert not [host for host in outside if host.holdings.stored or host.files.laid]
     calls = [call for host in outside for call in tap.to(host) if isinstance(call, CallForVolunteers)]
     assert calls
     for call in calls:
         assert all(isinstance(needed, Requirement) for needed in call.requirements)
         assert CANARY not in repr(call)
-    assert not [message for host in outside for message in tap.to(host) if isinstance(message, TELLING)]
+    assert id not in [one.deployment for host in outside for one in tap.to(host) if isinstance(one, TELLING)]
     assert safety.violations == []
 
 
