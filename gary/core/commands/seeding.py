@@ -197,7 +197,7 @@ def _tell_of_fresh(state: State, mount: Mount, found: Found, hosts: Hosts, plan:
         plan.notes.append(f"{path} stays as an earlier deployment of that name has left it, at {mount.source}")
         if mount.imprint.startswith(FILE) and own:
             plan.warnings.append(
-                f"{path} on {hosts.named(own)} differs from yours, and is kept; copy yours there, or mount it with ':ro'"
+                f"{path} on {hosts.named(own)} differs from yours, and is kept; copy yours there, or add ':ro'"
             )
         return
     users = _users(state, mount, plan.homes)
