@@ -100,7 +100,8 @@ class Member:
         self.advertising, self.upgrade = _Advertising(self), _Upgrade(self)
         self.retained_data = RetainedData({})
         self.networks = _Networks(self)
-        self.supply = _Supply()
+        self.supply = _Supply(self.engines)
+        self.secrets = SimpleNamespace(look_soon=lambda: None)
         self.enrolment = SimpleNamespace(former=self.former)
         self.deployment = Deployment(ID, self.blank_document(), self, self.now, is_restored=False)
 
@@ -253,6 +254,12 @@ class _Cluster(_Role):
 
 class _Supply:
     """Nothing is ever missing."""
+
+    def __init__(self, engines: Engines) -> None:
+        self._engines = engines
+
+    def launch(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> None:
+        (self._engines.create_container if only_creates else self._engines.start_container)(runtime, request)
 
     def lack(self, deployment: DeploymentId, service: Service) -> None:
         return None
