@@ -73,6 +73,7 @@ class StatusCommands:
                 {
                     **status,
                     "images": content.images(state, view, names, reports),
+                    "large_files": content.large_files(state, view, names, reports),
                     "networks": networks.overview(state, self._node.networks.shared(state)),
                     "without_network": networks.hosts_without(state.services.values(), keepers, self._node.cluster),
                     "upgrade_has_ended": self._node.upgrade.settled >= formats.READS,
