@@ -167,6 +167,8 @@ def test_a_deploy_and_a_new_value_on_two_sides_of_a_partition_both_count(seed: i
     assert set(values(cluster, cluster.hosts[2:])) == {b"first"}
     cluster.heal()
     assert cluster.run_until(lambda: values(cluster) == [b"second"] * 4, 180.0)
+    cluster.run(30.0)
+    assert (values(cluster), summary(cluster, "shop")["wanted"]) == ([b"second"] * 4, 4)
 
 
 @seeds
