@@ -40,6 +40,7 @@ LOOKING = {
 """With their exit codes. These are given with ``--json``, too."""
 OTHERS = {
     f"status {PREFIX}{EXTERNAL}": 0,
+    "complete -- secret rm s": 0,
     "nodes": 0,
     "version": 0,
     "upgrade": 0,
@@ -118,7 +119,7 @@ def test_no_value_is_seen_in_any_command_route_log_event_metric_process_or_engin
     since_s = time.time()
     old, new = ({where: canary(where) for where in PLACES} for _ in range(2))
     shown = {"environment": canary("environment")}
-    file = application(2, environment={"SHOWN": shown["environment"]})
+    file = application(2, environment={"SHOWN": shown["environment"]}, per_node_max=1)
     said: dict[str, bytes] = {}
     with hosts.own_directories() as project:
         desk, other = hosts.start_agents(2)
@@ -134,16 +135,20 @@ def test_no_value_is_seen_in_any_command_route_log_event_metric_process_or_engin
         give("deploy {file}")
         assert found(old, read_inside(other)) == sorted(PLACES)
 
-        said["secret set --json"] = piped(desk, new["external"], "secret", "set", EXTERNAL, "--json")
         plant(file, desk.machine.outside(project), new)
         lines = LOOKING | {f"{line} --json": code for line, code in LOOKING.items()} | OTHERS
         for part in range(0, len(lines), 3):
             in_parallel(lambda line: give(line, lines[line]), list(lines)[part : part + 3])
         give("doctor", 0, 1)
         said.update(of_routes(other, new["small"]))
+        said["secret set --json"] = piped(desk, new["external"], "secret", "set", EXTERNAL, "--json")
         for line in IN_TURN:
             give(line, key=f"{'0' * 64}:{'0' * 32}")
-        hosts.eventually_each_once(["web/1"], TAKE_OVER_TIMEOUT_S, "one replica is left")
+        hosts.eventually(
+            lambda: sum(len(host.engine.containers(running=False)) for host in (desk, other)) == 1,
+            TAKE_OVER_TIMEOUT_S,
+            "one replica is left",
+        )
         (runner,) = (host for host in (desk, other) if host.running())
         assert found(new, read_inside(runner)) == sorted(PLACES)
         said.update({f"{where} of {host}": data for host in (desk, other) for where, data in of_host(host, since_s)})
