@@ -95,3 +95,16 @@ def test_a_node_whose_engine_is_elsewhere_declines_secrets() -> None:
     assert runs(cluster, 2, cluster.hosts[1:])
     cluster.kill(cluster.hosts[1])
     assert cluster.run_until(lambda: NO_FILES in str(status(cluster)), 120.0, 5.0)
+
+
+def test_files_stay_while_a_slow_engine_starts_what_is_outdated_by_then() -> None:
+    cluster = cluster_of(1, 1)
+    (host,) = cluster.hosts
+    cluster.deploy(host, app(1, files=(SECRET,)))
+    assert cluster.run_until(lambda: bool(host.files.laid), 30.0, 0.001)
+    first = set(host.files.laid)
+    cluster.deploy(host, app(1, files=(replace(SECRET, version="2"),)))
+    assert not host.files.mounted
+    assert cluster.run_until(lambda: bool(host.files.mounted), 60.0, 0.001)
+    assert first <= host.files.laid.keys()
+    assert cluster.run_until(lambda: first.isdisjoint(host.files.laid) and runs(cluster, 1), 60.0)

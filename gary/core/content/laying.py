@@ -29,6 +29,8 @@ class Laying:
         self._is_in_use = False
         self._kept: _Needed | None = None
         self._trouble = ""
+        self._launched: dict[DeploymentId, set[str]] = {}
+        """The fingerprints that an engine may be starting, whatever has become of their promises."""
 
     def launch(self, runtime: str, request: StartRequest, *, only_creates: bool) -> None:
         """See ``ContentSupply``."""
@@ -55,6 +57,7 @@ class Laying:
                 ended("")  # It is not wanted any more, which is no failure of what comes next.
 
         self._is_in_use, self._kept = True, None
+        self._launched.setdefault(labels.deployment, set()).add(labels.fingerprint)
         sources = seedable(deployment.state, here.node, labels.slot, service)
         if only_creates:  # The container before it may still write.
             asked = replace(service, mounts=tuple(replace(mount, replaces=()) for mount in service.mounts))
@@ -85,7 +88,9 @@ class Laying:
             self._node.clock.after(RETRY_S, again)
 
     def _needed(self) -> _Needed:
-        needed = {id: self._promised(id) for id in self._node.deployments}
+        held = self._node.deployments
+        self._launched = {id: one for id, one in self._launched.items() if id in held and held[id].keeper.is_busy}
+        needed = {id: self._promised(id).union(self._launched.get(id, ())) for id in held}
         for container in self._node.engines.containers():
             needed.setdefault(container.labels.deployment, set()).add(container.labels.fingerprint)
         return {id: frozenset(fingerprints) for id, fingerprints in needed.items() if fingerprints}

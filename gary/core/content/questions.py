@@ -107,7 +107,7 @@ class LayDown(Question[tuple[Mount, ...]]):
 class KeepFiles(Question[None]):
     """Remove what was laid down for other fingerprints than these, but nothing that services write.
 
-    None: all of that deployment stays.
+    None: all of that deployment stays. So do the files of every container that an engine has by then.
     """
 
     needed: Mapping[DeploymentId, frozenset[str] | None]
