@@ -100,7 +100,7 @@ class Member:
         self.advertising, self.upgrade = _Advertising(self), _Upgrade(self)
         self.retained_data = RetainedData({})
         self.networks = _Networks(self)
-        self.supply = _Supply(self)
+        self.supply = _Supply(self.engines)
         self.secrets = SimpleNamespace(look_soon=lambda: None)
         self.enrolment = SimpleNamespace(former=self.former)
         self.deployment = Deployment(ID, self.blank_document(), self, self.now, is_restored=False)
@@ -255,7 +255,7 @@ class _Cluster(_Role):
 class _Supply:
     """Nothing is ever missing."""
 
-    def __init__(self, engines: Member) -> None:
+    def __init__(self, engines: _Engines) -> None:
         self._engines = engines
 
     def launch(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> None:

@@ -103,7 +103,7 @@ def test_files_stay_while_a_slow_engine_starts_what_is_outdated_by_then() -> Non
     cluster.deploy(host, app(1, files=(SECRET,)))
     assert cluster.run_until(lambda: bool(host.files.laid), 30.0, 0.001)
     first = set(host.files.laid)
-    cluster.deploy(host, app(1, files=(replace(SECRET, version="2"),)))
+    cluster.deploy(host, app(1, files=(replace(SECRET, payload=Payload.of(b"other"), version="2"),)))
     assert not host.files.mounted
     assert cluster.run_until(lambda: bool(host.files.mounted), 60.0, 0.001)
     assert first <= host.files.laid.keys()
