@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from tests.engines.agents import CLI_TIMEOUT_S
 from tests.engines.hosts import Host
-from tests.engines.releases import PRESENT
 
 SECRETS = ("small", "large", "variable", "external")
 PLACES = (*SECRETS, "config", "inline", "file", "tree")
@@ -48,10 +45,9 @@ def plant(file: dict[str, Any], directory: Path, words: Mapping[str, str]) -> Pa
 
 def piped(host: Host, value: str, *command: str) -> bytes:
     """All that ``gary command`` says with ``value`` as its input. It has to succeed."""
-    entering = host.machine.entering(PRESENT.command(*command), {"GARY_SOCKET": f"{host.agent.directory}/agent.sock"})
-    done = subprocess.run(entering, input=value.encode(), capture_output=True, timeout=CLI_TIMEOUT_S, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout + done.stderr
+    done = host.agent.run(*command, stdin=value)
+    assert done.exit_code == 0, done.talk
+    return (done.output + done.talk).encode()
 
 
 def read_inside(host: Host) -> bytes:
