@@ -37,6 +37,7 @@ class Luggage:
 
     def told(self, answer: Answer) -> Answer:
         """``answer`` with these notes, but for the paths that the cluster has left to the hosts."""
+        answer = {**answer, "has_large_files": True} if self.blobs else answer
         paths = sorted(self.notes.keys() - set(answer.get("host_paths", ())))
         notes = [f"{written(path)} {note}" if path else note for path in paths for note in self.notes[path]]
         return {**answer, "notes": [*notes, *answer.get("notes", ())]} if notes else answer
@@ -87,7 +88,7 @@ def _packed(spec: Spec, beside: Beside, planned: Callable[[Spec], Answer]) -> Sp
     spec = revised(spec, lambda one: beside.seeded(one, wanted))
     if paths := sorted(beside.obstacles.keys() - at_hosts):
         problems = tuple(_refusal(path, beside.obstacles[path]) for path in paths)
-        hint = "an absolute path is the host's own, and so is one under x-gary.same_everywhere: neither goes along"
+        hint = "or put it on the hosts yourself, and write its absolute path"
         raise BadInput(f"{', '.join(map(written, paths))} cannot go along; nothing was deployed", problems, hint)
     return spec
 
