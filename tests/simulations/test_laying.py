@@ -9,7 +9,7 @@ import pytest
 
 from gary.runtime.base import NO_FILES
 from gary.runtime.memory import DEFAULT_CAPACITY
-from gary.spec import File, FileKind, Mount, MountType, Order, Payload, Update
+from gary.spec import File, FileKind, Mount, MountType, Order, Partition, Payload, Update
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import app, cluster_of, growth, runs, settled
@@ -75,7 +75,7 @@ def test_the_old_container_keeps_its_files_until_the_new_ones_are_there(order: O
 
 
 def test_a_home_starts_after_a_reboot_although_nobody_has_its_seed() -> None:
-    cluster = running(3, read_only=False, files=(SECRET,))
+    cluster = running(3, read_only=False, partition=Partition.HOLD, files=(SECRET,))
     (home,) = [host for host in cluster.hosts if host.files.own]
     cluster.kill(home)
     for host in cluster.hosts:
@@ -95,3 +95,16 @@ def test_a_node_whose_engine_is_elsewhere_declines_secrets() -> None:
     assert runs(cluster, 2, cluster.hosts[1:])
     cluster.kill(cluster.hosts[1])
     assert cluster.run_until(lambda: NO_FILES in str(status(cluster)), 120.0, 5.0)
+
+
+def test_files_stay_while_a_slow_engine_starts_what_is_outdated_by_then() -> None:
+    cluster = cluster_of(1, 1)
+    (host,) = cluster.hosts
+    cluster.deploy(host, app(1, files=(SECRET,)))
+    assert cluster.run_until(lambda: bool(host.files.laid), 30.0, 0.001)
+    first = set(host.files.laid)
+    cluster.deploy(host, app(1, files=(replace(SECRET, payload=Payload.of(b"other"), version="2"),)))
+    assert not host.files.mounted
+    assert cluster.run_until(lambda: bool(host.files.mounted), 60.0, 0.001)
+    assert first <= host.files.laid.keys()
+    assert cluster.run_until(lambda: first.isdisjoint(host.files.laid) and runs(cluster, 1), 60.0)
