@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from gary.core.content.questions import KeepFiles
-from gary.core.effects import Ask, Effect, StartContainer
+from gary.core.effects import Effect, StartContainer
 from gary.identity import service_of
-from gary.runtime.base import Container, Labels, StartRequest
+from gary.runtime.base import Labels, StartRequest
 from gary.spec import Mount, Payload, Service
 from gary.spec.external import PREFIX, external_files
 from simulations.checkers.base import Checker
@@ -22,8 +21,8 @@ class Mounts(Checker):
     """
 
     name = "mounts"
-    about = "no container starts without what it mounts, or with another generation's, or loses it while it runs"
-    watches = (StartContainer, Ask)
+    about = "no container starts without what it mounts, or with another generation's"
+    watches = (StartContainer,)
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__()
@@ -34,8 +33,6 @@ class Mounts(Checker):
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         if isinstance(effect, StartContainer):
             self._expect(host, effect.request.labels)
-        elif isinstance(effect, Ask) and isinstance(effect.question, KeepFiles) and host.files.laid:
-            self._sweeps(host, effect.question)
 
     def _expect(self, host: Host, labels: Labels) -> None:
         assert host.agent is not None
@@ -49,8 +46,8 @@ class Mounts(Checker):
         service = self._asked.get(request.labels)
         if service is None:
             return
-        mounts = next((mounts for one, mounts in self._running(host) if one.name == request.name), None)
-        for what in () if mounts is None else self._flaws(host, service, mounts):
+        (id,) = (one.id for one in host.engine.present(self._cluster.clock.now) if one.name == request.name)
+        for what in self._flaws(host, service, host.files.mounted.get(id, ())):
             self.found(self._cluster, f"{host.name} starts {request.labels.slot} {what}")
 
     def _flaws(self, host: Host, service: Service, mounts: tuple[Mount, ...]) -> Iterator[str]:
@@ -66,19 +63,6 @@ class Mounts(Checker):
         for mount in service.mounts:
             if mount.payload and not mount.read_only and sources.get(mount.target) not in host.files.own:
                 yield f"without {mount.target}"
-
-    def _sweeps(self, host: Host, question: KeepFiles) -> None:
-        for container, mounts in self._running(host):
-            needed = question.needed.get(container.labels.deployment, ())
-            for mount in mounts:
-                laid = host.files.laid.get(mount.source)
-                if laid and needed is not None and laid.fingerprint not in needed:
-                    self.found(self._cluster, f"{host.name} removes {mount.target} while {container.labels.slot} runs")
-
-    def _running(self, host: Host) -> list[tuple[Container, tuple[Mount, ...]]]:
-        now = self._cluster.clock.now
-        living = host.engine.living(now)
-        return [(one, host.files.mounted.get(one.id, ())) for one in host.engine.present(now) if one.id in living]
 
 
 class Uptake(Checker):

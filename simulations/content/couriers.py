@@ -219,7 +219,7 @@ class Couriers:
 
     def _keep_files(self, host: Host, question: KeepFiles) -> Steps[None]:
         yield ANSWER_S
-        host.files.keep(question.needed)
+        host.files.keep(question.needed, [container.labels for container in host.engine.present(self._clock.now)])
 
     def _search(self, host: Host, question: Search) -> Steps[tuple[str, ...]]:
         yield ANSWER_S

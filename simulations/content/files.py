@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from gary.content.base import Blob
 from gary.core.content.questions import LayDown
 from gary.identity import DeploymentId
+from gary.runtime.base import Labels
 from gary.spec import FileKind, Mount, MountType, Payload
 from gary.spec.data import EMPTY, UNKNOWN, is_seeded, lies_in
 from simulations.content.holdings import Holdings
@@ -73,12 +74,15 @@ class Files:
             raise ContentFailed(f"{mount.source} is missing on this host")
         return True
 
-    def keep(self, needed: Mapping[DeploymentId, Collection[str] | None]) -> None:
-        """Remove what was laid down for other fingerprints."""
+    def keep(self, needed: Mapping[DeploymentId, Collection[str] | None], containers: Collection[Labels]) -> None:
+        """Remove what was laid down for other fingerprints, but for those of ``containers``."""
+        used = {(labels.deployment, labels.fingerprint) for labels in containers}
         self.laid = {
             path: one
             for path, one in self.laid.items()
-            if (fingerprints := needed.get(one.deployment, ())) is None or one.fingerprint in fingerprints
+            if (fingerprints := needed.get(one.deployment, ())) is None
+            or one.fingerprint in fingerprints
+            or (one.deployment, one.fingerprint) in used
         }
 
     def lose(self, root: str) -> None:

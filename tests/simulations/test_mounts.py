@@ -6,8 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from gary.core.content.questions import KeepFiles
-from gary.core.effects import Ask, Reply, StartContainer
+from gary.core.effects import Reply, StartContainer
 from gary.spec import to_json
 from simulations.checkers.mounts import Uptake
 from simulations.content.files import IN_MEMORY, ON_DISK, Files
@@ -70,12 +69,6 @@ def test_a_start_without_what_belongs_to_it_is_found(spoil: Callable[[Files], No
     run.cluster.start(host)
     assert run.cluster.run_until(lambda: bool(run.cluster.running()), 30.0)
     assert f"n0 starts web/1 {what}" in said(run)
-
-
-def test_who_removes_what_a_running_container_mounts_is_found() -> None:
-    run, host = running()
-    run.cluster.act(host, lambda agent, now: [Ask(0, KeepFiles({}))])
-    assert "n0 removes /site while web/1 runs" in said(run)
 
 
 def test_a_value_in_an_answer_is_found_at_a_member_too() -> None:
