@@ -255,7 +255,7 @@ class _Cluster(_Role):
 class _Supply:
     """Nothing is ever missing."""
 
-    def __init__(self, engines: Engines) -> None:
+    def __init__(self, engines: _Engines) -> None:
         self._engines = engines
 
     def launch(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> None:
