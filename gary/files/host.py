@@ -140,7 +140,8 @@ class HostFiles:
         for parent in reversed(path.parents):
             if not parent.exists():
                 parent.mkdir(exist_ok=True)
-                parent.chmod(0o755)
+                # At the user's, a closed directory above the project may be all that keeps others from its files.
+                parent.chmod(0o700 if parent / mount.beside == path else 0o755)
         if mount.payload is not None:
             self._unpack(deployment, mount.payload, path, is_written=True)
             return

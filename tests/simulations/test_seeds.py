@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.spec import Constraint, Mount, MountType, Partition, Payload, Service, Spec, to_json
+from gary.spec import Constraint, Dependency, Mount, MountType, Partition, Payload, Service, Spec, to_json
 from gary.spec.data import EMPTY, UNKNOWN
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -79,6 +79,14 @@ def test_the_host_that_has_most_at_the_path_is_the_home(imprints: tuple[str, ...
     assert home(cluster) is cluster.hosts[winner]
     assert home(cluster).files.own == {DATA: imprints[winner]}
     assert f"./data is on {home(cluster).name} already" in answer["notes"][0]
+
+
+def test_a_directory_is_seeded_before_another_service_makes_a_path_in_it() -> None:
+    cluster = having()
+    spec = shop(beside("tree:all"), depends_on=(Dependency("db"),))
+    first = replace(spec.services[0], name="db", mounts=(beside("tree:part", "data/db"),), depends_on=())
+    deploy(cluster, replace(spec, services=(first, *spec.services)))
+    assert list(home(cluster).files.own.values()) == ["tree:all", "tree:part"]
 
 
 def test_the_user_s_own_copy_does_not_draw_all_replicas() -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from gary.core.content.node import SuppliedNode
 from gary.core.content.questions import KeepFiles, LayDown
-from gary.core.deployments.seeds import seedable, with_versions
+from gary.core.deployments.seeds import enclosing, seedable, with_versions
 from gary.identity import DeploymentId, service_of
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, RuntimeName, Service
@@ -40,6 +40,7 @@ class Laying:
             operate(runtime, request)
             return
         deployment = here.deployments[labels.deployment]
+        outer = enclosing(deployment.state, here.node, labels.slot, service)
 
         def ended(reason: str) -> None:
             if here.deployments.get(labels.deployment) is not deployment:
@@ -52,17 +53,18 @@ class Laying:
         def laid(mounts: tuple[Mount, ...]) -> None:
             is_kept = any(promise.slot == labels.slot for promise in deployment.state.promises_of(here.node))
             if is_kept and labels.fingerprint in self._promised(labels.deployment):
-                operate(runtime, replace(request, service=replace(service, mounts=mounts, files=())))
+                operate(runtime, replace(request, service=replace(service, mounts=mounts[len(outer) :], files=())))
             else:
                 ended("")  # It is not wanted any more, which is no failure of what comes next.
 
         self._is_in_use, self._kept = True, None
         self._launched.setdefault(labels.deployment, set()).add(labels.fingerprint)
-        sources = seedable(deployment.state, here.node, labels.slot, service)
+        sources = seedable(deployment.state, here.node, labels.slot, service).union(one.source for one in outer)
         if only_creates:  # The container before it may still write.
             asked = replace(service, mounts=tuple(replace(mount, replaces=()) for mount in service.mounts))
         else:
             asked = with_versions(deployment.state, service)
+        asked = replace(asked, mounts=(*outer, *asked.mounts))
         here.questions.ask(LayDown(labels.deployment, labels.fingerprint, runtime, asked, sources), laid, ended)
 
     def consider(self, touched: Iterable[DeploymentId], *, is_sweep: bool) -> None:

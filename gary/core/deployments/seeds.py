@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from gary.core.deployments.homes import companions
 from gary.core.deployments.state import State
-from gary.identity import NodeId, Slot
+from gary.identity import NodeId, Slot, service_of
 from gary.spec import Mount, Service
 from gary.spec.data import FILE, is_seeded, lies_in
 
@@ -25,6 +26,20 @@ def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozen
     had = () if is_released else {source for home in here.values() for source in home.sources}
     wanted = (mount.source for mount in service.mounts if is_seeded(service, mount))
     return frozenset(source for source in wanted if not any(lies_in(one, source) for one in had))
+
+
+def enclosing(state: State, node: NodeId, slot: Slot, service: Service) -> tuple[Mount, ...]:
+    """The seeds of other services in which ``service`` writes, as far as ``node`` has yet to lay them down.
+
+    They come first. A directory that was made only to hold the inner path would pass for their data.
+    """
+    inner = {mount.source for mount in service.mounts if is_seeded(service, mount)}
+    found: dict[str, Mount] = {}
+    for companion in companions(state, slot) if inner else ():
+        other = state.services[service_of(companion)]
+        outer = {one for one in seedable(state, node, companion, other) - inner if any(lies_in(s, one) for s in inner)}
+        found |= {one.source: one for one in other.mounts if one.source in outer and one.payload and not one.read_only}
+    return tuple(found[source] for source in sorted(found))
 
 
 def with_versions(state: State, service: Service) -> Service:
