@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from gary.content.base import Content, Image
 from gary.core.content.copies import Copies
 from gary.core.content.item import Item, Want
 from gary.core.content.needs import Parcel, blobs_of, contents_in, key_of, needed_to_run, retained, services_to_run
 from gary.core.content.node import SuppliedNode
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.seeds import seedable, with_versions
+from gary.core.deployments.seeds import enclosing, seedable, with_versions
 from gary.core.deployments.state import State
-from gary.identity import NodeId, service_of
-from gary.spec import PullPolicy, RuntimeName, Service
+from gary.identity import NodeId, Slot, service_of
+from gary.spec import Mount, PullPolicy, RuntimeName, Service
 from gary.spec.pins import Origin
 
 LOOK_S = 50.0
@@ -61,7 +63,8 @@ class Stock:
         engines = self._node.engines
         if not self.items or engines.away_since(runtime := engines.runtime_for(service)) is not None:
             return []
-        needed: list[Content] = [*blobs_of(service, self._seedable(service))]
+        outer = replace(service, mounts=self._enclosing(service), files=())
+        needed: list[Content] = [*blobs_of(service, self._seedable(service)), *blobs_of(outer)]
         if runtime == RuntimeName.DOCKER:
             needed += needed_to_run(service, self._node.advertising.abilities())
         return [self.items[key] for key in map(key_of, needed) if key in self.items]
@@ -71,9 +74,15 @@ class Stock:
         if all(mount.read_only or mount.payload is None for mount in service.mounts):
             return set()
         state, node = self._state, self._node.node
-        slots = (promise.slot for promise in state.promises_of(node) if service_of(promise.slot) == service.name)
         renewed = {one.source for one in with_versions(state, service).mounts if set(one.replaces) - {one.imprint}}
-        return renewed.union(*(seedable(state, node, slot, service) for slot in slots))
+        return renewed.union(*(seedable(state, node, slot, service) for slot in self._slots(service)))
+
+    def _enclosing(self, service: Service) -> tuple[Mount, ...]:
+        slots = self._slots(service) if service.mounts else ()
+        return tuple(mount for slot in slots for mount in enclosing(self._state, self._node.node, slot, service))
+
+    def _slots(self, service: Service) -> list[Slot]:
+        return [one.slot for one in self._state.promises_of(self._node.node) if service_of(one.slot) == service.name]
 
     def consider(self) -> None:
         """Have come what is missing."""
