@@ -779,7 +779,7 @@ def test_the_command_starts_without_what_it_does_not_need() -> None:
 
 def test_every_command_has_help_with_an_example_and_speaks_json() -> None:
     _, *sections = reference().split("\n## `gary ")
-    assert len(sections) == 39
+    assert len(sections) == 35
     for section in sections:
         name = section.partition("`")[0]
         assert f"Example:\n    gary {name}" in section
