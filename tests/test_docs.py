@@ -269,6 +269,7 @@ def test_metrics_in_the_reference_are_counted_somewhere() -> None:
         "transport": ("gossip/nng.py", "gossip/traffic.py"),
         "agent": ("gary/core/**/*.py",),
         "node": ("gary/core/agent.py",),
+        "content": ("gary/content/*.py", "gary/daemon/*.py"),
         "names": ("gary/network/dns.py",),
         "api": ("gary/api/server.py", "gary/api/connections.py"),
     }

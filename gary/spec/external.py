@@ -19,8 +19,8 @@ VALUE_BYTES_MAX: Final = 500 * 1024
 
 
 def secret(name: str, value: bytes) -> Spec:
-    """What is deployed to set it."""
-    return Spec(PREFIX + name, (), value=Payload.of(value))
+    """What is deployed to set it. It has no witnesses: they would be nodes that have nothing to do with it."""
+    return Spec(PREFIX + name, (), resilience=1, value=Payload.of(value))
 
 
 def external_files(spec: Spec) -> list[File]:

@@ -9,7 +9,6 @@ from contextlib import contextmanager
 
 import pytest
 
-from gary.spec.external import PREFIX
 from gary.storage.sqlite import FILE_NAME
 from tests.engines.applications import application, slots
 from tests.engines.canaries import canary, copied, files, found, memory, tapped, words_of
@@ -51,16 +50,8 @@ def settled_members(hosts: Cluster, host: Host, name: str) -> set[str]:
 
 def test_01_twenty_replicas_run_on_five_hosts_and_nothing_of_them_comes_to_rest_on_a_sixth(hosts: Cluster) -> None:
     words = {where: canary(where) for where in ("name", "image", "command", "value", "label", *PLACES)}
-    workers, outsider = hosts.start_agents(5, labels=lambda host: ["role=worker"]), hosts.hosts[5]
-    # Until an external secret is used any three nodes hold it, so the sixth comes later.
-    piped(workers[0], words["external"], "secret", "set", EXTERNAL)
-    hosts.eventually(
-        lambda: len(settled_members(hosts, workers[0], PREFIX + EXTERNAL)) >= 3, TAKE_OVER_TIMEOUT_S, "three hold it"
-    )
-    outsider.agent.start(arguments=["--label", "role=spare"])
-    outsider.agent.gary("join", "--token", workers[0].agent.invite())
-    everyone = [*workers, outsider]
-    hosts.eventually(lambda: all(hosts.sees(host, everyone) for host in everyone), TAKE_OVER_TIMEOUT_S, "all see all")
+    everyone = hosts.start_agents(6, labels=lambda host: ["role=spare" if host.number == 6 else "role=worker"])
+    workers, outsider = everyone[:5], everyone[5]
     with (
         image_named(hosts, words["image"]) as image,
         tapped(outsider.machine.network) as wire,
@@ -76,6 +67,7 @@ def test_01_twenty_replicas_run_on_five_hosts_and_nothing_of_them_comes_to_rest_
             labels={"secret": words["label"]},
             constraints=("node.labels.role == worker",),
         )
+        piped(workers[0], words["external"], "secret", "set", EXTERNAL)
         plant(file, workers[0].machine.outside(project), words)
         deployed = workers[0].agent.gary("deploy", str(project / "compose.yaml"))
 

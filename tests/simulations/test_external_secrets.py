@@ -149,7 +149,7 @@ def test_a_secret_stays_while_it_is_used_also_through_restarts_and_epochs(seed: 
     cluster.answer(first, "remove", {"app": "blog"})
     settled(cluster, app(3))
     cluster.run(60.0)
-    assert len(holders(cluster, DOCUMENT)) == 3
+    assert len(holders(cluster, DOCUMENT)) == 1
     cluster.answer(first, "remove", {"app": DOCUMENT})
     assert cluster.run_until(lambda: not holders(cluster, DOCUMENT), 30.0)
 
