@@ -19,6 +19,7 @@ from simulations.content.images import LOGIN, made
 from simulations.host import Host
 from tests.simulations import test_upgrading_gary as upgrading
 from tests.simulations.support import app, cluster_of, runs, settled
+from tests.simulations.test_supply import on
 
 SHOP = app(2, resilience=2)
 BUILT: dict[str, Any] = {"at_hand": {"img": made("img")}, "built": frozenset({"img"})}
@@ -174,3 +175,15 @@ def test_before_the_upgrade_has_ended_nothing_is_pinned_and_nothing_can_be_uploa
             deploy(cluster, host, **BUILT)
         assert "gary upgrade --finish" in refused.value.hint
     assert runs(cluster, 2)
+
+
+@pytest.mark.parametrize("keeper", [0, 1])
+def test_without_a_registry_the_first_pin_is_what_runs_whatever_the_tag_means_elsewhere(keeper: int) -> None:
+    cluster = cluster_of(2, 1)
+    spec, other = app(1, constraints=on(cluster.hosts[keeper])), cluster.hosts[1 - keeper]
+    cluster.couriers.give(other, "img", pushed(cluster, Origin.PUBLIC))
+    running = pushed(cluster, Origin.PUBLIC, version=2)
+    before = settled(cluster, spec).started()
+    cluster.registry.is_down = True
+    assert f"keeps the image that is there, {running.identity}" in deploy(cluster, other, spec)["notes"][0]
+    assert cluster.started() == before

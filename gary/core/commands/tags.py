@@ -133,7 +133,8 @@ def _what_is_there(wish: Wish, found: Findings) -> Pin | Unasked | None:
         return own
     if found.members is None:
         return Unasked.MEMBERS
-    theirs = [pin for _, pin in sorted(found.members.items()) if _runs(wish, pin) and not _is_stale(wish, pin)]
+    keepers_first = sorted(found.members.items(), key=lambda one: (one[0] not in wish.unpinned_at, one[0]))
+    theirs = [pin for _, pin in keepers_first if _runs(wish, pin) and not _is_stale(wish, pin)]
     if own is not None and own.origin is Origin.LOCAL:
         theirs = [pin for pin in theirs if pin.origin is Origin.LOCAL]
     # Where members differ, those are right that have what runs: the outcome must not depend on who is asked.
@@ -163,7 +164,10 @@ def _by_registry(wish: Wish, found: Findings, there: Pin | None) -> Meaning | Un
     is_refused = trouble is RegistryTrouble.LOGIN_REFUSED and found.has_login
     if is_refused or trouble is RegistryTrouble.NO_PLATFORM or wish.service.pull_policy is PullPolicy.ALWAYS:
         raise registry_error(name, said.reason)
-    kept = wish.former or there
+    running = _what_is_there(wish, replace(found, own=None)) if wish.unpinned_at else wish.former
+    if isinstance(running, Unasked):
+        return running
+    kept = running or there
     if kept is None:
         return _unknown(wish, found, said.reason)
     return Meaning(kept, notes=(f"{name} keeps the image that is there, {kept.identity}: {said.reason}",))
