@@ -10,15 +10,17 @@ import pytest
 from gary.content.base import Image
 from gary.core.agent import Agent
 from gary.core.content.fellows import HOLDINGS, TICKET
+from gary.core.content.questions import Fetch
 from gary.core.content.staging import QUIET_S, STAGED_S
 from gary.core.effects import Effect
 from gary.core.messages import Request
 from gary.runtime.memory import DEFAULT_CAPACITY
-from gary.spec import Constraint, FailureAction, Order, Origin, Pin, Spec, Update
+from gary.spec import Constraint, FailureAction, Mode, Order, Origin, Pin, Service, Spec, Update
 from simulations.cluster import Cluster
 from simulations.content.images import PLATFORM, made
 from simulations.host import Host
 from tests.simulations.support import Tap, app, cluster_of, growth, runs, settled
+from tests.simulations.test_doctor import verdicts
 
 ONE, TWO, THREE = (made("img", version=version) for version in (1, 2, 3))
 
@@ -313,3 +315,36 @@ def test_only_a_fellow_gets_a_ticket_and_only_for_what_the_document_names() -> N
     assert answer(fellow, TICKET, key=id_of(TWO)) == "NOT_FOUND"
     assert answer(fellow, HOLDINGS, keys=[id_of(TWO), {}]) == []
     assert answer(fellow, HOLDINGS, keys=7) == "BAD_REQUEST"
+
+
+def test_another_takes_a_copy_when_a_member_has_lost_its_own_and_cannot_get_it_again(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cluster = cluster_of(4, 1)
+    spec = built(cluster, ONE, resilience=2, constraints=on(cluster.hosts[0]))
+    settled(cluster, replace(spec, services=(Service("all", "other", mode=Mode.GLOBAL), *spec.services)))
+    cluster.run(40.0)
+    (_, loser), ask = holders(cluster, ONE), cluster.couriers.ask
+
+    def failing(host: Host, question: Any, tell: Any) -> None:
+        if host is loser and isinstance(question, Fetch):
+            question = replace(question, sources=())
+        ask(host, question, tell)
+
+    monkeypatch.setattr(cluster.couriers, "ask", failing)
+    loser.holdings.stored.clear()
+    assert cluster.run_until(lambda: len(holders(cluster, ONE)) == 2, 180.0)
+    assert loser not in holders(cluster, ONE)
+    cluster.run(60.0)
+    cluster.watch(tap := Tap())
+    cluster.run(60.0)
+    assert not [one for host in cluster.hosts for one in tap.to(host) if isinstance(one, Request)]
+
+
+def test_the_doctor_says_what_cannot_be_fetched_and_why() -> None:
+    cluster = cluster_of(2, 1)
+    cluster.hosts[0].holdings.damages = True
+    cluster.deploy(cluster.hosts[0], built(cluster, ONE, constraints=on(cluster.hosts[0])))
+    cluster.run(20.0)
+    why = f"shop: cannot get the image img: {cluster.hosts[0].name}: what it has sent is damaged"
+    assert [verdicts(cluster, host).get("content") for host in cluster.hosts] == [None, ("warning", why)]

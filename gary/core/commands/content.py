@@ -33,7 +33,10 @@ class ContentCommands:
         keys = command.arguments.get("keys")
         if not isinstance(keys, list):
             raise CommandError(ErrorCode.BAD_REQUEST, "'keys' is missing or is no list")
-        items = {key: item for key, item in self._node.supply.stock(deployment.id).items.items() if key in keys}
+        stock = self._node.supply.stock(deployment.id)
+        if command.says("recount"):
+            stock.doubt_copies()
+        items = {key: item for key, item in stock.items.items() if key in keys}
         answer: Json = {}
 
         def seen(key: str) -> None:

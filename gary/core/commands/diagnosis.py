@@ -217,6 +217,8 @@ class HostFacts:
     """None: the host is not to have any."""
     tunnel: TunnelFacts | None = None
     ranges: RangeFacts | None = None
+    lacks: tuple[str, ...] = ()
+    """The images and files that this host fails to get, each with the reason."""
 
 
 # The checks
@@ -578,9 +580,15 @@ def ranges(facts: HostFacts) -> Iterable[Finding]:
         yield Finding("range", Verdict.OK, f"this host uses {seen.space} for nothing else")
 
 
+def content(facts: HostFacts) -> Iterable[Finding]:
+    why = "what needs it cannot start here, and this host keeps no copy for the others"
+    for lack in facts.lacks:
+        yield Finding("content", Verdict.WARNING, lack, why, "mend what it names; the agent goes on trying")
+
+
 CHECKS: tuple[Check, ...] = (
     *(agent, settings, engines, disk, privacy, clock, versions, upgrade),
-    *(certificate, roots, expulsions, address, members, names, health, network, tunnel, ranges),
+    *(certificate, roots, expulsions, address, members, names, health, network, tunnel, ranges, content),
 )
 
 

@@ -212,7 +212,14 @@ class _Examination:
             network=self._network(),
             tunnel=self._tunnel,
             ranges=self._ranges,
+            lacks=tuple(sorted(set(self._lacks()))),
         )
+
+    def _lacks(self) -> Iterator[str]:
+        for id, deployment in self._node.deployments.items():
+            for item in self._node.supply.stock(id).items.values():
+                if (lack := item.lack()) and lack.is_in_vain:
+                    yield f"{deployment.name}: {lack.reason}"
 
     def _trust(self) -> TrustFacts:
         here, ledger = self._node, self._node.standing.ledger

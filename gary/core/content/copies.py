@@ -2,6 +2,7 @@
 
 Who has what is not in the document. A guardian that lacks something counts the copies when the guardians or the content
 have changed, and again until there are enough. So does a member that is about to leave. At rest nobody asks anything.
+So a guardian that fails to get its copy has the others count again.
 """
 
 from __future__ import annotations
@@ -71,6 +72,11 @@ class Copies:
     def count_anew(self) -> None:
         self._occasion = None
 
+    def doubt(self) -> None:
+        """A fellow has found too few copies. A count that goes on here will find that by itself."""
+        if self._is_settled:
+            self.count_anew()
+
     def consider(self, parcels: Sequence[Parcel], own: Holdings, *, is_leaving: bool) -> bool:
         """Count if there is cause to. Returns whether nothing is left to do for this member."""
         state, view = self._deployment.state, self._deployment.view()
@@ -94,7 +100,9 @@ class Copies:
     def _count(self, occasion: _Occasion, pause_s: float) -> None:
         if occasion is self._occasion:
             keys = sorted({key for parcel in occasion.parcels for key in parcel})
-            Fellows(self._node, self._deployment).survey(keys, partial(self._heard, occasion, pause_s))
+            # Never at the first count: two that fail would have each other count without end.
+            recount = pause_s > PAUSE_S_MIN and any(self._own.get(key) is Holding.FAILING for key in self.to_fetch)
+            Fellows(self._node, self._deployment).survey(keys, partial(self._heard, occasion, pause_s), recount=recount)
 
     def _heard(self, occasion: _Occasion, pause_s: float, answers: Mapping[NodeId, Holdings], is_last: bool) -> None:
         if not is_last or occasion is not self._occasion:

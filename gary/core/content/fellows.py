@@ -52,11 +52,13 @@ class Fellows:
         others = [node for node in live if node not in likely]
         return [node for node in live if node in likely] + others[:OTHERS_ASKED_MAX]
 
-    def survey(self, keys: Sequence[str], heard: Callable[[Mapping[NodeId, Holdings], bool], None]) -> None:
+    def survey(
+        self, keys: Sequence[str], heard: Callable[[Mapping[NodeId, Holdings], bool], None], *, recount: bool = False
+    ) -> None:
         """With each answer ``heard`` gets all so far, and whether it was the last. Who does not answer has told of
-        nothing.
+        nothing. With ``recount`` they count the copies, too.
         """
-        nodes = self.to_ask()
+        nodes, asked = self.to_ask(), {"keys": keys, "recount": True} if recount else {"keys": keys}
         answers: dict[NodeId, Holdings] = {}
 
         def answered(node: NodeId, said: Mapping[str, Any]) -> None:
@@ -67,7 +69,7 @@ class Fellows:
             answered(node, {})
 
         for node in nodes:
-            self._ask(node, HOLDINGS, {"keys": keys}, HOLDINGS_WAIT_S, partial(answered, node), partial(failed, node))
+            self._ask(node, HOLDINGS, asked, HOLDINGS_WAIT_S, partial(answered, node), partial(failed, node))
         if not nodes:
             heard(answers, True)
 

@@ -98,6 +98,10 @@ class Stock:
         for key, item in self.items.items():
             item.want(wants.get(key))
 
+    def doubt_copies(self) -> None:
+        self._copies.doubt()
+        self._node.evaluate(self._deployment.id)
+
     def hand_over(self) -> bool:
         """This member would leave. Returns whether enough others have what it has."""
         self._is_leaving = True
