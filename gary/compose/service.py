@@ -108,7 +108,7 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
         files=read_files(entries, around.declarations, mounts, problems),
         cap_add=_list(entries, "cap_add", parsed(values.capability), problems),
         cap_drop=_list(entries, "cap_drop", parsed(values.capability), problems),
-        healthcheck=_healthcheck(entries, problems),
+        **_healthcheck(entries, problems),
         restart=_restart(entries, deploy, around),
         resources=_resources(entries, resources, reservations, problems),
         device_requests=device_requests(entries, reservations, problems),
@@ -389,12 +389,12 @@ def _on_network(service: Service, entries: Entries, around: Surroundings) -> Ser
 # Health, restart, resources, placement
 
 
-def _healthcheck(entries: Entries, problems: Problems) -> Healthcheck | None:
+def _healthcheck(entries: Entries, problems: Problems) -> dict[str, Any]:
     if "healthcheck" not in entries:
-        return None
+        return {}
     own = _section(entries, "healthcheck", keys.HEALTHCHECK, problems)
     if "disable" in own and problems.read(parsed(values.flag), own["disable"].value, False):
-        return Healthcheck(test=("NONE",))
+        return {"healthcheck": Healthcheck(test=("NONE",))}
     readers: dict[str, tuple[str, Reader]] = {
         "test": ("test", _test),
         "interval": ("interval_s", parsed(values.duration_s)),
@@ -403,8 +403,12 @@ def _healthcheck(entries: Entries, problems: Problems) -> Healthcheck | None:
         "start_period": ("start_period_s", parsed(values.duration_s)),
         "start_interval": ("start_interval_s", parsed(values.duration_s)),
     }
-    check = Healthcheck(**_simple(own, readers, problems))
-    return Healthcheck(test=("NONE",)) if check.test[:1] == ("NONE",) else check
+    written = _simple(own, readers, problems)
+    check = Healthcheck(**written)
+    if check.test:
+        return {"healthcheck": Healthcheck(test=("NONE",)) if check.test[0] == "NONE" else check}
+    defaults = sorted(field for field, value in written.items() if value and value == getattr(Healthcheck(), field))
+    return {"healthcheck": check, "healthcheck_defaults": tuple(defaults)}
 
 
 def _test(node: Node) -> tuple[str, ...]:

@@ -137,7 +137,7 @@ def configuration(request: StartRequest, api_version: tuple[int, int]) -> dict[s
         "Domainname": service.domainname or None,
         "Tty": service.tty or None,
         "OpenStdin": service.stdin_open or None,
-        "Healthcheck": None if service.healthcheck is None else _healthcheck(service.healthcheck),
+        "Healthcheck": service.healthcheck and _healthcheck(service.healthcheck, service.healthcheck_defaults),
     }
     body.update({key: value for key, value in optional.items() if value is not None})
     return body
@@ -260,7 +260,7 @@ def _bindings(ports: Sequence[Port]) -> dict[str, list[dict[str, str]]]:
     return bindings
 
 
-def _healthcheck(check: Healthcheck) -> dict[str, Any]:
+def _healthcheck(check: Healthcheck, written_defaults: Sequence[str]) -> dict[str, Any]:
     if check.test[:1] == ("NONE",):
         return {"Test": ["NONE"]}
     durations = {
@@ -273,9 +273,11 @@ def _healthcheck(check: Healthcheck) -> dict[str, Any]:
     body.update({key: round(seconds * 1e9) for key, seconds in durations.items() if seconds})
     if check.test:
         return {**body, "Test": list(check.test)}
-    # The image's check, changed in part. A spec does not tell a default that was written from one that was not.
-    defaults = _healthcheck(Healthcheck(test=("CMD",)))
-    return {key: value for key, value in body.items() if value != defaults.get(key)}
+    # The image's check, changed in part.
+    for key, field in (("Interval", "interval_s"), ("Timeout", "timeout_s"), ("Retries", "retries")):
+        if getattr(check, field) == getattr(Healthcheck(), field) and field not in written_defaults:
+            del body[key]
+    return body
 
 
 def says_path_missing(words: str) -> bool:

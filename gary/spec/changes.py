@@ -167,6 +167,7 @@ _TITLES: Final[Mapping[str, str]] = {
     "settings": "for the engine",
     "mac_address": "MAC address",
     "pull_policy": "pull policy",
+    "healthcheck_defaults": "health check of new containers",
 }
 _ANOTHER_WAY: Final = "the way in which files go along"
 _UNQUOTED: Final = frozenset(
@@ -174,6 +175,7 @@ _UNQUOTED: Final = frozenset(
         "command",
         "entrypoint",
         "healthcheck",
+        "healthcheck_defaults",
         "replaced_with",
         "restart",
         "update",

@@ -82,7 +82,7 @@ NOT_IN_CONTAINER: Final = frozenset(
         *("mode", "replicas", "constraints", "replicas_per_node_max", "update_parallelism", "partition", "restart"),
         *("share_data", "same_everywhere", "aliases", "links", "endpoint_mode", "ingress"),
         *("entries", "addresses", "service_labels", "depends_on"),
-        *("update", "rollback", "rollback_parallelism", "is_job", "spread", "pull_policy"),
+        *("update", "rollback", "rollback_parallelism", "is_job", "spread", "pull_policy", "healthcheck_defaults"),
     }
 )
 """Fields of a service that a container does not depend on: they say where, how many, and what Gary does about it."""
@@ -650,6 +650,7 @@ _SERVICE = Record(
         "settings": lambda value, path: tuple(sorted(_SETTINGS(value, path).items())),
         "mac_address": matching(limits.MAC_ADDRESS, "an address such as 02:42:ac:11:00:02"),
         "pull_policy": one_of(PullPolicy),
+        "healthcheck_defaults": set_of(word_of(("interval_s", "retries", "timeout_s"))),
         "post_start": list_of(_hook),
         "pre_stop": list_of(_hook),
         "pin": pin_from_json,

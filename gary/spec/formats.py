@@ -57,6 +57,7 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "cgroup_mode": (2, "cgroup"),
     "mac_address": (2, "mac_address"),
     "pull_policy": (2, "pull_policy"),
+    "healthcheck_defaults": (2, "healthcheck"),
     "post_start": (2, "post_start"),
     "pre_stop": (2, "pre_stop"),
     "pin": (2, "pin"),
@@ -80,7 +81,7 @@ def needs(spec: Spec) -> tuple[str, ...]:
 
 
 def within(spec: Spec, format: int) -> Spec:
-    """``spec`` without what ``format`` cannot say and its readers do anyway: ``pull_policy: missing``.
+    """``spec`` without what ``format`` cannot say and its readers do anyway, such as ``pull_policy: missing``.
 
     Nothing goes along then: what lies beside the Compose file is a path of the host.
     """
@@ -90,6 +91,7 @@ def within(spec: Spec, format: int) -> Spec:
         replace(
             one,
             pull_policy=PullPolicy.UNSAID if one.pull_policy is PullPolicy.MISSING else one.pull_policy,
+            healthcheck_defaults=(),
             mounts=tuple(mount.of_the_host() for mount in one.mounts),
         )
         for one in spec.services

@@ -372,6 +372,8 @@ class Service:
     settings: tuple[tuple[str, SettingValue], ...] = ()
     mac_address: str = ""
     pull_policy: PullPolicy = PullPolicy.UNSAID
+    healthcheck_defaults: tuple[str, ...] = ()
+    """Of a health check without a test: the fields that were written with their defaults, and so beat the image's."""
     post_start: tuple[Hook, ...] = ()
     pre_stop: tuple[Hook, ...] = ()
     pin: Pin | None = None

@@ -414,12 +414,13 @@ def _pinned(spec: Mapping[str, Any], resolved: Mapping[str, Any]) -> Mapping[str
 
 
 def _for_first_format(spec: Mapping[str, Any]) -> Mapping[str, Any]:
-    """``spec`` without ``pull_policy: missing``: Gary 0.1 does that, and refuses to be told."""
+    """``spec`` without what Gary 0.1 does anyway, and refuses to be told."""
 
     def without(service: object) -> object:
         if not isinstance(service, Mapping):
             return service
-        return dict(entry for entry in service.items() if entry != ("pull_policy", "missing"))
+        entries = (entry for entry in service.items() if entry != ("pull_policy", "missing"))
+        return {key: value for key, value in entries if key != "healthcheck_defaults"}
 
     services = spec.get("services")
     if not isinstance(services, Mapping):

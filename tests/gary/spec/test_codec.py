@@ -137,6 +137,7 @@ EVERYTHING = replace(
     settings=(("blkio_config.device_read_bps", (("/dev/sda", 1024),)),),
     mac_address="02:00:00:00:00:01",
     pull_policy=PullPolicy.NEVER,
+    healthcheck_defaults=("timeout_s",),
     post_start=(Hook(("warm",), "root", True, "/srv", (("A", "1"),)),),
     pre_stop=(Hook(("drain",)),),
     pin=Pin(Origin.PRIVATE, (Variant("linux/amd64", "sha256:" + "a" * 64, 1024),), "sha256:" + "b" * 64),

@@ -1,0 +1,26 @@
+"""A health check without a test changes that of the image in part."""
+
+from __future__ import annotations
+
+from gary.compose import load
+from gary.formats import FIRST
+from gary.runtime.base import Labels, StartRequest
+from gary.runtime.docker_api import configuration
+from gary.spec import Spec, decode, encode, fingerprint, within
+
+
+def spec_with(check: str) -> Spec:
+    text = f"services: {{web: {{image: web, healthcheck: {check}}}}}"
+    return decode(encode(load(None, {}, text=text.encode(), name="shop")))
+
+
+def test_the_engine_gets_what_was_written_even_if_that_is_the_default() -> None:
+    (service,) = spec_with("{interval: 30s, retries: 5, start_period: 0s}").services
+    request = StartRequest("web", "shop", Labels("d", "web/1", "g", "f", "n"), service, "1")
+    assert configuration(request, (1, 41))["Healthcheck"] == {"Interval": 30 * 10**9, "Retries": 5}
+
+
+def test_a_written_default_replaces_no_container_of_the_first_format_and_can_be_deployed_in_it() -> None:
+    written, unsaid = spec_with("{interval: 30s, retries: 5}"), spec_with("{retries: 5}")
+    assert fingerprint(written.services[0]) == fingerprint(unsaid.services[0])
+    assert within(written, FIRST) == unsaid
