@@ -1,0 +1,60 @@
+"""Updates in which the name of the image stays, and only its pin moves."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary.runtime.memory import DEFAULT_CAPACITY, Behaviour
+from gary.spec import FailureAction, Mode, Order, RestartCondition, RestartPolicy, Update
+from simulations.cluster import Cluster
+from tests.simulations.support import cluster_of, is_whole, settled
+from tests.simulations.test_supply import ONE, TWO, built, id_of, status
+
+
+def running(cluster: Cluster) -> list[str]:
+    started = cluster.started()
+    return [image for host in cluster.hosts for id, image in host.holdings.runs.items() if id in started]
+
+
+def behave(cluster: Cluster, behaviour: Behaviour) -> None:
+    for host in cluster.hosts:
+        host.engine.behave("img", behaviour)
+
+
+@pytest.mark.parametrize(("order", "mode"), [(Order.STOP_FIRST, Mode.REPLICATED), (Order.START_FIRST, Mode.GLOBAL)])
+def test_a_rollback_brings_back_the_image_that_the_tag_meant_before(order: Order, mode: Mode) -> None:
+    cluster = cluster_of(3, 1)
+    update = Update(order=order, failure_action=FailureAction.ROLLBACK, monitor_s=30.0)
+    more: dict[str, Any] = {"update": update, "mode": mode, "replicas": 1 if mode is Mode.GLOBAL else 3}
+    settled(cluster, built(cluster, ONE, **more))
+    behave(cluster, Behaviour(ends_after_s=15.0))
+    cluster.deploy(cluster.hosts[0], built(cluster, TWO, **more))
+    assert cluster.run_until(lambda: running(cluster) == [id_of(TWO)] * 3, 14.0)
+    behave(cluster, Behaviour())
+    cluster.run(40.0)
+    assert [one["state"] for one in status(cluster)["updates"]] == ["rolled back"]
+    assert running(cluster) == [id_of(ONE)] * 3
+
+
+def test_a_finished_job_runs_again_only_with_another_image() -> None:
+    cluster = cluster_of(2, 1)
+    behave(cluster, Behaviour(ends_after_s=2.0, exit_code=0))
+    for pin, expected in ((ONE, [id_of(ONE)]), (ONE, []), (TWO, [id_of(TWO)])):
+        cluster.deploy(cluster.hosts[0], built(cluster, pin, is_job=True, restart=RestartPolicy(RestartCondition.NONE)))
+        cluster.run_until(lambda: bool(running(cluster)), 5.0)
+        assert running(cluster) == expected
+        cluster.run(5.0)
+        assert [slot["job"] for slot in status(cluster)["slots"]] == ["completed"]
+
+
+def test_a_global_service_is_whole_without_the_hosts_that_its_image_is_not_for() -> None:
+    cluster = Cluster(2, 1)
+    cluster.add(replace(DEFAULT_CAPACITY, architecture="aarch64"))
+    cluster.join_all()
+    cluster.run(5.0)
+    cluster.deploy(cluster.hosts[0], built(cluster, ONE, mode=Mode.GLOBAL))
+    cluster.run(20.0)
+    assert is_whole(cluster, cluster.hosts[0])
