@@ -225,6 +225,8 @@ async def test_a_health_check_without_a_test_leaves_the_other_values_of_the_imag
     second = await runtime.create(request(bench, 1, image="checked:1", healthcheck={"interval": "5s"}))
     check = inspected(engine, second)["Config"]["Healthcheck"]
     assert check == {"Test": ["CMD-SHELL", "true"], "Interval": 5e9, "Timeout": 7e9, "Retries": 9}
+    third = await runtime.create(request(bench, 2, image="checked:1", healthcheck={"interval": "5s", "retries": 3}))
+    assert inspected(engine, third)["Config"]["Healthcheck"] == {**check, "Retries": 3}
 
 
 async def test_a_log_that_its_driver_does_not_keep_is_said_to_be_so(bench: Bench) -> None:
