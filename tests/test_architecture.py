@@ -27,7 +27,7 @@ MAY_IMPORT = {
 ONLY_IN = {
     "pynng": ("gossip/nng.py",),
     "automerge": ("crdt/",),
-    "aiodocker": ("gary/runtime/docker.py",),
+    "aiodocker": ("gary/runtime/docker.py", "gary/runtime/docker_connection.py", "gary/runtime/docker_pulls.py"),
     "typer": ("gary/cli/",),
     "rich": ("gary/cli/", "simulations/"),
     "yaml": ("gary/compose/",),

@@ -19,22 +19,21 @@ import json
 import logging
 import math
 import secrets
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterator, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import parse_qsl, quote, urlsplit
 
 import aiodocker
-import aiohttp
 from aiodocker.exceptions import DockerError
 
 from gary.content.base import Image, Login
 from gary.content.engine import EngineError, Found
 from gary.network.base import bridge
 from gary.runtime import docker_api as api
-from gary.runtime import docker_hooks, docker_mounts, docker_networks, docker_registries, docker_volumes
+from gary.runtime import docker_hooks, docker_mounts, docker_networks, docker_volumes
 from gary.runtime.base import (
     Attachment,
     Capacity,
@@ -45,9 +44,10 @@ from gary.runtime.base import (
     Volume,
     VolumeLabels,
 )
+from gary.runtime.docker_connection import NAME, REQUEST_S_MAX, Connection
 from gary.runtime.docker_errors import in_short
 from gary.runtime.docker_images import REGISTRY_S_MAX, DockerImages
-from gary.runtime.docker_pulls import PullProgress
+from gary.runtime.docker_pulls import Pulls
 from gary.runtime.errors import (
     ContainerMissing,
     EngineUnavailable,
@@ -62,8 +62,6 @@ from gary.runtime.errors import (
 from gary.runtime.host import is_in_container, listening_ports, search_domains
 from gary.spec import Mount, MountType, Pin, PullPolicy, Service
 
-CONNECT_S_MAX: Final = 5.0
-REQUEST_S_MAX: Final = 30.0
 START_S_MAX: Final = 120.0
 """Creating and starting copies no image, but a busy disk or a slow name server has been seen to take a minute."""
 PULL_SILENCE_S_MAX: Final = 300.0
@@ -79,14 +77,10 @@ REMOVAL_PAUSE_S: Final = 0.25
 """Between two looks at a container that is being removed."""
 LOGS_MAX: Final = 256
 """So many are read at one time, and others wait. Each takes a connection for as long as it is followed."""
-LINE_BYTES_MAX: Final = 1 << 20
-"""Of an event or a line of progress; an engine that sends a longer one is not an engine."""
 START_ATTEMPTS: Final = 5
 """Creating, and once more after a pull, after a container of the same name has gone or has been replaced."""
 
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
-_NO_CONNECTION: Final = 900
-"""The status that aiodocker gives an error when there was no answer to have a status."""
 
 logger = logging.getLogger(__name__)
 
@@ -110,15 +104,13 @@ class DockerRuntime:
         proc: Path = Path("/proc"),
     ) -> None:
         self._url = url
-        self._pull_silence_s_max = pull_silence_s_max
         self._proc = proc
-        self._docker: aiodocker.Docker | None = None
-        self._greeting = asyncio.Lock()
+        self._connection = Connection(url, self._learn)
         self._details: dict[str, api.Detail] = {}
-        self._pulls: dict[tuple[str, str], asyncio.Task[None]] = {}
+        self._pulls = Pulls(self._connection, pull_silence_s_max)
         self._reading = asyncio.Semaphore(LOGS_MAX)
         self._is_podman = False
-        self._images = DockerImages(url, self._ask_of_images, self._pull_now, registry_s_max)
+        self._images = DockerImages(url, self._ask_of_images, self._pulls.pull_now, registry_s_max)
         # Where a slot's last container had which anonymous volumes. Those that Gary 0.1 made have no labels to tell it.
         self._left: dict[VolumeLabels, dict[str, str]] = {}
         self._removing = asyncio.Lock()
@@ -130,11 +122,15 @@ class DockerRuntime:
 
     @property
     def name(self) -> str:
-        return "docker"
+        return NAME
+
+    def _learn(self, version: Mapping[str, Any]) -> None:
+        self._is_podman = api.is_podman(version)
+        self._images.learn(version)
 
     async def capacity(self) -> Capacity:
         try:
-            async with self._engine(REQUEST_S_MAX) as docker:
+            async with self._connection.engine(REQUEST_S_MAX) as docker:
                 info = await docker.system.info()
                 running = await docker.containers.list(filters={"status": ["running"]})
                 published = [port.get("PublicPort", 0) for entry in running for port in entry["Ports"] or ()]
@@ -161,7 +157,7 @@ class DockerRuntime:
         if self._is_remote:
             return False
         try:
-            async with self._engine(REQUEST_S_MAX) as docker:
+            async with self._connection.engine(REQUEST_S_MAX) as docker:
                 if self._is_podman:
                     return await self._podman_has(docker, path)
                 await docker._query_json("containers/create", "POST", data=docker_mounts.probe("scratch", path))
@@ -174,7 +170,7 @@ class DockerRuntime:
     async def containers(self, node: str | None) -> Sequence[Container]:
         label = api.LABEL_DEPLOYMENT if node is None else f"{api.LABEL_NODE}={node}"
         try:
-            async with self._engine(REQUEST_S_MAX) as docker:
+            async with self._connection.engine(REQUEST_S_MAX) as docker:
                 entries = await docker.containers.list(all=True, filters={"label": [label]})
                 read = [api.summary_of(entry._container) for entry in entries]
         except DockerError as error:
@@ -198,7 +194,7 @@ class DockerRuntime:
     async def _inspect(self, id_or_name: str) -> Container | None:
         """None: it is not Gary's. Raises ``ContainerMissing``."""
         try:
-            async with self._engine(REQUEST_S_MAX) as docker:
+            async with self._connection.engine(REQUEST_S_MAX) as docker:
                 read = api.inspected(await docker.containers.container(id_or_name).show())
         except DockerError as error:
             if error.status == 404:
@@ -231,7 +227,7 @@ class DockerRuntime:
             return await self._without_image(request, runs=runs)
         pulled = not found and service.pull_policy is PullPolicy.ALWAYS and not await self._has(request.name)
         if pulled:
-            await self._pull(service.image, service.platform)
+            await self._pulls.pull(service.image, service.platform)
         for attempt in range(START_ATTEMPTS):
             try:
                 container_id = await (self._create_from(found, request) if found else self._create(request))
@@ -249,15 +245,15 @@ class DockerRuntime:
                 elif found or pulled:
                     raise ImageMissing(request.service.image, in_short(error.message)) from error
                 else:
-                    await self._pull(service.image, service.platform)
+                    await self._pulls.pull(service.image, service.platform)
                     pulled = True
             else:
                 return await (self._run(container_id, request) if runs else self._look_at(container_id))
         raise StartRefused(f"the engine is still making or removing another container called {request.name!r}")
 
     async def _pinned(self, service: Service, pin: Pin) -> Found | None:
-        await self._greet()
-        with self._translated():
+        await self._connection.greet()
+        with self._connection.translated():
             return await self._images.find_for(service, pin)
 
     async def _without_image(self, request: StartRequest, *, runs: bool) -> Container:
@@ -272,7 +268,7 @@ class DockerRuntime:
     async def _create_from(self, image: Found, request: StartRequest) -> str:
         """Under a name that people know; by the image's id if somebody moves that name at this very moment."""
         container_id = await self._create(replace(request, service=replace(request.service, image=image.name)))
-        async with self._engine(START_S_MAX) as docker:
+        async with self._connection.engine(START_S_MAX) as docker:
             container, id = docker.containers.container(container_id), image.inspected["Id"]
             if (await container.show())["Image"].removeprefix("sha256:") == id.removeprefix("sha256:"):
                 return container_id
@@ -287,7 +283,7 @@ class DockerRuntime:
         return True
 
     async def _create(self, request: StartRequest) -> str:
-        async with self._engine(START_S_MAX) as docker:
+        async with self._connection.engine(START_S_MAX) as docker:
             service, version = request.service, api.version_of(docker.api_version)
             body = api.configuration(request, version)  # refuses before volumes are made
             if self._is_podman:
@@ -337,7 +333,7 @@ class DockerRuntime:
 
     async def keep_networks(self, wanted: Collection[str]) -> None:
         try:
-            async with self._networking, self._engine(REQUEST_S_MAX) as docker:
+            async with self._networking, self._connection.engine(REQUEST_S_MAX) as docker:
                 filters = json.dumps({"label": [docker_networks.LABEL_NETWORK]})
                 listed = await docker._query_json("networks", params={"filters": filters})
                 # What is wanted was asked for a while ago. A network may wait for its first container by now.
@@ -440,7 +436,7 @@ class DockerRuntime:
         first lines of the next before its start.
         """
         try:
-            async with self._engine(REQUEST_S_MAX) as docker:
+            async with self._connection.engine(REQUEST_S_MAX) as docker:
                 return api.seconds_of((await docker.system.info()).get("SystemTime"))
         except DockerError as error:
             raise EngineUnavailable(self.name, error.message) from error
@@ -452,7 +448,7 @@ class DockerRuntime:
         """
         _remember(self._runs, container_id, (after_s, math.inf))
         try:
-            async with self._engine(START_S_MAX) as docker:
+            async with self._connection.engine(START_S_MAX) as docker:
                 if not self._is_podman:
                     await self._join(docker, container_id, request.attachments[1:])
                 await docker.containers.container(container_id).start()
@@ -485,7 +481,7 @@ class DockerRuntime:
     async def _run_hooks(self, container_id: str, bodies: Sequence[Mapping[str, Any]], limit_s: float) -> str:
         """Why one failed; empty: none did."""
         try:
-            with self._translated():
+            with self._connection.translated():
                 return await docker_hooks.run(self._ask, container_id, bodies, limit_s)
         except DockerError as error:
             return in_short(error.message)
@@ -493,7 +489,7 @@ class DockerRuntime:
     async def _ask(self, method: str, path: str, body: object) -> Mapping[str, Any]:
         data, headers = None if body is None else json.dumps(body), {"Content-Type": "application/json"}
         async with (
-            self._engine(START_S_MAX) as docker,
+            self._connection.engine(START_S_MAX) as docker,
             docker._query(path, method, data=data, headers=headers) as answer,
         ):
             return api.object_in(await answer.read())
@@ -508,66 +504,30 @@ class DockerRuntime:
             raise EngineUnavailable(self.name, "what it started has not the labels that it was created with")
         return container
 
-    async def _pull(self, image: str, platform: str) -> None:
-        """Pull it, or wait for the pull of it that is under way. Raises ``ImageMissing``."""
-        pull = self._pulls.get((image, platform))
-        if pull is None:
-            pull = asyncio.create_task(self._pull_now(image, platform))
-            self._pulls[image, platform] = pull
-            pull.add_done_callback(lambda done: self._pulled(image, platform, done))
-        await asyncio.wait([pull])
-        if pull.cancelled():
-            raise EngineUnavailable(self.name, "the runtime was closed")
-        pull.result()
-
-    def _pulled(self, image: str, platform: str, pull: asyncio.Task[None]) -> None:
-        self._pulls.pop((image, platform), None)
-        if not pull.cancelled():
-            pull.exception()  # taken note of, even if nobody waits for it any more
-
-    async def _pull_now(self, image: str, platform: str, login: Login | None = None) -> None:
-        progress = PullProgress(self._pull_silence_s_max)
-        try:
-            async with asyncio.timeout(progress.silence_s_max) as silence:
-                loop = asyncio.get_running_loop()
-                parameters = {"fromImage": api.tagged(image)} | ({"platform": platform} if platform else {})
-                headers = docker_registries.headers(login)
-                async with self._stream("images/create", parameters, "POST", math.inf, headers) as content:
-                    async for line in self._lines(content):
-                        progress.hear(line)
-                        silence.reschedule(loop.time() + progress.silence_s_max)
-                        error = api.progress_error(line)
-                        if error:
-                            raise ImageMissing(image, in_short(docker_registries.without_secrets(error, login)))
-        except TimeoutError as error:
-            raise ImageMissing(image, progress.reason_to_give_up()) from error
-        except DockerError as error:
-            raise ImageMissing(image, in_short(docker_registries.without_secrets(error.message, login))) from None
-
     @property
     def engine_url(self) -> str:
         return self._url
 
     async def look_at_image(self, name: str) -> Pin | None:
-        with self._translated():
+        with self._connection.translated():
             return await self._images.look_at(name)
 
     async def ask_registry(self, name: str, login: Login | None) -> Pin:
-        await self._greet()
-        with self._translated():
+        await self._connection.greet()
+        with self._connection.translated():
             return await self._images.ask_registry(name, login)
 
     async def pull(self, image: Image, login: Login | None) -> Pin:
-        await self._greet()
-        with self._translated():
+        await self._connection.greet()
+        with self._connection.translated():
             return await self._images.pull(image, login)
 
     async def has_image(self, image: Image) -> bool:
-        with self._translated():
+        with self._connection.translated():
             return await self._images.find(image) is not None
 
     async def keep_images(self, needed: Collection[Image]) -> None:
-        with self._translated():
+        with self._connection.translated():
             await self._images.keep(needed)
 
     async def _ask_of_images(self, method: str, target: str, headers: Mapping[str, str]) -> Any:
@@ -575,7 +535,7 @@ class DockerRuntime:
         path, _, query = target.removeprefix("/").partition("?")
         try:
             async with (
-                self._engine(START_S_MAX) as docker,
+                self._connection.engine(START_S_MAX) as docker,
                 docker._query(
                     path, method, params=dict(parse_qsl(query)), headers=headers, versioned_api=target[0] != "/"
                 ) as answer,
@@ -595,7 +555,7 @@ class DockerRuntime:
         self._note_left(container)
         grace = await self._before_stop(container, grace)
         try:
-            async with self._engine(grace + START_S_MAX) as docker:
+            async with self._connection.engine(grace + START_S_MAX) as docker:
                 handle = docker.containers.container(container_id)
                 if grace:
                     await handle.stop(t=grace)
@@ -643,7 +603,7 @@ class DockerRuntime:
 
     async def volumes(self, *, with_sizes: bool = False) -> Sequence[Volume]:
         try:
-            async with self._engine(SIZES_S_MAX if with_sizes else REQUEST_S_MAX) as docker:
+            async with self._connection.engine(SIZES_S_MAX if with_sizes else REQUEST_S_MAX) as docker:
                 listed = await self._listed_volumes(docker)
                 containers = [entry._container for entry in await docker.containers.list(all=True)]
                 usage = await docker._query_json("system/df", params={"type": "volume"}) if with_sizes else {}
@@ -660,7 +620,7 @@ class DockerRuntime:
             if not found.is_garys:
                 raise VolumeKept(name, "it is not Gary's")
             try:
-                async with self._engine(REQUEST_S_MAX) as docker:
+                async with self._connection.engine(REQUEST_S_MAX) as docker:
                     await self._delete_volume(docker, name)
             except DockerError as error:
                 if error.status != 404:
@@ -674,8 +634,8 @@ class DockerRuntime:
             parameters["since"] = f"{self._first_line_s(container_id, since_s):.6f}"
         frames = api.LogFrames()
         try:
-            async with self._reading, self._stream(f"containers/{container_id}/logs", parameters) as content:
-                while data := await self._read(content):
+            async with self._reading, self._connection.stream(f"containers/{container_id}/logs", parameters) as content:
+                while data := await self._connection.read(content):
                     for chunk in frames.feed(data):
                         yield chunk
         except DockerError as error:
@@ -691,9 +651,9 @@ class DockerRuntime:
 
     async def changes(self) -> AsyncGenerator[None, None]:
         try:
-            async with self._stream("events", {"filters": json.dumps(api.EVENTS)}) as content:
+            async with self._connection.stream("events", {"filters": json.dumps(api.EVENTS)}) as content:
                 yield None
-                async for line in self._lines(content):
+                async for line in self._connection.lines(content):
                     event = api.event_of(line)
                     if not event.has_our_label and event.container_id not in self._details:
                         continue
@@ -705,105 +665,13 @@ class DockerRuntime:
         except DockerError as error:
             raise EngineUnavailable(self.name, error.message) from error
         except EngineUnavailable:
-            if self._docker is not None:
-                self._docker.api_version = "auto"  # what comes back may be another version of the engine
+            self._connection.forget_version()
             raise
 
     async def close(self) -> None:
         self._images.close()
-        pulls = list(self._pulls.values())
-        for pull in pulls:
-            pull.cancel()
-        if pulls:
-            await asyncio.wait(pulls)
-        docker, self._docker = self._docker, None
-        if docker is not None:
-            await docker.close()
-
-    # The connection. A DockerError that passes through here carries the engine's own words.
-
-    @asynccontextmanager
-    async def _engine(self, limit_s: float) -> AsyncIterator[aiodocker.Docker]:
-        """The client, for as long as ``limit_s``."""
-        with self._translated():
-            try:
-                async with asyncio.timeout(None if math.isinf(limit_s) else limit_s):
-                    yield await self._greeted()
-            except TimeoutError as error:
-                raise EngineUnavailable(self.name, f"no answer within {limit_s:g} s") from error
-
-    @asynccontextmanager
-    async def _stream(
-        self,
-        path: str,
-        parameters: Mapping[str, Any],
-        method: str = "GET",
-        limit_s: float = REQUEST_S_MAX,
-        headers: Mapping[str, str] | None = None,
-    ) -> AsyncIterator[aiohttp.StreamReader]:
-        """An answer that has no end yet; ``limit_s`` is for its beginning."""
-        async with AsyncExitStack() as stack:
-            async with self._engine(limit_s) as docker:
-                endless = aiohttp.ClientTimeout(sock_connect=CONNECT_S_MAX)
-                query = docker._query(path, method, params=dict(parameters), headers=headers, timeout=endless)
-                response = await stack.enter_async_context(query)
-                stack.callback(response.close)
-            yield response.content
-
-    async def _read(self, content: aiohttp.StreamReader) -> bytes:
-        with self._translated():
-            return await content.readany()
-
-    async def _lines(self, content: aiohttp.StreamReader) -> AsyncIterator[bytes]:
-        rest = b""
-        while data := await self._read(content):
-            *lines, rest = (rest + data).split(b"\n")
-            if len(rest) > LINE_BYTES_MAX:
-                raise EngineUnavailable(self.name, "it sends a line without end")
-            for line in lines:
-                yield line
-
-    async def _greet(self) -> None:
-        """Learn what kind of engine it is."""
-        async with self._engine(REQUEST_S_MAX):
-            pass
-
-    async def _greeted(self) -> aiodocker.Docker:
-        """The client, once the engine has said which API it speaks."""
-        async with self._greeting:
-            if self._docker is None:
-                try:
-                    timeout = aiohttp.ClientTimeout(sock_connect=CONNECT_S_MAX)
-                    self._docker = aiodocker.Docker(url=self._url, timeout=timeout)
-                except (ValueError, ImportError) as error:
-                    raise EngineUnavailable(self.name, f"{self._url!r} is no address of an engine: {error}") from error
-                # By default 100. Logs and slow stops would soon have them all, and the engine would seem to be away.
-                self._docker.connector._limit = 0
-            if self._docker.api_version == "auto":
-                try:
-                    version = await self._docker.version()
-                    self._is_podman = api.is_podman(version)
-                    self._images.learn(version)
-                except DockerError as error:
-                    if error.status == _NO_CONNECTION:
-                        raise
-                    raise EngineUnavailable(self.name, f"it does not tell its version: {error.message}") from error
-            return self._docker
-
-    @contextmanager
-    def _translated(self) -> Iterator[None]:
-        try:
-            yield
-        except DockerError as error:
-            if error.status != _NO_CONNECTION:
-                raise
-            raise EngineUnavailable(self.name, error.message) from error
-        except aiohttp.ClientPayloadError as error:
-            raise EngineUnavailable(self.name, "it broke off in the middle of an answer") from error
-        except (aiohttp.ClientError, OSError, EngineError) as error:
-            raise EngineUnavailable(self.name, str(error) or type(error).__name__) from error
-        except api.MALFORMED as error:
-            raise EngineUnavailable(self.name, f"what answers does not speak the engine API ({error!r})") from error
+        await self._pulls.close()
+        await self._connection.close()
 
 
 def _remember(known: dict[K, V], key: K, value: V) -> None:
