@@ -226,3 +226,18 @@ def test_a_secret_outlives_holders_that_leave_or_die() -> None:
     rest = [host for host in cluster.hosts if host not in (leaving, dying)]
     assert cluster.run_until(lambda: values(cluster, rest) == [b"second"] * 3, 120.0)
     assert cluster.run_until(lambda: holders(cluster, DOCUMENT) == {host.name for host in rest}, 30.0)
+
+
+@pytest.mark.parametrize("former_users", [(), (SHOP,)])
+def test_a_secret_without_users_is_handed_over_when_all_its_holders_leave(former_users: tuple[Spec, ...]) -> None:
+    cluster = using(5, 1, *former_users)
+    cluster.run(40.0)
+    for spec in former_users:
+        cluster.answer(cluster.hosts[0], "remove", {"app": spec.name})
+    leaving = [host for host in cluster.hosts if host.name in holders(cluster, DOCUMENT)]
+    for host in leaving:
+        assert cluster.command(host, "leave", {"timeout_s": 60.0}, 70.0).error is None
+    cluster.run(70.0)
+    rest = [host for host in cluster.hosts if host not in leaving]
+    settled(cluster, SHOP, rest[0])
+    assert values(cluster, rest) == [b"first"] * 3

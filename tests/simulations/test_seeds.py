@@ -181,3 +181,54 @@ def test_what_was_deployed_as_a_path_of_the_hosts_stays_so_until_its_service_cha
     assert "host_paths" not in deploy(cluster, app(2, mounts=mounts, partition=partition, user="1"))
     assert cluster.running() == places
     assert on_disks(cluster) == [{DATA: "tree:rows"}] * 4
+
+
+@pytest.mark.parametrize("versions", [("file:rows",), ("file:empty", "file:rows")])
+def test_another_checkout_does_not_replace_a_file_that_was_deployed_on_its_home(versions: tuple[str, ...]) -> None:
+    cluster = having()
+    for version in versions:
+        cluster.hosts[0].files.own[DATA] = version
+        deploy(cluster, shop(beside(version)))
+    answer = deploy(cluster, shop(beside("file:empty", project="/srv/other")), at=3)
+    assert on_disks(cluster) == [{DATA: "file:rows"}]
+    assert "the service's is kept" in str(answer["warnings"])
+    cluster.hosts[0].files.own[DATA] = "file:copied"
+    for version in ("file:copied", "file:next"):
+        deploy(cluster, shop(beside(version, project="/srv/other")), at=3)
+    assert on_disks(cluster) == [{DATA: "file:next"}]
+
+
+def test_a_file_that_is_edited_on_one_home_reaches_the_others() -> None:
+    cluster = having()
+    for version in ("file:1", "file:2", "file:3"):
+        cluster.hosts[0].files.own[DATA] = version
+        deploy(cluster, shop(beside(version), replicas=2))
+    assert on_disks(cluster) == [{DATA: "file:3"}] * 2
+
+
+@pytest.mark.parametrize(("mine", "is_warned"), [("tree:new", True), ("tree:old", False), ("", False)])
+def test_who_has_other_contents_than_the_host_that_wins_is_warned(mine: str, is_warned: bool) -> None:
+    answer = deploy(having(mine, "tree:old"), shop(beside(mine)))
+    assert ("./data on n1 differs from yours" in str(answer["warnings"])) is is_warned
+
+
+def test_a_path_of_the_hosts_is_to_be_packed_once_one_of_its_two_services_changes() -> None:
+    def both(mount: Mount, user: str) -> Spec:
+        (web,) = shop(mount).services
+        return Spec("shop", (replace(web, user=user), replace(web, name="worker")))
+
+    cluster = cluster_of(2, 1)
+    deploy(cluster, both(replace(OF_THE_HOST, source="/srv/shop/data"), ""))
+    home(cluster).files.own["/srv/shop/data"] = "tree:rows"
+    answer = deploy(cluster, both(beside("tree:1", project="/srv/shop"), "1"))
+    assert not {"host_paths", "seeds_needless"} & answer.keys()
+    assert "each host uses its own ./data" in str(answer["notes"])
+    assert on_disks(cluster) == [{"/srv/shop/data": "tree:rows"}]
+
+
+def test_who_brings_a_copy_of_what_a_service_has_read_from_its_host_is_warned_once() -> None:
+    cluster = having(*["tree:certificates"] * 4)
+    deploy(cluster, app(1, mounts=(replace(OF_THE_HOST, read_only=True),)))
+    mounts = (replace(beside("tree:1"), read_only=True),)
+    said = [str(deploy(cluster, app(1, mounts=mounts, user=user))["warnings"]) for user in ("", "1", "2")]
+    assert ["web reads your ./data from now on" in one for one in said] == [False, True, False]

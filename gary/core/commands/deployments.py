@@ -17,7 +17,7 @@ from gary.core.commands.names import listed
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.operators import credential_in
 from gary.core.commands.search import Found, PathSearch
-from gary.core.commands.seeding import Hosts, Seeding, seeded, shown, to_search
+from gary.core.commands.seeding import Hosts, Seeding, seeded, tell_of_host_paths, to_search
 from gary.core.commands.succession import former_sources, seeds_of, with_host_paths, with_sources
 from gary.core.deployments.assignment import resilience
 from gary.core.deployments.deployment import Deployment
@@ -32,6 +32,7 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_of
 from gary.spec import Mode, Mount, Spec, SpecError
 from gary.spec.data import FILE, TREE
+from gary.spec.files import written
 from gary.spec.pinning import with_followers, with_pins_of
 from gary.spec.revisions import with_versions_of
 
@@ -76,7 +77,7 @@ class DeploymentCommands:
         seeding = Seeding()
         if seeds_of(spec):
             spec, seeding = seeded(state, spec, found or Found(), self._hosts(id, command))
-        seeding.host_paths = sorted({path for _, path in _beside(given) - _beside(spec)})
+        tell_of_host_paths(state, given, spec, seeding)
         if deployment is None:
             self._create(id, self._completed(state, spec), command, seeding)
         else:
@@ -367,12 +368,8 @@ def _check_seeds(mounts: Sequence[Mount], command: Command) -> None:
     """Raises ``CommandError`` if the user has something at one of these paths, and the deploy does not bring it."""
     for mount in mounts:
         if mount.payload is None and mount.imprint.startswith((FILE, TREE)) and not command.says("dry_run"):
-            message = f"the spec lacks what lies at {shown(mount.beside)}"
+            message = f"the spec lacks what lies at {written(mount.beside)}"
             raise CommandError(ErrorCode.BAD_REQUEST, message, "deploy again: 'gary deploy' packs it")
-
-
-def _beside(spec: Spec) -> set[tuple[str, str]]:
-    return {(service.name, mount.beside) for service in spec.services for mount in service.mounts if mount.beside}
 
 
 def _tell_of(seeding: Seeding, planned: Json) -> None:
@@ -382,8 +379,6 @@ def _tell_of(seeding: Seeding, planned: Json) -> None:
         planned["seeds_needless"] = seeding.needless
     if seeding.host_paths:
         planned["host_paths"] = seeding.host_paths
-        paths = listed([shown(path) for path in seeding.host_paths])
-        planned["notes"].append(f"each host uses its own {paths} as before, until the service changes in another way")
 
 
 def _send_home(seeding: Seeding, draft: Draft) -> None:

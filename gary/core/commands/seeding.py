@@ -10,12 +10,13 @@ from gary.core.commands.search import Found
 from gary.core.commands.succession import is_revised, likeliest, needless_seeds, seeds_of, with_mounts, with_sources
 from gary.core.deployments.homes import companions, group_of, home_of
 from gary.core.deployments.placement import Room, after, refusal, requirement, suits
-from gary.core.deployments.seeds import IN_PLACE
+from gary.core.deployments.seeds import IN_PLACE, ORIGINAL_AT
 from gary.core.deployments.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation, NodeId, Slot, service_of
-from gary.spec import Mount, Service, Spec
-from gary.spec.data import EMPTY, FILE, UNKNOWN, is_seeded
+from gary.spec import Mount, MountType, Service, Spec
+from gary.spec.data import EMPTY, FILE, TREE, UNKNOWN, is_seeded
+from gary.spec.files import written
 
 VERSIONS_MAX = 16
 """A home that has missed more versions of a file takes its own for one that the service has changed."""
@@ -40,7 +41,7 @@ class Hosts:
 @dataclass(slots=True)
 class Seeding:
     """``homes``: the slots that are to start where their paths are already. ``host_paths``: what lies beside the
-    Compose file, and stays a path of the hosts. ``needless``: the seeds that a command need not pack.
+    Compose file, and stays a path of the hosts for all services. ``needless``: seeds that a command need not pack.
     """
 
     homes: dict[Slot, NodeId] = field(default_factory=dict)
@@ -65,6 +66,7 @@ def seeded(state: State, spec: Spec, found: Found, hosts: Hosts) -> tuple[Spec, 
     chosen = seeds_of(spec)
     for path in sorted(chosen.keys() & known.keys()):
         chosen[path] = _version(state, known[path], chosen[path], found, hosts, plan)
+    chosen |= {path: _with_original(chosen[path], found, hosts) for path in fresh}
 
     def with_seed(service: Service, mount: Mount) -> Mount:
         seed = chosen.get(mount.beside)
@@ -80,14 +82,40 @@ def seeded(state: State, spec: Spec, found: Found, hosts: Hosts) -> tuple[Spec, 
         for path in sorted(fresh):
             _tell_of_fresh(coming, chosen[path], found, hosts, plan)
         if hosts.away:
-            paths = listed([shown(path) for path in sorted(fresh)])
+            paths = listed([written(path) for path in sorted(fresh)])
             plan.warnings.append(f"{hosts.named(hosts.away)}, away now, could not be asked for {paths}")
     return spec, plan
 
 
+def tell_of_host_paths(state: State, given: Spec, spec: Spec, plan: Seeding) -> None:
+    """Say what stays a path of the hosts if ``spec`` is deployed for ``given``, and what is none any longer."""
+    going = _beside(spec)
+    if staying := sorted({path for _, path in _beside(given) - going}):
+        paths = listed([written(path) for path in staying])
+        plan.notes.append(f"each host uses its own {paths} as before, until the service changes in another way")
+    plan.host_paths = sorted(set(staying) - {path for _, path in going})
+    read = {
+        (name, mount.target): mount.source
+        for name, service in state.services.items()
+        for mount in service.mounts
+        if mount.type is MountType.BIND and mount.read_only and mount.payload is None
+    }
+    plan.warnings += [
+        f"{service.name} reads your {written(mount.beside)} from now on, and no longer what its host has; "
+        f"to keep that, write {source}"
+        for service in spec.services
+        for mount in service.mounts
+        if mount.read_only and mount.payload and (source := read.get((service.name, mount.target)))
+    ]
+
+
+def _beside(spec: Spec) -> set[tuple[str, str]]:
+    return {(service.name, mount.beside) for service in spec.services for mount in service.mounts if mount.beside}
+
+
 def _version(state: State, before: Mount, mount: Mount, found: Found, hosts: Hosts, plan: Seeding) -> Mount:
     """Which of the two counts, of a path that has gone along before."""
-    path = shown(mount.beside)
+    path = written(mount.beside)
     if not is_revised(before, mount):
         is_changed = mount.imprint not in (before.imprint, "", UNKNOWN)
         hint = "; your copy does not go along again, as it would with ':ro'" if is_changed else ""
@@ -97,12 +125,13 @@ def _version(state: State, before: Mount, mount: Mount, found: Found, hosts: Hos
     users = _users(state, mount, {})
     imprints = found.imprints.get(mount.beside, {})
     writers = [node for node in users if imprints.get(node, mount.imprint) not in (*versions, mount.imprint)]
-    if writers:
+    originals = [one for one in users if ORIGINAL_AT + one in before.replaces and imprints.get(one) != mount.imprint]
+    if writers := sorted({*writers, *originals}):
         plan.warnings.append(
             f"{path} has changed both here and on {hosts.named(writers)}: the service's is kept; "
             f"to use yours, copy it to {mount.source} there and deploy again"
         )
-        if len(writers) == len(users):
+        if originals or len(writers) == len(users):
             return before
     unseen = [node for node in users if node not in imprints]
     proviso = f"; on {hosts.named(unseen)} it is used unless the service has changed its own" if unseen else ""
@@ -110,7 +139,14 @@ def _version(state: State, before: Mount, mount: Mount, found: Found, hosts: Hos
     # There it may be the user's only copy, or what the service has written to it.
     if having := [node for node in users if imprints.get(node) == mount.imprint]:
         versions = (*(() if having == users else versions), IN_PLACE + mount.imprint)
-    return replace(mount, replaces=versions[-VERSIONS_MAX:])
+    return _with_original(replace(mount, replaces=versions[-VERSIONS_MAX:]), found, hosts)
+
+
+def _with_original(mount: Mount, found: Found, hosts: Hosts) -> Mount:
+    """Where the user's file is the service's, too, no copy from another checkout may take its place."""
+    if mount.imprint.startswith(FILE) and found.imprints.get(mount.beside, {}).get(hosts.given_at) == mount.imprint:
+        return replace(mount, replaces=(*mount.replaces, ORIGINAL_AT + hosts.given_at))
+    return mount
 
 
 def _writes(service: Service, path: str) -> bool:
@@ -131,7 +167,7 @@ def _users(state: State, mount: Mount, homes: Mapping[Slot, NodeId]) -> list[Nod
 def _check_that_all_have_said(spec: Spec, fresh: Mapping[str, Mount], found: Found, hosts: Hosts) -> None:
     for node in sorted(found.silent.keys() & hosts.rooms.keys()):
         possible = [service for service in spec.services if suits(service, hosts.rooms[node], is_kept=False)]
-        if paths := [shown(path) for path in sorted(fresh) if any(_writes(one, path) for one in possible)]:
+        if paths := [written(path) for path in sorted(fresh) if any(_writes(one, path) for one in possible)]:
             message = f"{hosts.name(node)} did not say whether it has {listed(paths)} already: {found.silent[node]}"
             hint = "nothing was deployed; try again, or keep the service from that host with a constraint"
             raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
@@ -191,7 +227,7 @@ def _room_after(services: Sequence[Service], room: Room) -> Room | None:
 
 
 def _tell_of_fresh(state: State, mount: Mount, found: Found, hosts: Hosts, plan: Seeding) -> None:
-    path, imprints = shown(mount.beside), found.imprints.get(mount.beside, {})
+    path, imprints = written(mount.beside), found.imprints.get(mount.beside, {})
     own = [node for node, imprint in imprints.items() if _is_own(mount, imprint)]
     if mount.beside in found.former:
         plan.notes.append(f"{path} stays as an earlier deployment of that name has left it, at {mount.source}")
@@ -215,6 +251,11 @@ def _tell_of_fresh(state: State, mount: Mount, found: Found, hosts: Hosts, plan:
         plan.notes.append(f"{path} goes along once ({_size(mount)}), to {mount.source} where the service runs")
     elif mount.imprint != UNKNOWN:
         plan.notes.append(f"{path} begins as an empty directory, at {mount.source} where the service runs")
+    if mount.imprint.startswith((FILE, TREE)) and (winners := [node for node in own if node in users]):
+        plan.warnings.append(
+            f"{path} on {hosts.named(winners)} differs from yours, and is what the service gets; "
+            f"if it is outdated, copy yours to {mount.source} there, or add ':ro' if the service only reads it"
+        )
     if passed_over := [node for node in own if node not in users]:
         plan.warnings.append(
             f"{path} has other contents on {hosts.named(passed_over)}, where no slot is sent for them; "
@@ -235,11 +276,6 @@ def _lacking(
         return bool(having) and not any(suits(service, room, is_kept=True) for room in others)
 
     return [name for name, service in state.services.items() if _writes(service, mount.beside) and not is_kept(service)]
-
-
-def shown(path: str) -> str:
-    """``Mount.beside`` as people write it."""
-    return path if path.split("/", maxsplit=1)[0] in (".", "..") else f"./{path}"
 
 
 def _size(mount: Mount) -> str:
