@@ -51,7 +51,8 @@ class Schedule:
         self._began_s = self._world.now
         for plan in planned:
             for number in range(plan.times):
-                after(plan.at_s + number * plan.every_s, self._strike_planned, plan)
+                at_s = plan.at_s + number * plan.every_s
+                after(at_s, self._strike_planned, replace(plan, at_s=at_s))
         if chance.for_s:
             after(chance.from_s, self._strike_by_chance, chance, self._world.now + chance.from_s + chance.for_s)
 

@@ -193,11 +193,11 @@ def test_equal_seeds_give_equal_results_and_others_do_not() -> None:
 
 def test_a_fault_that_was_planned_and_breaks_nothing_is_a_finding() -> None:
     quiet = Planned(DiskFull(), Where(count=1), at_s=14.0, lasts_s=0.5)
-    nobody = Planned(PowerLoss(), Where(hosts=("n99",)), at_s=2.0)
+    nobody = Planned(PowerLoss(), Where(hosts=("n99",)), at_s=2.0, times=2, every_s=3.0)
     result = played(Scenario(for_s=15.0, hosts=(Hosts(4),), faults=(quiet, nobody))).report()
     said = [finding.said for finding in result.findings if finding.check == "faults"]
     assert any("changed nothing" in sentence for sentence in said)
-    assert any("found nothing to break" in sentence for sentence in said)
+    assert any("at 5 s found nothing to break" in sentence for sentence in said)
 
 
 def test_what_was_expected_and_did_not_come_is_a_finding() -> None:
