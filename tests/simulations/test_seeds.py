@@ -223,6 +223,7 @@ def test_a_path_of_the_hosts_is_to_be_packed_once_one_of_its_two_services_change
     answer = deploy(cluster, both(beside("tree:1", project="/srv/shop"), "1"))
     assert not {"host_paths", "seeds_needless"} & answer.keys()
     assert "each host uses its own ./data" in str(answer["notes"])
+    assert "differs from yours" not in str(answer["warnings"])
     assert on_disks(cluster) == [{"/srv/shop/data": "tree:rows"}]
 
 

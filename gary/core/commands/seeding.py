@@ -251,7 +251,9 @@ def _tell_of_fresh(state: State, mount: Mount, found: Found, hosts: Hosts, plan:
         plan.notes.append(f"{path} goes along once ({_size(mount)}), to {mount.source} where the service runs")
     elif mount.imprint != UNKNOWN:
         plan.notes.append(f"{path} begins as an empty directory, at {mount.source} where the service runs")
-    if mount.imprint.startswith((FILE, TREE)) and (winners := [node for node in own if node in users]):
+    writing = {home.node for home in state.homes if mount.source in home.sources}
+    winners = [node for node in own if node in users and node not in writing]
+    if winners and mount.imprint.startswith((FILE, TREE)):
         plan.warnings.append(
             f"{path} on {hosts.named(winners)} differs from yours, and is what the service gets; "
             f"if it is outdated, copy yours to {mount.source} there, or add ':ro' if the service only reads it"
