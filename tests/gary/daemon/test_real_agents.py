@@ -144,7 +144,8 @@ def _answers(agent: RealAgent) -> dict[str, bytes]:
         tail = "?tail=100" if target.endswith("/logs") else ""
         connection.request("GET", target.replace("{app}", "shop") + tail)
         with connection.getresponse() as response:
-            assert response.status == (409 if target.endswith("/network") else 200), target  # "shop" is none
+            is_for_another_kind = target.endswith(("/network", "/secret"))
+            assert response.status == (409 if is_for_another_kind else 200), target
             found[f"GET {target} on {agent.directory.name}"] = response.read()
     return found
 
