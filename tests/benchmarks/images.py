@@ -96,8 +96,9 @@ def by_gary(hosts: Cluster, image: FreshImage, others: int) -> str:
             waiting.pop(0)
         return not waiting
 
+    counts = {name: counted(everyone, name) for name in ("suspicions", "probes_indirect")}
     taken = seconds(lambda: scale(first, 1 + others), is_everywhere)
-    noticed = f"{counted(everyone, 'suspicions')} suspicions, {counted(everyone, 'probes_indirect')} late probes"
+    noticed = ", ".join(f"{name} +{counted(everyone, name) - was}" for name, was in counts.items())
     return f"Gary to {others}: {taken:.1f} s; an agent +{grown:.1f} MB, its courier {courier:.0f} MB; {noticed}"
 
 
