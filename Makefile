@@ -49,7 +49,7 @@ test: fast agents long engines ## All tests
 
 quick: lint fast agents ## What should pass before every commit: lint, types and the quick tests
 
-check: lint test seeds ## All that has to pass: lint, types, all tests and seeds; some thirty minutes
+check: lint test seeds ## All that has to pass: lint, types, all tests and seeds; some forty minutes
 
 lint: $(STAMP) ## Format, lint and types
 	$(BIN)/ruff format --check .

@@ -85,6 +85,7 @@ def by_gary(hosts: Cluster, image: FreshImage, others: int) -> str:
     first, *waiting = everyone = deployed_on_one(hosts, image, others)
     # An agent grows with its first document and its first container, whether an image travels or not.
     hosts.deploy(first, application(len(everyone), name="other", per_node_max=1))
+    counts = {name: counted(everyone, name) for name in ("suspicions", "probes_indirect")}
     before = {host.agent.pid: resident_mb(host.agent.pid) for host in everyone}
     grown = courier = 0.0
 
@@ -96,7 +97,6 @@ def by_gary(hosts: Cluster, image: FreshImage, others: int) -> str:
             waiting.pop(0)
         return not waiting
 
-    counts = {name: counted(everyone, name) for name in ("suspicions", "probes_indirect")}
     taken = seconds(lambda: scale(first, 1 + others), is_everywhere)
     noticed = ", ".join(f"{name} +{counted(everyone, name) - was}" for name, was in counts.items())
     return f"Gary to {others}: {taken:.1f} s; an agent +{grown:.1f} MB, its courier {courier:.0f} MB; {noticed}"
