@@ -81,6 +81,15 @@ def children_mb(pid: int) -> float:
     return 0.0
 
 
+def children_cpu_s(pid: int) -> float:
+    """Of those that run."""
+    ticks = 0
+    for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+        with contextlib.suppress(OSError):  # It has just ended.
+            ticks += sum(map(int, Path(f"/proc/{child}/stat").read_text().rpartition(")")[2].split()[11:13]))
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
 def by_gary(hosts: Cluster, image: FreshImage, others: int) -> str:
     first, *waiting = everyone = deployed_on_one(hosts, image, others)
     # An agent grows with its first document and its first container, whether an image travels or not.
@@ -99,6 +108,8 @@ def by_gary(hosts: Cluster, image: FreshImage, others: int) -> str:
 
     taken = seconds(lambda: scale(first, 1 + others), is_everywhere)
     noticed = ", ".join(f"{name} +{counted(everyone, name) - was}" for name, was in counts.items())
+    sender_s, receiver_s = (children_cpu_s(host.agent.pid) for host in (first, everyone[-1]))
+    noticed += f"; CPU of couriers: {sender_s:.2f} s to send, {receiver_s:.2f} s to receive"
     return f"Gary to {others}: {taken:.1f} s; an agent +{grown:.1f} MB, its courier {courier:.0f} MB; {noticed}"
 
 
