@@ -70,7 +70,16 @@ async def dial(address: str, ports: int) -> list[str]:
     return [reason for reason in reasons if reason]
 
 
-async def _connect(host: str, port: int) -> str:
+async def try_port(address: str, port: int) -> str:
+    """See ``TryPort``."""
+    try:
+        host, _ = split_address(address)
+    except ValueError as error:
+        return str(error)
+    return await _connect(host, port, may_refuse=True)
+
+
+async def _connect(host: str, port: int, *, may_refuse: bool = False) -> str:
     """Empty if it worked."""
     try:
         async with asyncio.timeout(DIAL_TIMEOUT_S):
@@ -78,6 +87,8 @@ async def _connect(host: str, port: int) -> str:
     except TimeoutError:
         reason = f"no answer within {DIAL_TIMEOUT_S:g} s"
     except (OSError, ValueError, OverflowError) as error:
+        if may_refuse and isinstance(error, ConnectionRefusedError):
+            return ""
         reason = os.strerror(error.errno).lower() if isinstance(error, OSError) and error.errno else str(error)
     else:
         writer.close()

@@ -219,6 +219,8 @@ class HostFacts:
     ranges: RangeFacts | None = None
     lacks: tuple[str, ...] = ()
     """The images and files that this host fails to get, each with the reason."""
+    couriers: tuple[tuple[str, str], ...] = ()
+    """The peers whose port for content was tried, each with why that failed, if it did."""
 
 
 # The checks
@@ -394,6 +396,18 @@ def address(facts: HostFacts) -> Iterable[Finding]:
     )
     verdict = Verdict.PROBLEM if len(failed) == len(facts.dials) else Verdict.WARNING
     yield Finding("address", verdict, what, why, remedy)
+
+
+def transfers(facts: HostFacts) -> Iterable[Finding]:
+    """Only a warning: the firewall may be another host's, and public images need no such port."""
+    if failed := [f"{peer} ({failure})" for peer, failure in facts.couriers if failure]:
+        what = f"the port for images and files cannot be reached at {listed(failed)}"
+        why = "a firewall is likely in the way: this node cannot take over a service whose image only they have"
+        remedy = "open that TCP port between the hosts, or name another there with the setting content_port"
+        yield Finding("transfers", Verdict.WARNING, what, why, remedy)
+    elif facts.couriers:
+        peers = listed([peer for peer, _ in facts.couriers])
+        yield Finding("transfers", Verdict.OK, f"no firewall drops connections for images and files to {peers}")
 
 
 def members(facts: HostFacts) -> Iterable[Finding]:
@@ -588,7 +602,8 @@ def content(facts: HostFacts) -> Iterable[Finding]:
 
 CHECKS: tuple[Check, ...] = (
     *(agent, settings, engines, disk, privacy, clock, versions, upgrade),
-    *(certificate, roots, expulsions, address, members, names, health, network, tunnel, ranges, content),
+    *(certificate, roots, expulsions, address, members, names, health, network, tunnel, ranges),
+    *(transfers, content),
 )
 
 

@@ -29,7 +29,7 @@ from gary.core.commands.diagnosis import (
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.upgrade import readers
 from gary.core.notary import YEARS
-from gary.core.questions import Dial, DiskFacts, InspectDisk, SeeAddresses, TryTunnel
+from gary.core.questions import Dial, DiskFacts, InspectDisk, SeeAddresses, TryPort, TryTunnel
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.network.base import Taken, Wanted
@@ -60,7 +60,9 @@ class Doctor:
         _Examination(self._node, command.responder.end).begin()
 
     def clock(self, command: Command) -> None:
-        command.responder.end({"at": self._node.clock.wall_s()})
+        """The time, and the courier's port if that is known beforehand."""
+        port = self._node.settings.content_port
+        command.responder.end({"at": self._node.clock.wall_s()} | ({"content_port": port} if port else {}))
 
     def dial_back(self, command: Command) -> None:
         """Dial the node that asks, at the address that membership has for it. No other address can be asked for."""
@@ -88,6 +90,7 @@ class _Examination:
         self._disk = DiskFacts("the state directory", failure=f"it was not read within {EXAMINATION_WAIT_S:g} s")
         self._clocks: list[ClockFacts] = []
         self._dials: list[DialFacts] = []
+        self._couriers: dict[NodeId, tuple[str, str]] = {}
         self._tunnel: TunnelFacts | None = None
         self._ranges: RangeFacts | None = None
         self._open = 0
@@ -169,6 +172,20 @@ class _Examination:
             way_s = (clock.now - asked_at) / 2
             ahead_s = at_s + way_s - clock.wall_s()
             self._clocks.append(ClockFacts(self._node.cluster.display_name(node), ahead_s, way_s))
+        self._try_courier(node, item.get("content_port"))
+
+    def _try_courier(self, node: NodeId, port: object) -> None:
+        """At the host that membership has for the node."""
+        member = self._node.swim.member(node)
+        if member is None or type(port) is not int or not 0 < port < 2**16:
+            return
+
+        def tried(failure: str) -> None:
+            self._couriers[node] = (self._node.cluster.display_name(node), failure)
+            self._settled()
+
+        self._open += 1
+        self._node.questions.ask(TryPort(member.address, port), tried, tried)
 
     def _dialled_back(self, node: NodeId, asked_at: float, item: Mapping[str, Any]) -> None:
         failures = item.get("failures")
@@ -212,6 +229,7 @@ class _Examination:
             network=self._network(),
             tunnel=self._tunnel,
             ranges=self._ranges,
+            couriers=tuple(sorted(self._couriers.values())),
             lacks=tuple(sorted(set(self._lacks()))),
         )
 
