@@ -14,6 +14,7 @@ from gary.compose.errors import Place, Problems, Wrong
 from gary.compose.readers import absolute_path, host_path, is_null, named_texts, one_of, parsed, table, text
 from gary.compose.tree import Entry, Node, Table, Text
 from gary.compose.values import file_mode, flag, size_bytes
+from gary.spec.data import lies_in
 from gary.spec.limits import CREATE_HOST_PATH, MOUNT_FLAG, PROPAGATIONS, SELINUX_MODES
 from gary.spec.model import Mount, MountType
 
@@ -84,10 +85,11 @@ def read_mount(node: Node, directory: Path, volumes: Mapping[str, Mount], proble
     """One item of ``volumes``. Raises ``Wrong``."""
     if isinstance(node, Table):
         return _long(node, directory, volumes, problems)
-    return _short(text(node), node.place, directory, volumes)
+    return _short(node, directory, volumes)
 
 
-def _short(written: str, place: Place, directory: Path, volumes: Mapping[str, Mount]) -> Mount:
+def _short(node: Node, directory: Path, volumes: Mapping[str, Mount]) -> Mount:
+    written, place = text(node), node.place
     parts = written.split(":")
     if len(parts) > 3:
         raise Wrong(place, f"is {written[:64]!r}; it must be [SOURCE:]TARGET[:ro|rw]")
@@ -102,7 +104,7 @@ def _short(written: str, place: Place, directory: Path, volumes: Mapping[str, Mo
             raise Wrong(place, f"has the mode {mode[:64]!r}; it must be one of {', '.join(_MODES)}")
     if source.startswith((".", "/", "~")):
         flags = tuple(sorted(set(modes).intersection(_BIND_MODES)))
-        return replace(_bind(source, target, directory, place), read_only="ro" in modes, flags=flags)
+        return replace(_bind(source, target, directory, node), read_only="ro" in modes, flags=flags)
     if written.startswith(":"):
         raise Wrong(place, "has no source before the colon")
     flags = ("nocopy",) if "nocopy" in modes else ()  # Engines label their volumes for SELinux by themselves.
@@ -157,15 +159,16 @@ def _long(node: Table, directory: Path, volumes: Mapping[str, Mount], problems: 
         return _with_options(replace(volume, target=target, read_only=read_only), options, problems)
     if not source:
         raise Wrong(node.place, "has no source, which type bind needs")
-    bind = _bind(source, target, directory, entries["source"].value.place)
+    bind = _bind(source, target, directory, entries["source"].value)
     if not read_only and CREATE_HOST_PATH in options and not parsed(flag)(options[CREATE_HOST_PATH]):
         bind = bind.of_the_host()  # To seed it would be to make it.
     return replace(bind, read_only=read_only, flags=_bind_flags(options))
 
 
-def _bind(source: str, target: str, directory: Path, place: Place) -> Mount:
-    path = host_path(source, directory, place)
-    beside = "" if source.startswith(("/", "~")) else os.path.relpath(path, directory)
+def _bind(source: str, target: str, directory: Path, node: Node) -> Mount:
+    path = host_path(source, directory, node.place)
+    is_here = isinstance(node, Text) and node.is_from_pwd and lies_in(path, os.path.normpath(directory))
+    beside = os.path.relpath(path, directory) if is_here or not source.startswith(("/", "~")) else ""
     return Mount(MountType.BIND, path, target, beside=beside)
 
 

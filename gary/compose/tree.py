@@ -7,6 +7,7 @@ No scalar gets a type here: who reads a value knows what it must be, so ``no`` c
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, TypeAlias
@@ -28,6 +29,7 @@ _TAGS: Final = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "int", 
 _RESET: Final = "!reset"
 _MERGE_TAGS: Final = (_RESET, "!override")
 _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
+_PWD: Final = re.compile(r"\$\{?PWD\b")
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
@@ -36,12 +38,14 @@ class Text:
     """A scalar as it is written. ``null``: nothing stands there, or ``null`` unquoted.
 
     ``is_bare``: it has neither quotes nor variables, so YAML may take it for a number.
+    ``is_from_pwd``: it begins with the variable ``PWD``, which is set.
     """
 
     place: Place
     text: str
     null: bool = False
     is_bare: bool = False
+    is_from_pwd: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,7 +237,8 @@ class _Resolver:
             self.problems.add(place, error.reason if is_quotable else error.without_text, spoils=True)
             value = ""
         self.characters += len(value)
-        return Text(place, value, is_bare=raw.plain and value == text)
+        is_from_pwd = bool(_PWD.match(text) and self.lookup("PWD"))
+        return Text(place, value, is_bare=raw.plain and value == text, is_from_pwd=is_from_pwd)
 
     def _table(self, raw: _Raw, key: str, depth: int) -> Table:
         own: dict[str, Entry] = {}
