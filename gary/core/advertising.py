@@ -36,7 +36,7 @@ class Settings:
     ``speaks``: versions of the protocol between nodes. ``names_runtimes``: each of its runtimes was asked for.
     ``tunnel_port``: see ``Profile``. ``network_mtu``: of the packets in private networks.
     ``network_obstacles``: why this host has none, though it ought to. ``network_range``: from where it draws theirs.
-    ``emulates`` and ``has_gpus``: see ``abilities_of``.
+    ``emulates`` and ``has_gpus``: see ``abilities_of``. ``content_port``: of its courier; 0: any free one.
     """
 
     name: str
@@ -54,6 +54,7 @@ class Settings:
     policy: Policy = field(default_factory=Policy)
     emulates: tuple[str, ...] = ()
     has_gpus: bool | None = None
+    content_port: int = 0
 
 
 class HeldDeployment(Protocol):

@@ -59,6 +59,14 @@ class Dial(Question[Sequence[str]]):
 
 
 @dataclass(frozen=True, slots=True)
+class TryPort(Question[str]):
+    """What keeps TCP from ``port`` of the host at ``address``? Empty: nothing, whether anybody listens there or not."""
+
+    address: str
+    port: int
+
+
+@dataclass(frozen=True, slots=True)
 class DiskFacts:
     """The state directory. ``free_files`` None: its file system has no limit of them. ``exposed``: files and modes that
     others than the agent's user may use. ``failure``: why it cannot be looked at.

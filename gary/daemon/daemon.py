@@ -28,7 +28,7 @@ from gary import __version__
 from gary.api.metrics import Metrics
 from gary.api.replies import Replies
 from gary.api.server import Api
-from gary.config import AgentConfig, advertised_address, own_host, split_address
+from gary.config import AgentConfig, advertised_address, content_ports, own_host, split_address
 from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
 from gary.core.effects import (
@@ -173,6 +173,7 @@ class Daemon:
                 version=__version__,
                 vouches=self._config.vouch,
                 names_runtimes=bool(self._config.runtimes),
+                content_port=content_ports(self._config)[0],
                 tunnel_port=0 if self._network is None else self._config.network_port,
                 network_mtu=self._config.network_mtu,
                 network_range=IPv4Network(self._config.network_range),

@@ -19,13 +19,14 @@ from gary.core.questions import (
     SeeAddresses,
     ShapeNetwork,
     ShowCredentials,
+    TryPort,
     TryTunnel,
     Unanswered,
     VolumesSeen,
 )
 from gary.daemon.endpoints import Endpoints
 from gary.daemon.guests import DoorClosed, knock
-from gary.daemon.inspection import dial, inspect_disk
+from gary.daemon.inspection import dial, inspect_disk, try_port
 from gary.daemon.notary import Notary, NotaryFailed
 from gary.network.base import HostNetwork, NetworkFailed, Wanted
 from gary.runtime.base import ContainerRuntime, NetworkRuntime, Volume, VolumeRuntime
@@ -64,6 +65,8 @@ class World:
                     return None
                 case Dial(address):
                     return await dial(address, self._transport.ports)
+                case TryPort(address, port):
+                    return await try_port(address, port)
                 case InspectDisk():
                     return await asyncio.to_thread(inspect_disk, self._state_dir)
                 case ListVolumes(with_sizes):
