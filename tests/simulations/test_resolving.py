@@ -95,9 +95,10 @@ def test_a_private_image_is_pulled_once_for_each_platform_of_the_cluster() -> No
 
 def test_a_refused_login_deploys_nothing() -> None:
     cluster = cluster_of(2, 1)
-    pushed(cluster, Origin.PRIVATE)
+    cluster.registry.push("team/img", made("team/img", Origin.PRIVATE))
+    spec = replace(SHOP, services=(replace(SHOP.services[0], image="team/img"),))
     with pytest.raises(CommandError, match="docker login"):
-        deploy(cluster, cluster.hosts[0], logins={"img": Login({"password": "wrong"})})
+        deploy(cluster, cluster.hosts[0], spec, logins={"team/img": Login({"password": "wrong"})})
     assert not members(cluster)
 
 

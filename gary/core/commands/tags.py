@@ -95,11 +95,12 @@ def meaning(wish: Wish, found: Findings) -> Meaning | Unasked:
     return replace(chosen, pin=pin, notes=(*chosen.notes, *left_out), has_moved=has_moved)
 
 
-def registry_error(name: str, reason: str) -> CommandError:
+def registry_error(name: str, reason: str, *hints: str) -> CommandError:
     """``reason``: what the engine said, with the cure."""
     is_away = RegistryTrouble.of(reason) in (None, RegistryTrouble.OUT_OF_REACH)
     code = ErrorCode.UNAVAILABLE if is_away else ErrorCode.REFUSED
-    return CommandError(code, reason if name in reason else f"{name}: {reason}", "nothing was deployed")
+    hint = "; ".join((*hints, "nothing was deployed"))
+    return CommandError(code, reason if name in reason else f"{name}: {reason}", hint)
 
 
 def _choice(wish: Wish, found: Findings) -> Meaning | Unasked:
@@ -162,7 +163,12 @@ def _by_registry(wish: Wish, found: Findings, there: Pin | None) -> Meaning | Un
         return _as_said(wish, found, said)
     trouble = RegistryTrouble.of(said.reason)
     is_refused = trouble is RegistryTrouble.LOGIN_REFUSED and found.has_login
-    if is_refused or trouble is RegistryTrouble.NO_PLATFORM or wish.service.pull_policy is PullPolicy.ALWAYS:
+    is_always = wish.service.pull_policy is PullPolicy.ALWAYS
+    if is_refused and there is None and not is_always:
+        if "/" not in name:  # Such a name is public or in no registry, so the login is not the cause.
+            return _unknown(wish, found, said.reason)
+        raise registry_error(name, said.reason, "if hosts have it already, write 'pull_policy: never'")
+    if is_refused or trouble is RegistryTrouble.NO_PLATFORM or is_always:
         raise registry_error(name, said.reason)
     running = _what_is_there(wish, replace(found, own=None)) if wish.unpinned_at else wish.former
     if isinstance(running, Unasked):

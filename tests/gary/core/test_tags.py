@@ -105,3 +105,11 @@ def test_deciding_again_on_the_same_findings_changes_nothing(
     except CommandError:
         return  # Nothing was deployed, so there is no second time.
     assert decided(replace(wished, former=first), found).pin == first
+
+
+def test_a_refused_login_is_no_error_for_an_unknown_name_that_cannot_be_private() -> None:
+    found = Findings(members={}, registry=REFUSES, has_login=True)
+    assert "each host looks for it" in decided(wish(), found).notes[0]
+    with pytest.raises(CommandError, match="refuses access") as raised:
+        meaning(wish(service=Service("web", "team/img")), found)
+    assert "pull_policy: never" in raised.value.hint
