@@ -33,6 +33,7 @@ from gossip.dialler import Dial, Dialler, advertised_address, join_address, spli
 from gossip.doorkeeper import Doorkeeper
 from gossip.errors import TransportError
 from gossip.framing import Hello
+from gossip.nng_endpoints import Endpoints
 from gossip.traffic import Traffic
 from gossip.transport import NOT_TRUSTED, REFUSED, SERVER_NAME, Credentials, Lane, Peer, Receiver, TransportConfig
 
@@ -137,6 +138,7 @@ class _Socket:
         self._id = self._pynng.socket
         self._scheme = "tcp" if tls is None else "tls+tcp"
         self._tls = tls
+        self._endpoints = Endpoints()
         self._listener: Any = None
         self._bound = ("", 0)
         self._door = ""
@@ -200,8 +202,9 @@ class _Socket:
         error = error or lib.nng_listener_start(listener[0], 0)
         error = error or lib.nng_listener_get_addr(listener[0], b"local-address", bound)
         if error:
-            lib.nng_listener_close(listener[0])
+            self._endpoints.close("listener", listener.id)
             raise TransportError(f"cannot listen at {address}: {_reason(error)}")
+        self._endpoints.add("listener", listener.id)
         self._door = _address(bound)
         self._listener, self._bound = listener[0], (host, split_address(self._door)[1])
         return self._bound[1]
@@ -215,7 +218,7 @@ class _Socket:
         self._tls = tls or self._tls
         if self._listener is not None:
             self._handshakes_before = self.handshakes_failed()
-            lib.nng_listener_close(self._listener)
+            self._endpoints.close("listener", self._listener.id)
             self._listener = None
 
     def relisten(self) -> None:
@@ -269,6 +272,7 @@ class _Socket:
             error = lib.nng_dialer_set_ptr(dialer[0], b"tls-config", self._tls.client._tls_config)
         if error:
             raise TransportError(_reason(error))
+        self._endpoints.add("dialer", dialer.id)
         return int(dialer.id)
 
     def handshakes_failed(self) -> Counter[str]:
@@ -290,21 +294,26 @@ class _Socket:
             lib.nng_stats_free(root[0])
 
     def dial(self, dial: Dial) -> str | None:
-        error = lib.nng_dialer_start(ffi.new("nng_dialer *", (dial.dialer,))[0], 0)
+        error = self._endpoints.dial(dial.dialer)
         if not error:
             return None
         return _diagnosis(dial) if dial.expired else _reason(error)
 
     def close_dialer(self, dialer: int) -> None:
-        lib.nng_dialer_close(ffi.new("nng_dialer *", (dialer,))[0])
+        self._endpoints.close("dialer", dialer)
 
     def close_pipe(self, pipe: int) -> None:
         lib.nng_pipe_close(ffi.new("nng_pipe *", (pipe,))[0])
 
-    def close(self) -> None:
-        """No callback comes after this has returned."""
-        self._pynng.close()
-        self._corks.close()
+    @staticmethod
+    def close_all(sockets: list[_Socket]) -> None:
+        """Together, since each has to wait a moment. No callback comes after this has returned."""
+        for sock in sockets:
+            sock._endpoints.close_all()
+        for sock in sockets:
+            sock._endpoints.join()
+            sock._pynng.close()
+            sock._corks.close()
 
 
 def _tls(credentials: Credentials) -> _Tls:
@@ -430,8 +439,7 @@ class NngTransport:
                 bound = self._sockets[Lane.PROBE].listen(host, port)
                 self._sockets[Lane.BULK].listen(host, bound + 1)
             except TransportError:
-                for sock in self._detach():
-                    sock.close()
+                _Socket.close_all(self._detach())
                 if attempts == 0:
                     raise
             else:
@@ -541,6 +549,5 @@ class NngTransport:
             await asyncio.to_thread(self._let_go, sockets)
 
     def _let_go(self, sockets: list[_Socket]) -> None:
-        for sock in sockets:
-            sock.close()
+        _Socket.close_all(sockets)
         self._dialler.close()

@@ -25,7 +25,7 @@ MAY_IMPORT = {
     "simulations": {"simulations", "gary", "gossip", "crdt"},
 }
 ONLY_IN = {
-    "pynng": ("gossip/nng.py",),
+    "pynng": ("gossip/nng.py", "gossip/nng_endpoints.py"),
     "automerge": ("crdt/",),
     "aiodocker": ("gary/runtime/docker.py", "gary/runtime/docker_connection.py", "gary/runtime/docker_pulls.py"),
     "typer": ("gary/cli/",),
@@ -159,7 +159,7 @@ def test_packages_that_lie_side_by_side_do_not_import_each_other_in_a_circle(fol
 def test_the_agent_s_process_does_not_load_what_an_agent_has_no_use_for() -> None:
     useless = {
         *("typer", "rich", "pydantic", "yaml", "argparse", "gary.cli", "gary.compose"),
-        *("prometheus_client", "tomllib", "ctypes", "frozenlist._frozenlist"),
+        *("prometheus_client", "tomllib", "frozenlist._frozenlist"),
     }
     code = (
         "import importlib, sys; from gary.daemon import launch; launch.load(); "

@@ -20,6 +20,11 @@ def require_engines() -> None:
     _require(missing_for_engines())
 
 
+def require_c_compiler() -> None:
+    """Likewise where C cannot be compiled."""
+    _require("" if shutil.which("cc") else "there is no C compiler (Debian: gcc libc6-dev python3-dev)")
+
+
 def require_other_clocks() -> None:
     """Likewise where a process cannot be given another clock."""
     _require("" if fake_time_library() else "libfaketime is not installed (Debian: faketime)")

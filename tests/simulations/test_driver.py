@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 from typing import get_args
@@ -16,6 +15,7 @@ from gossip import CancelTimer, Lane, Send, SetTimer
 from simulations.host import Host
 from simulations.run import Run
 from simulations.scenarios.model import Chance, Deployments, Hosts, Scenario
+from tests.engines.requirement import require_c_compiler
 from tests.simulations.support import app, cluster_of, settled
 
 
@@ -103,8 +103,7 @@ def test_equal_seeds_give_equal_traces_whatever_the_hash_seed(options: tuple[str
     [("--for", "60s", "--faults", "--deployments", "3"), ("mixed-versions", "--deployments", "3"), ("registry-loss",)],
 )
 def test_the_compiled_form_gives_the_same_trace(options: tuple[str, ...]) -> None:
-    if shutil.which("cc") is None and not os.environ.get("GARY_REQUIRE_ENGINES"):
-        pytest.skip("there is no C compiler here: apt install gcc libc6-dev python3-dev")
+    require_c_compiler()
     options = (*options, "--nodes", "12", "--seed", "9")
     assert trace_in_a_process("1", *options, "--compiled") == trace_in_a_process("4711", *options)
 
