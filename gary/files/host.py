@@ -137,11 +137,12 @@ class HostFiles:
     def _seed(self, deployment: str, mount: Mount, user: str) -> None:
         path = Path(mount.source)
         self._check_outside(path)
+        # At the user's, a closed directory above the project may be all that keeps others from its files.
+        depth = max(1, sum(part != ".." for part in Path(mount.beside).parts))
         for parent in reversed(path.parents):
             if not parent.exists():
                 parent.mkdir(exist_ok=True)
-                # At the user's, a closed directory above the project may be all that keeps others from its files.
-                parent.chmod(0o700 if parent / mount.beside == path else 0o755)
+                parent.chmod(0o700 if len(path.parts) - len(parent.parts) == depth else 0o755)
         if mount.payload is not None:
             self._unpack(deployment, mount.payload, path, is_written=True)
             return

@@ -174,3 +174,11 @@ def test_a_policy_counts_seeds_and_links_but_not_what_lies_in_garys_directories(
     for path in (tree / "link", node.data):
         with pytest.raises(StartRefused):
             check(path)
+
+
+@pytest.mark.parametrize("beside", ["data", "var/data", ".", "../data"])
+def test_other_users_of_a_host_cannot_reach_what_is_seeded_in_new_directories(node: Node, beside: str) -> None:
+    top = node.data.parent
+    node.data = Path(os.path.normpath(top / "shop" / beside))
+    path = node.lay(replace(node.mount(TREE), beside=beside))
+    assert 0o700 in [parent.stat().st_mode & 0o777 for parent in path.parents if parent.is_relative_to(top)]
