@@ -34,7 +34,7 @@ class Absence(Checker):
     def __init__(self, books: Books) -> None:
         super().__init__()
         self._books = books
-        self._said: dict[tuple[str, DeploymentId, Slot], PromiseState] = {}
+        self._said: dict[tuple[str, DeploymentId, Slot], PromiseState | None] = {}
         self._groundless: set[tuple[str, DeploymentId, Slot]] = set()
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
@@ -73,10 +73,12 @@ class Absence(Checker):
 
     def _judge(self, host: Host, id: DeploymentId, state: State, promise: Promise) -> None:
         key = host.name, id, promise.slot
-        was, self._said[key] = self._said.get(key), promise.state
+        # What is not wanted may be withdrawn, and on a slow disk that is written with a generation that wants it again.
+        is_wanted = _wants(state, promise.slot)
+        was, self._said[key] = self._said.get(key), promise.state if is_wanted else None
         if promise.state is not PromiseState.WITHDRAWN:
             self._groundless.discard(key)
-        elif was not in (None, PromiseState.WITHDRAWN) and _wants(state, promise.slot):
+        elif was not in (None, PromiseState.WITHDRAWN) and is_wanted:
             others = [other for other in state.standing.get(promise.slot, ()) if other.node != host.node]
             is_misplaced = was is PromiseState.STARTING and _belongs_elsewhere(state, host, promise.slot)
             is_kept = any(other.state is not PromiseState.FAILING or _relieves(other, host, was) for other in others)

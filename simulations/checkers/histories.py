@@ -156,7 +156,10 @@ class Histories(Checker):
         beside = {service_of(promise.slot) for promise in kept} | self._writers.get(place, set())
         if not beside.isdisjoint(map(service_of, others)) or self._was_moved(host, others):
             return
+        wanted = set() if deployment is None else others.keys() & set(deployment.state.replicas)
         for slot, home in others.items():
+            if slot not in wanted and service_of(slot) in map(service_of, wanted):
+                continue  # Scaled away: readers belong with the replicas that are left.
             if not self._is_given_up(host, id, home) and self._could_know(host, request, slot, home):
                 self._lacks(host, request, slot, home)
                 return
