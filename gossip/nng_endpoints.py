@@ -95,5 +95,6 @@ class Endpoints:
 
     def _release(self, kind: Kind, reference: ctypes.c_void_p, closed_at: float) -> None:
         self._ending.wait(closed_at + KEPT_S - time.monotonic())
-        time.sleep(max(0.0, closed_at + KEPT_S_MIN - time.monotonic()))
+        # Not ``time.sleep``, which raises where libfaketime sets the clock.
+        threading.Event().wait(closed_at + KEPT_S_MIN - time.monotonic())
         getattr(_inner, f"nni_{kind}_rele")(reference)
