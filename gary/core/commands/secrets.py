@@ -65,8 +65,9 @@ class SecretCommands:
 
     def _prepare(self, command: Command, spec: Spec, deploy: Callable[[Command], None]) -> None:
         if spec.value is not None:
-            if self._node.upgrade.settled < specs.needed_format(spec):
-                message = f"Gary {formats.OLDER} does not know secrets, and the upgrade has not ended"
+            if self._node.upgrade.settled < (needed := specs.needed_format(spec)):
+                older = formats.last_version_without(needed)
+                message = f"Gary {older} does not know secrets, and the upgrade has not ended"
                 raise CommandError(ErrorCode.REFUSED, message, "upgrade all nodes, then 'gary upgrade --finish'")
             deploy(replace(command, arguments={**command.arguments, "replace": True}))
             return

@@ -8,7 +8,7 @@ from typing import Any
 
 from gary.content.base import Blob, Content, Image, Login, Ticket
 from gary.errors import CommandError, ErrorCode
-from gary.formats import OLDER
+from gary.formats import PINS, last_version_without
 from gary.identity import NodeId
 from gary.spec import Pin, SpecError, limits, pin_from_json, pin_to_json
 from gary.spec.readers import Record, instance_of, integer, list_of, map_of, matching, text
@@ -80,7 +80,8 @@ def content_out(content: Content) -> dict[str, Any]:
 def not_upgraded(built: Collection[str]) -> CommandError:
     """The error of a deploy that needs an upload where nodes cannot take one."""
     what = ", ".join(sorted(built)) or "files"
-    message = f"{what} would have to be uploaded: Gary {OLDER} cannot take that, and the upgrade has not ended"
+    older = last_version_without(PINS)
+    message = f"{what} would have to be uploaded: Gary {older} cannot take that, and the upgrade has not ended"
     hint = "upgrade all nodes, then 'gary upgrade --finish'; or push the image to a registry and leave out 'build'"
     return CommandError(ErrorCode.REFUSED, message, hint)
 
