@@ -81,7 +81,8 @@ class Agent:
     @property
     def docker_environment(self) -> dict[str, str]:
         """What somebody who types on this host has: its engine, and logins of their own."""
-        return {"DOCKER_HOST": self._engine.url, "DOCKER_CONFIG": str(self.directory.with_name("docker"))}
+        logins = str(self.directory.with_name("docker"))
+        return {"DOCKER_HOST": self._engine.url, "DOCKER_CONFIG": logins, **self._engine.docker.environment}
 
     @property
     def runs(self) -> bool:

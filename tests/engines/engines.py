@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
+from tests.engines.dockers import DEFAULT, Docker
 from tests.engines.namespaces import NETWORK, Machine, Process, Switch, workspace
 
 IMAGE = "busybox:gary"
@@ -33,7 +34,7 @@ ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), p
 POSTGRES_UID = 101
 START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 20.0
-NEEDED_PROGRAMS = ("dockerd", "containerd", "iptables", "ip", "busybox", "nsenter", "unshare")
+NEEDED_PROGRAMS = ("dockerd", "containerd", "iptables", "ip", "busybox", "nsenter", "unshare", "apt-get")
 
 # Of each machine's own: /run, because it does not survive a reboot, and a name server that refuses at once, because a
 # silent one costs ten seconds for each container start. With systemd-resolved, resolv.conf is a link into /run.
@@ -46,6 +47,7 @@ echo nameserver 127.0.0.1 > /run/docker/resolv.conf
 mount --bind /run/docker/resolv.conf "$resolver"
 mount -t tmpfs tmpfs /run/netns
 """
+_UNMOUNT_BELOW = 'findmnt --list --noheadings --output TARGET | grep "^$1/" | sort -r | xargs -r umount --lazy'
 
 
 def missing_for_engines() -> str:
@@ -107,8 +109,9 @@ def request(
 class Engine:
     """One ``dockerd`` in a machine. ``directory`` keeps its disk over restarts of engine and machine."""
 
-    def __init__(self, machine: Machine, directory: Path, cgroup: str) -> None:
+    def __init__(self, machine: Machine, directory: Path, cgroup: str, docker: Docker = DEFAULT) -> None:
         self.machine = machine
+        self.docker = docker
         self._directory = directory
         self._cgroup = cgroup
         self._process: Process | None = None
@@ -145,13 +148,14 @@ class Engine:
                     "--log-level=warn",
                 ],
                 log,
+                self.docker.environment,
             )
         self.wait_until_it_answers()
 
     def _configuration(self) -> Path:
         """A file of its own: the real machine's /etc/docker/daemon.json is none of these engines' business."""
         path = self._directory / "daemon.json"
-        path.write_text(json.dumps({"insecure-registries": [f"{NETWORK}.0/24"]}))
+        path.write_text(json.dumps({"insecure-registries": [f"{NETWORK}.0/24"], **self.docker.settings}))
         return path
 
     def wait_until_it_answers(self) -> None:
@@ -182,6 +186,15 @@ class Engine:
             self._process.send(signal.SIGKILL)
             self._process.wait(STOP_TIMEOUT_S)
         self._process = None
+
+    def reinstall(self, docker: Docker) -> None:
+        """Replace it with ``docker`` on an empty disk that has only the image ``IMAGE``."""
+        self.stop()
+        self.machine.run(["sh", "-c", _UNMOUNT_BELOW, "-", str(self._directory)])
+        shutil.rmtree(self._directory / "data")
+        self.docker = docker
+        self.start()
+        self.import_image(image_archive())
 
     def hang(self) -> None:
         """It answers nobody until ``go_on``; what it has started runs on."""
@@ -362,7 +375,7 @@ def _with_libraries(installed: str) -> list[str]:
 
 
 @contextlib.contextmanager
-def single_engine() -> Iterator[Engine]:
+def single_engine(docker: Docker = DEFAULT) -> Iterator[Engine]:
     """One engine on a machine of its own, with the image ``IMAGE``; all of it is gone afterwards.
 
     Containers with bridge networking work; their published ports answer inside the machine only.
@@ -373,7 +386,7 @@ def single_engine() -> Iterator[Engine]:
             switch.start()
             machine.power_on()
             switch.plug_in(machine, 1)
-            engine = Engine(machine, directory / "engine", directory.name)
+            engine = Engine(machine, directory / "engine", directory.name, docker)
             engine.start()
             engine.import_image(image_archive())
             yield engine

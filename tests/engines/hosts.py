@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import shutil
 import tempfile
 import time
 import types
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from tests.engines.agents import CLI_TIMEOUT_S, Agent, AgentError
+from tests.engines.dockers import DEFAULT, buildx
 from tests.engines.engines import MACHINE_SETUP, Engine, EngineError, RunningContainer, image_archive
 from tests.engines.namespaces import Machine, Switch, address, run, workspace
 from tests.engines.releases import PRESENT, Release
@@ -144,6 +146,14 @@ class Host:
         """By its link, both ways."""
         return self._switch.bytes_carried([self.number])[self.number]
 
+    def reset_docker_client(self) -> None:
+        """Give Docker's command line no logins and no settings, and buildx as its only plug-in."""
+        directory = Path(self.agent.docker_environment["DOCKER_CONFIG"])
+        if directory.exists():
+            shutil.rmtree(directory)
+        (directory / "cli-plugins").mkdir(parents=True)
+        (directory / "cli-plugins" / "docker-buildx").symlink_to(buildx())
+
     def docker(self, *command: str, stdin: str = "") -> str:
         """What Docker's own command line prints on this host. Raises ``CommandError``."""
         entering = self.machine.entering(["docker", *command], self.agent.docker_environment)
@@ -205,13 +215,15 @@ class Cluster:
                 host.power_on()
             host.restore()
             host.agent.kill()
+            if host.engine.docker != DEFAULT:
+                host.engine.reinstall(DEFAULT)
             if not host.engine.answers():
                 host.engine.stop()
                 host.engine.start()
             host.lose_nothing()
             host.agent.wipe()
             host.agent.log.unlink(missing_ok=True)
-            Path(host.agent.docker_environment["DOCKER_CONFIG"], "config.json").unlink(missing_ok=True)
+            host.reset_docker_client()
             host.engine.remove_everything()
             host.machine.run(["sh", "-c", _REMOVE_ROUTERS])
 

@@ -10,8 +10,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from tests.engines.dockers import DEFAULT
 from tests.engines.engines import STOP_TIMEOUT_S, Engine, configuration_of, digest_of, tar_of
-from tests.engines.namespaces import Machine, address
+from tests.engines.namespaces import Machine, address, run
 
 _OCI = "application/vnd.oci.image"
 # Podman keeps locks and caches at fixed places, which are to be this process's own.
@@ -45,9 +46,10 @@ def containerd(machine: Machine, directory: Path) -> Iterator[Callable[..., str]
     )
     places = [f"--config={settings}", f"--root={directory / 'root'}", f"--state={directory / 'state'}", socket]
     with (directory / "log").open("ab") as log:
-        process = machine.spawn(["containerd", *places], log)
+        process = machine.spawn(["containerd", *places], log, DEFAULT.environment)
     try:
-        yield lambda *words: machine.run(["ctr", socket, "--connect-timeout=60s", "images", *words], timeout_s=120)
+        ctr = machine.entering(["ctr", socket, "--connect-timeout=60s", "images"], DEFAULT.environment)
+        yield lambda *words: run([*ctr, *words], timeout_s=120)
     finally:
         process.send(signal.SIGKILL)
         process.wait(STOP_TIMEOUT_S)

@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import json
-import os
-import shutil
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.engines.engines import IMAGE
 from tests.engines.hosts import Cluster
-from tests.engines.requirement import require_programs
 
 pytestmark = pytest.mark.engine
 
@@ -27,15 +23,13 @@ RUN test "$WORD" != wrong && echo "$WORD" >> /page
 
 
 @pytest.fixture(params=["classic", "buildx"])
-def tool(request: pytest.FixtureRequest, hosts: Cluster) -> Iterator[str]:
+def tool(request: pytest.FixtureRequest, hosts: Cluster) -> str:
     """The user's own plug-in goes before the system's, so one that does not work means that there is none."""
-    plugins = Path(hosts.hosts[0].agent.docker_environment["DOCKER_CONFIG"], "cli-plugins")
-    program = os.environ.get("GARY_TEST_BUILDX", "docker-buildx") if request.param == "buildx" else "false"
-    require_programs(program)
-    plugins.mkdir(parents=True)
-    (plugins / "docker-buildx").symlink_to(shutil.which(program) or program)
-    yield request.param
-    shutil.rmtree(plugins)
+    if request.param == "classic":
+        plugin = Path(hosts.hosts[0].agent.docker_environment["DOCKER_CONFIG"], "cli-plugins", "docker-buildx")
+        plugin.unlink()
+        plugin.symlink_to("/bin/false")
+    return request.param
 
 
 def test_what_is_built_runs_on_all_hosts_and_what_cannot_be_changes_nothing(
