@@ -75,9 +75,9 @@ def needed_format(spec: Spec) -> int:
     return max((since for since, _ in _later(spec)), default=FIRST)
 
 
-def needs(spec: Spec) -> tuple[str, ...]:
-    """The entries that need more than the first format, as people know them: ``services.db.shm_size``."""
-    return tuple(name for _, name in _later(spec))
+def needs(spec: Spec, beyond: int = FIRST) -> tuple[str, ...]:
+    """The entries that need a later format than ``beyond``, as people know them: ``services.db.shm_size``."""
+    return tuple(name for since, name in _later(spec) if since > beyond)
 
 
 def within(spec: Spec, format: int) -> Spec:
