@@ -17,7 +17,8 @@ import typer
 from gary.cli.client import Client, brief_status
 from gary.cli.exits import AgentUnreachable, BadInput, NotWhole, reports_errors
 from gary.cli.naming import application, owners, telling_services_apart
-from gary.cli.options import App, AppInView, AsJson, Follow, client, example, split_replicas, split_slot, split_source
+from gary.cli.options import App, AppInView, AsJson, Follow, client, example, split_replicas, split_source
+from gary.cli.release import release
 from gary.cli.terminal import print_json, say, show, working, wrapped
 from gary.errors import CommandError, ErrorCode
 
@@ -49,7 +50,7 @@ def add_to(app: typer.Typer) -> None:
     app.command(epilog=example("gary endpoints shop"))(endpoints)
     app.command(epilog=example("gary scale shop web=5 worker=2"))(scale)
     app.command(epilog=example("gary restart shop", "gary restart shop/web"))(restart)
-    app.command(epilog=example("gary release shop/web/1"))(release)
+    app.command(epilog=example("gary release shop/db/1", "gary release shop/db/1 --to node-3"))(release)
     app.command(epilog=example("gary remove shop"))(remove)
     app.command(epilog=example("gary logs shop/web -f", "gary logs shop/web/1 --tail 100"))(logs)
 
@@ -272,31 +273,6 @@ def restart(
     _tell_changes(answer, as_json, dry_run=False)
     if not detach:
         _wait(agent, answer, timeout_s, as_json, "")
-
-
-@reports_errors
-def release(
-    context: typer.Context,
-    slot: Annotated[
-        str, typer.Argument(metavar="APP/SERVICE/INDEX", help="A slot that waits for the host where its data are.")
-    ],
-    to: Annotated[
-        str, typer.Option("--to", metavar="HOST", help="Run it on that host from now on, with the data there.")
-    ] = "",
-    as_json: AsJson = False,
-) -> None:
-    """Let a slot start without the data that it has, or with those on another host."""
-    app, name = split_slot(slot)
-    # An agent of Gary 0.1 does not know ``to``.
-    answer = client(context).call("release", app=app, slot=name, **({"to": to} if to else {}))
-    if as_json:
-        print_json(answer)
-        return
-    print(f"released {app}/{answer.get('released', name)}" + (f" to {answer['to']}" if answer.get("to") else ""))
-    for left in answer.get("left", ()):
-        print(f"what it had stays on {left['node_name']}: {', '.join(left['sources'])}")
-    for note in answer.get("notes", ()):
-        say(wrapped(f"note: {note}"))
 
 
 @reports_errors

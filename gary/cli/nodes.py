@@ -150,9 +150,7 @@ def leave(
     ] = 120.0,
     abandon_data: Annotated[
         bool,
-        typer.Option(
-            "--abandon-data", help="Leave although services have data here: they start without them elsewhere."
-        ),
+        typer.Option("--abandon-data", help="Leave although services have data here: they start EMPTY elsewhere."),
     ] = False,
     as_json: AsJson = False,
 ) -> None:

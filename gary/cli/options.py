@@ -19,6 +19,7 @@ AppInView = Annotated[
     str | None,
     typer.Argument(metavar="[APP]", help="The deployment's name. Default: the only one.", show_default=False),
 ]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask at a terminal.")]
 Follow = Annotated[bool, typer.Option("--follow", "-f", help="Go on with what comes, until Ctrl-C.")]
 
 

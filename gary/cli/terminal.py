@@ -11,6 +11,8 @@ import threading
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from gary.errors import CommandError, ErrorCode
+
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
@@ -61,12 +63,13 @@ def wrapped(line: str) -> str:
     return textwrap.fill(line, width, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False)
 
 
-def agrees(question: str) -> bool:
-    """Whether the person at the terminal says yes. A script is not asked, and agrees."""
+def confirm(question: str) -> None:
+    """Raises ``CommandError`` unless the person at the terminal says yes. A script is not asked."""
     if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr)):
-        return True
+        return
     print(wrapped(f"{question} [y/N]"), end=" ", file=sys.stderr, flush=True)
-    return sys.stdin.readline().strip().lower() in ("y", "yes")
+    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        raise CommandError(ErrorCode.REFUSED, "nothing was done")
 
 
 @contextlib.contextmanager

@@ -9,13 +9,10 @@ from typing import Annotated
 import typer
 
 from gary.cli.exits import BadInput, reports_errors
-from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import agrees, print_json, say, show, working
-from gary.errors import CommandError, ErrorCode
+from gary.cli.options import AsJson, Yes, client, example
+from gary.cli.terminal import confirm, print_json, say, show, working
 
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
-
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask at a terminal.")]
 
 
 def add_to(app: typer.Typer) -> None:
@@ -87,7 +84,7 @@ def expel(
     empty state directory and an invitation.
     """
     if not (yes or as_json):
-        _confirm(f"Put {node} out of the cluster for ever? It can come back only as a new node.")
+        confirm(f"Put {node} out of the cluster for ever? It can come back only as a new node.")
     with working(f"expelling {node}"):
         answer = client(context).call("expel", node=node)
     if as_json:
@@ -119,7 +116,7 @@ def rotate(
     overlap_s = float(seconds(overlap))
     if not (yes or as_json):
         when = "now" if no_overlap else f"for more than {overlap}"
-        _confirm(f"Replace the cluster's root key? Nodes that are away {when} will need an invitation.")
+        confirm(f"Replace the cluster's root key? Nodes that are away {when} will need an invitation.")
     with working("making a new root"):
         answer = client(context).call("rotate", overlap_s=overlap_s, urgent=no_overlap)
     if as_json:
@@ -129,11 +126,6 @@ def rotate(
     print(f"the cluster's root is now {answer.get('root')}; the old one is trusted until {until}")
     if away := answer.get("away"):
         say(f"away, and to be invited anew if not back by then: {', '.join(away)}")
-
-
-def _confirm(question: str) -> None:
-    if not agrees(question):
-        raise CommandError(ErrorCode.REFUSED, "nothing was done")
 
 
 def seconds(text: str) -> int:

@@ -9,12 +9,11 @@ import stat
 from collections.abc import Iterator
 from pathlib import Path
 
-from gary.config import SOCKET_MODE, join_address, split_address
+from gary.config import join_address, split_address
 from gary.core.questions import DiskFacts
 
 DIAL_TIMEOUT_S = 2.0
-ENTRIES_MAX = 10_000
-"""Of a state directory; what is beyond them is not looked at."""
+_OTHER_USERS = stat.S_IRWXG | stat.S_IRWXO
 
 
 def inspect_disk(state_dir: Path) -> DiskFacts:
@@ -29,24 +28,21 @@ def inspect_disk(state_dir: Path) -> DiskFacts:
 
 
 def _exposed(state_dir: Path) -> Iterator[tuple[Path, int]]:
-    """What others than its owner may use, with its mode. The socket may be for a group."""
-    for number, path in enumerate(_entries(state_dir)):
-        if number == ENTRIES_MAX:
-            return
+    """The state directory if other users can enter or list it, then its entries that they can read, with the modes.
+
+    A closed directory protects everything in it. Files that containers mount are readable by all on purpose.
+    """
+    mode = stat.S_IMODE(state_dir.stat().st_mode)
+    if not mode & _OTHER_USERS:
+        return
+    yield state_dir, mode
+    for path in sorted(state_dir.iterdir()):
         try:
-            found = path.lstat()
+            mode = path.lstat().st_mode
         except FileNotFoundError:
             continue  # An agent that runs makes and removes files.
-        mode = stat.S_IMODE(found.st_mode)
-        allowed = SOCKET_MODE if stat.S_ISSOCK(found.st_mode) else 0o700
-        if not stat.S_ISLNK(found.st_mode) and mode & ~allowed:
-            yield path, mode
-
-
-def _entries(directory: Path) -> Iterator[Path]:
-    yield directory
-    for parent, directories, files in os.walk(directory):
-        yield from (Path(parent) / name for name in (*directories, *files))
+        if (stat.S_ISREG(mode) or stat.S_ISDIR(mode)) and mode & _OTHER_USERS:
+            yield path, stat.S_IMODE(mode)
 
 
 async def resolved(endpoint: str) -> str:

@@ -92,7 +92,7 @@ def test_a_database_that_keeps_crashing_fails_at_home_and_says_what_an_operator_
     assert others == set()
     status = shown(cluster, home)
     assert status["state"] == "degraded"
-    assert "its data are there: 'gary release' lets others start web/1 without them" in status["missing"][0]["detail"]
+    assert "'gary release' would start web/1 EMPTY on another host" in status["missing"][0]["detail"]
     assert cluster.run_until(lambda: shown(cluster, home)["state"] == "whole", 400.0, 5.0), "it is well again by itself"
 
 
@@ -516,3 +516,24 @@ def test_a_reader_whose_writer_is_scaled_away_goes_to_the_one_that_is_left() -> 
     assert cluster.running()["reader/2"] != home
     cluster.answer(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 1}})
     assert cluster.run_until(lambda: cluster.running() == dict.fromkeys(("reader/1", "reader/2", "web/1"), home), 30.0)
+
+
+def test_doctor_names_the_slot_that_waits_and_a_release_by_mistake_can_be_undone() -> None:
+    cluster = settled(cluster_of(4, seed=1), DATABASE)
+    home = database(cluster)
+    member = next(host for host in cluster.live() if host is not home and host.agent.deployments)
+    cluster.cut(home)
+    cluster.run(20.0)
+    findings = {finding["check"]: finding for finding in cluster.answer(member, "doctor")["findings"]}
+    assert findings["data"]["what"] == f"shop/web/1 does not run: its data is on {home.name}"
+    assert "starts EMPTY" in findings["data"]["remedy"]
+    assert "services whose data they have stay down" in findings["members"]["remedy"]
+
+    cluster.answer(member, "release", {"app": "shop", "slot": "web/1"})
+    cluster.run(20.0)
+    cluster.heal()
+    cluster.run(30.0)
+    assert database(cluster) is not home
+    assert "data" not in {finding["check"] for finding in cluster.answer(member, "doctor")["findings"]}
+    cluster.answer(member, "release", {"app": "shop", "slot": "web/1", "to": home.name})
+    assert cluster.run_until(lambda: cluster.running() == {"web/1": [home.name]}, 60.0)

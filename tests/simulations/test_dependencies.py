@@ -98,7 +98,7 @@ def test_held_data_hold_up_an_update_that_requires_them_and_never_a_replacement(
     cluster.run(5.0)
     deploy(cluster, WEB="2")
     cluster.run(10.0)
-    assert web(cluster)[2].endswith("db/1, which is held: bring its host back, or 'gary release' it")
+    assert web(cluster)[2].endswith("db/1, which is held until the host with its data is back")
     deploy(cluster, WEB="2", REQUIRED="false")
     cluster.run(10.0)
     assert web(cluster) == ("healthy", True, "")

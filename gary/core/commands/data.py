@@ -58,7 +58,8 @@ class DataCommands:
             message = f"{slot} has no data that would bind it to a node"
             raise CommandError(ErrorCode.REFUSED, message, "a constraint in the file says where it runs")
         if state.format < HOMES_SINCE:
-            message = f"{state.name} may have to be read by Gary {formats.OLDER}, which knows nothing of that"
+            older = formats.last_version_without(HOMES_SINCE)
+            message = f"{state.name} may have to be read by Gary {older}, which knows nothing of that"
             raise CommandError(ErrorCode.REFUSED, message, "'gary upgrade' says how the upgrade ends")
         if home_of(state, slot) == to:
             raise CommandError(
@@ -78,7 +79,9 @@ class DataCommands:
             raise CommandError(ErrorCode.CONFLICT, message, "'gary status' shows who keeps it")
         if holder is not None and is_believed_healthy(holder, deployment.view()):
             message = f"{slot} runs well at {here.cluster.display_name(holder.node)}, where its data are"
-            raise CommandError(ErrorCode.CONFLICT, message, "--to HOST lets it go on with what that host has")
+            raise CommandError(
+                ErrorCode.CONFLICT, message, "--to HOST restarts it there, EMPTY unless you have copied its data first"
+            )
 
     def _left(self, state: State, slot: Slot) -> list[Json]:
         """The data that the slot leaves behind, and where they are."""
@@ -138,7 +141,7 @@ def check_that_nothing_stays_behind(deployments: Iterable[Deployment], node: Nod
     if left:
         message = f"the data of {listed(left)} would stay behind on this host"
         hint = (
-            f"copy them to another host and say 'gary release {left[0]} --to HOST'; "
-            "or --abandon-data: others start without them"
+            f"scale the service to 0, copy its data to another host, run 'gary release {left[0]} --to HOST' and "
+            "scale it up again; with --abandon-data it starts EMPTY on another host"
         )
         raise CommandError(ErrorCode.REFUSED, message, hint)

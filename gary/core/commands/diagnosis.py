@@ -7,6 +7,7 @@ function in ``CHECKS``.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
@@ -28,6 +29,8 @@ CERTIFICATE_MIN_S = 30 * 86_400.0
 HEALTH_LOW = 2
 """A lost packet or two are nothing to speak of."""
 _REINVITE = "'gary invite' on one of them, then 'gary join --token-file FILE' here: it keeps all that it has"
+_UPGRADE_OLDER = "upgrade the older nodes, one at a time: 'gary upgrade' lists them"
+_MAKE_ROOM = "make room on it, but do not prune volumes: those of stopped services count as unused"
 _REJOIN = (
     "if addresses have changed, restart each agent that has a new one, then 'gary join HOST:PORT' on each host that "
     "is alone, with the new address of one and the same node: it takes no token"
@@ -83,6 +86,14 @@ class PeerFacts:
     protocol: int
     away_s: float | None = None
     lost_at: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class HeldSlot:
+    """A slot, as ``APP/SERVICE/INDEX``, that does not run because the ``hosts`` with its data are away."""
+
+    slot: str
+    hosts: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,6 +232,8 @@ class HostFacts:
     """The images and files that this host fails to get, each with the reason."""
     couriers: tuple[tuple[str, str], ...] = ()
     """The peers whose port for content was tried, each with why that failed, if it did."""
+    held: tuple[HeldSlot, ...] = ()
+    """Only of the deployments that this node is a member of."""
 
 
 # The checks
@@ -265,7 +278,7 @@ def disk(facts: HostFacts) -> Iterable[Finding]:
     if verdict is Verdict.OK:
         yield Finding("disk", verdict, what)
     else:
-        yield Finding("disk", verdict, what, "a node with a full disk takes on nothing", "make room on it")
+        yield Finding("disk", verdict, what, "a node with a full disk takes on nothing", _MAKE_ROOM)
 
 
 def privacy(facts: HostFacts) -> Iterable[Finding]:
@@ -276,7 +289,9 @@ def privacy(facts: HostFacts) -> Iterable[Finding]:
         yield Finding("privacy", Verdict.OK, f"{seen.path} is for the agent's user alone")
         return
     why = "whoever can read the node's keys can be this node, and read what its containers are told"
-    remedy = f"chmod -R go-rwx {seen.path}; if others have been on this host, expel the node and join anew"
+    remedy = f"chmod go-rwx {shlex.quote(seen.path)} (without -R: containers need the modes of their mounted files)"
+    if len(seen.exposed) > 1:
+        remedy += "; if an untrusted user may have copied the keys, read 'Expel a node' in docs/operating/nodes.md"
     yield Finding("privacy", Verdict.PROBLEM, f"others may use {listed(seen.exposed)}", why, remedy)
 
 
@@ -330,7 +345,7 @@ def versions(facts: HostFacts) -> Iterable[Finding]:
     if facts.unspoken:
         what = f"{facts.unspoken} frames came in a protocol that is not spoken here"
         why = "nodes of different protocols do not understand each other"
-        yield Finding("versions", Verdict.PROBLEM, what, why, "bring all nodes to one version: 'gary version'")
+        yield Finding("versions", Verdict.PROBLEM, what, why, _UPGRADE_OLDER)
     if facts.peers is None:
         return
     here = [peer for peer in facts.peers if peer.away_s is None]
@@ -338,7 +353,7 @@ def versions(facts: HostFacts) -> Iterable[Finding]:
     if others:
         what = f"{listed([f'{peer.name} (protocol {peer.protocol})' for peer in others])}, here {facts.protocol}"
         why = "nodes of different protocols may misunderstand each other"
-        yield Finding("versions", Verdict.PROBLEM, what, why, "bring all nodes to one version: 'gary version'")
+        yield Finding("versions", Verdict.PROBLEM, what, why, _UPGRADE_OLDER)
         return
     others = [peer for peer in here if peer.version != facts.version]
     if others:
@@ -361,7 +376,8 @@ def upgrade(facts: HostFacts) -> Iterable[Finding]:
     else:
         why = "until it has, nothing is used that an older Gary does not know"
         first = f"upgrade {listed(seen.older)}, then " if seen.older else ""
-        yield Finding("upgrade", Verdict.WARNING, "it has not ended", why, f"{first}'gary upgrade --finish'")
+        remedy = f"{first}'gary upgrade --finish'; after that no node can go back to the older version"
+        yield Finding("upgrade", Verdict.WARNING, "it has not ended", why, remedy)
 
 
 def health(facts: HostFacts) -> Iterable[Finding]:
@@ -423,7 +439,7 @@ def members(facts: HostFacts) -> Iterable[Finding]:
         return
     what = f"away: {listed([_absence(peer) for peer in away])}"
     if here:
-        remedy = "bring them back; those that are gone for good need nothing, they are forgotten after a while"
+        remedy = "bring them back: services whose data they have stay down until then, see 'gary ps'"
         moved = f"; {_REJOIN}" if any(peer.lost_at for peer in away) else ""
         yield Finding("members", Verdict.WARNING, what, f"{here} others are alive", remedy + moved)
     elif cause := _cause_of_isolation(facts):
@@ -431,9 +447,20 @@ def members(facts: HostFacts) -> Iterable[Finding]:
     else:
         why = "this node is alone: it replaces what it can, and nobody takes over from it"
         remedy = (
-            f"is this host's network up? 'gary doctor' on another node; {_REJOIN}. Gone for good? 'gary expel NODE'"
+            f"is this host's network up? 'gary doctor' on another node; {_REJOIN}. Only if you know that a host is "
+            "gone for good: 'gary expel NODE', which cannot be undone"
         )
         yield Finding("members", Verdict.PROBLEM, what, why, remedy)
+
+
+def data(facts: HostFacts) -> Iterable[Finding]:
+    for held in facts.held:
+        what = f"{held.slot} does not run: its data is on {listed(held.hosts)}"
+        remedy = (
+            "bring that host back. Only if it is gone for good: restore a backup on another host and run "
+            f"'gary release {held.slot} --to HOST'; without --to the service starts EMPTY"
+        )
+        yield Finding("data", Verdict.WARNING, what, "Gary does not start a service without its data", remedy)
 
 
 def _absence(peer: PeerFacts) -> str:
@@ -459,7 +486,10 @@ def names(facts: HostFacts) -> Iterable[Finding]:
     for name, nodes in sorted(bearers.items()):
         if len(nodes) > 1:
             why = "tables, events and constraints do not tell them apart, and commands need their ids"
-            remedy = "give each its own host name, or set 'name' in its settings, and restart its agent"
+            remedy = (
+                "give each its own host name, or set 'name' in its settings, and restart its agent; "
+                "constraints on node.hostname then need the new name"
+            )
             yield Finding(
                 "names", Verdict.WARNING, f"{len(nodes)} nodes are called {name}: {listed(nodes)}", why, remedy
             )
@@ -480,7 +510,8 @@ def certificate(facts: HostFacts) -> Iterable[Finding]:
         verdict = Verdict.PROBLEM if left_s < CERTIFICATE_MIN_S else Verdict.WARNING
         what = f"it ends in {_duration(left_s)}" if left_s > 0 else "it has ended"
         why = "peers refuse a certificate that has ended"
-        yield Finding("certificate", verdict, what, why, "'gary rotate' on a node that vouches renews all of them")
+        rotate = "while all nodes are alive, 'gary rotate' on a node that vouches renews all certificates"
+        yield Finding("certificate", verdict, what, why, rotate if left_s > 0 else f"check 'date'; then {_REINVITE}")
     elif not seen.is_present:
         why = "it is refused once the old root is no longer trusted"
         remedy = "nothing, if this is seconds old; else see that a node that vouches is alive: 'gary nodes'"
@@ -531,7 +562,7 @@ def network(facts: HostFacts) -> Iterable[Finding]:
     if seen is None:
         return
     for obstacle in seen.obstacles:
-        remedy = "mend it and restart the agent; or set network_port = 0 to do without"
+        remedy = "fix it and restart the agent; network_port = 0 turns private networks off on this host"
         yield Finding("network", Verdict.WARNING, obstacle, why, remedy)
     if seen.failure:
         yield Finding("network", Verdict.PROBLEM, seen.failure, why, "the agent tries again every few seconds")
@@ -576,7 +607,7 @@ def ranges(facts: HostFacts) -> Iterable[Finding]:
     routes = list(collapse_addresses(seen.routes))
     within = [str(route) for route in routes if route.overlaps(seen.space)]
     clashing = [str(route) for route in routes if any(map(route.overlaps, seen.used))]
-    remedy = "set network_range on all hosts to addresses that none of them uses, or remove the route: ip route"
+    remedy = "set network_range on all hosts to addresses that none of them uses, and restart the agents"
     if seen.failure:
         what, why = f"this host's routes cannot be read: {seen.failure}", "a network may take addresses that it needs"
         yield Finding("range", Verdict.WARNING, what, why, "see that 'ip route show table all' works")
@@ -602,7 +633,7 @@ def content(facts: HostFacts) -> Iterable[Finding]:
 
 CHECKS: tuple[Check, ...] = (
     *(agent, settings, engines, disk, privacy, clock, versions, upgrade),
-    *(certificate, roots, expulsions, address, members, names, health, network, tunnel, ranges),
+    *(certificate, roots, expulsions, address, members, data, names, health, network, tunnel, ranges),
     *(transfers, content),
 )
 

@@ -15,6 +15,7 @@ from gary.core.commands.diagnosis import (
     ClockFacts,
     DialFacts,
     HealthFacts,
+    HeldSlot,
     HostFacts,
     NameFacts,
     NetworkFacts,
@@ -28,6 +29,7 @@ from gary.core.commands.diagnosis import (
 )
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.upgrade import readers
+from gary.core.commands.views import remembering
 from gary.core.notary import YEARS
 from gary.core.questions import Dial, DiskFacts, InspectDisk, SeeAddresses, TryPort, TryTunnel
 from gary.errors import CommandError, ErrorCode
@@ -231,7 +233,15 @@ class _Examination:
             ranges=self._ranges,
             couriers=tuple(sorted(self._couriers.values())),
             lacks=tuple(sorted(set(self._lacks()))),
+            held=tuple(sorted(self._held(), key=lambda held: held.slot)),
         )
+
+    def _held(self) -> Iterator[HeldSlot]:
+        for deployment in self._node.deployments.values():
+            name = remembering(deployment.state, self._node.cluster.display_name)
+            for slot, keeping in deployment.situation().items():
+                if keeping.held and keeping.holder is None:
+                    yield HeldSlot(f"{deployment.name}/{slot}", tuple(map(name, sorted(keeping.places))))
 
     def _lacks(self) -> Iterator[str]:
         for id, deployment in self._node.deployments.items():

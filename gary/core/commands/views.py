@@ -277,7 +277,7 @@ def status(
     If it ``is_brief``, ``unlisted`` counts the unkept slots of a service that are left out.
     """
     assert state.effective is not None
-    names = _remembering(state, names)
+    names = remembering(state, names)
     situation = briefly(keepings_at_hand(state, view)) if is_brief else keepings(state, view)
     wanted = Counter(map(service_of, wanted_slots(state, view)))
     unlisted = wanted - Counter(map(service_of, situation))
@@ -363,7 +363,7 @@ def _role(state: State, node: NodeId) -> str:
     return "runner" if state.runs_on(node) else "witness"
 
 
-def _remembering(state: State, names: Naming) -> Naming:
+def remembering(state: State, names: Naming) -> Naming:
     """``names``, with the last known names of hosts that have data and are gone."""
     hosts = {home.node: home.host for home in state.homes}
 
@@ -384,10 +384,13 @@ def missing(situation: Mapping[Slot, Keeping], names: Naming, reports: Mapping[N
         if keeping.holder is not None:
             detail = keeping.holder.reason or "it fails"
             if keeping.places:
-                detail += f"; its data are there: 'gary release' lets others start {slot} without them"
+                detail += f"; it stays with its data: 'gary release' would start {slot} EMPTY on another host"
         elif keeping.held:
             where = ", ".join(map(names, sorted(keeping.places)))
-            detail = f"it waits for {where}, where its data are; 'gary release' gives {slot} to another"
+            detail = (
+                f"it waits for {where}, where its data are; only if that host is gone for good: "
+                f"'gary release' starts {slot} EMPTY on another host"
+            )
         elif declined:
             detail = "no node could take it"
         else:

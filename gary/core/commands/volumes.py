@@ -41,7 +41,7 @@ class VolumeCommands:
             if row["needed_by"]:
                 slot = f"{row['deployment']}/{row['needed_by'][0]}"
                 message = f"{name} has the data of {slot}"
-                hint = f"'gary release {slot}' lets it start without them, 'gary remove {row['deployment']}' ends it"
+                hint = f"if nobody needs the data, stop the application first: 'gary remove {row['deployment']}'"
                 command.responder.fail(CommandError(ErrorCode.CONFLICT, message, hint))
                 return
             self._node.volumes.remove(row["runtime"], name, lambda reason: self._removed(command, volume, reason))

@@ -46,7 +46,7 @@ def _unmet(state: State, view: ClusterView, dependency: Dependency, slot: Slot) 
     if holder is not None and _has_reached(holder, view, dependency.condition):
         return ""
     if situation.held:
-        trouble = ", which is held: bring its host back, or 'gary release' it"
+        trouble = ", which is held until the host with its data is back"
     elif holder is not None and holder.state is PromiseState.FAILING:
         trouble = ", which fails: 'gary logs' may say why"
     else:

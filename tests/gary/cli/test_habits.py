@@ -95,7 +95,16 @@ def test_join_and_nodes_tell_of_namesakes(agent: AgentDouble, commands: Prepared
     assert "2 nodes are called 'debian'" in gary(agent, "nodes").stderr
 
 
-@pytest.mark.parametrize(("typed", "reply", "code"), [("expel b", "", 5), ("rotate", "n", 5), ("expel b", "y", 0)])
+@pytest.mark.parametrize(
+    ("typed", "reply", "code"),
+    [
+        ("expel b", "", 5),
+        ("rotate", "n", 5),
+        ("expel b", "y", 0),
+        ("release shop/db/1", "", 5),
+        ("release shop/db/1 --yes", "", 0),
+    ],
+)
 def test_what_cannot_be_undone_asks_at_a_terminal(
     agent: AgentDouble, commands: PreparedCommands, typed: str, reply: str, code: int
 ) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import socket
+import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
@@ -37,6 +38,7 @@ from gary.core.commands.diagnosis import (
     Verdict,
     examine,
     finding_from,
+    privacy,
     worst,
 )
 from gary.core.commands.doctor import DIALS_MAX, Doctor
@@ -118,6 +120,7 @@ REFUSED = ("10.0.0.1:7947: connection refused",)
         (_trust(age_s=9.5 * YEAR_S), "certificate", WARNING, "it ends in 183 days"),
         (_trust(age_s=9.99 * YEAR_S), "certificate", PROBLEM, "gary rotate"),
         (_trust(age_s=11 * YEAR_S), "certificate", PROBLEM, "it has ended"),
+        (_trust(age_s=11 * YEAR_S), "certificate", PROBLEM, "gary invite"),
         (_trust(is_present=False), "certificate", WARNING, "a root that was replaced"),
         (_trust(is_refused=True), "certificate", PROBLEM, "gary invite"),
         (_trust(), "roots", OK, "this node vouches"),
@@ -207,10 +210,10 @@ def test_the_words_of_another_version_are_shown_as_far_as_they_are_understood() 
 # What is seen of a host
 
 
-def test_what_others_may_use_in_a_state_directory_is_seen(tmp_path: Path) -> None:
-    state_dir = tmp_path / "state"
+def test_an_open_state_directory_is_reported_and_the_advice_closes_it_without_changing_files(tmp_path: Path) -> None:
+    state_dir = tmp_path / "the state"
     (state_dir / "process").mkdir(parents=True)
-    for path, mode in ((state_dir, 0o700), (state_dir / "process", 0o750)):
+    for path, mode in ((state_dir, 0o755), (state_dir / "process", 0o750)):
         path.chmod(mode)
     for name, mode in (("lock", 0o600), ("gary.sqlite", 0o640), ("process/exit", 0o604)):
         (state_dir / name).touch()
@@ -220,10 +223,13 @@ def test_what_others_may_use_in_a_state_directory_is_seen(tmp_path: Path) -> Non
         (state_dir / "agent.sock").chmod(0o660)
         (state_dir / "link").symlink_to("/")
         disk = inspect_disk(state_dir)
-    wrong = {Path(text.split()[0]).name for text in disk.exposed}
-    assert (disk.failure, wrong) == ("", {"process", "gary.sqlite", "exit"})
-    assert f"{state_dir}/gary.sqlite (0640)" in disk.exposed
+    assert disk.exposed == (f"{state_dir} (0755)", f"{state_dir}/gary.sqlite (0640)", f"{state_dir}/process (0750)")
     assert disk.free_bytes > 0
+
+    [finding] = privacy(HostFacts(disk=disk))
+    subprocess.run(finding.remedy.partition(" (")[0], shell=True, check=True)
+    assert [finding.verdict for finding in privacy(HostFacts(disk=inspect_disk(state_dir)))] == [OK]
+    assert (state_dir / "process/exit").stat().st_mode & 0o777 == 0o604, "a container may have mounted it"
 
 
 def test_a_directory_that_is_not_there_is_said_to_be_so(tmp_path: Path) -> None:

@@ -142,7 +142,7 @@ def test_a_missing_slot_says_what_it_waits_for() -> None:
     assert detail(state()) == "a keeper is being looked for"
     hold = {G1: spec(service(partition=Partition.HOLD))}
     reserved = state(promise(D), specs=hold, members=members(A, D))
-    assert "gary release" in detail(reserved)
+    assert "gone for good: 'gary release' starts web/1 EMPTY" in detail(reserved)
     assert views.status(reserved, view(), "id1", names, {})["slots"][0]["state"] == "held"
 
 
