@@ -3,8 +3,8 @@
 # The environment is .venv, made from requirements.lock (versions and hashes) and made anew only when that or
 # pyproject.toml has changed. PYTHON=/path/to/python chooses another interpreter, ARGS="…" adds arguments to pytest.
 
-PYTHONS := python3.11 python3.12 python3
-IS_FIT := import sys; sys.exit(not (3, 11) <= sys.version_info[:2] < (3, 13))
+PYTHONS := python3.11 python3.12 python3.13 python3.14 python3
+IS_FIT := import sys; sys.exit(not (3, 11) <= sys.version_info[:2] < (3, 15))
 PYTHON ?= $(shell for python in $(PYTHONS); do \
 	$$python -c '$(IS_FIT)' 2>/dev/null && { echo $$python; break; }; done)
 
@@ -86,8 +86,8 @@ docs: $(STAMP) ## Write anew what the documents show of the code
 
 define CHECK_PYTHON
 	@if [ -z "$(PYTHON)" ] || ! $(PYTHON) -c '$(IS_FIT)'; then \
-		echo "Gary needs Python 3.11 or 3.12; $(if $(PYTHON),$(PYTHON) is neither,none of $(PYTHONS) is one)." >&2; \
-		echo "Debian 12: apt install python3 python3-venv. Elsewhere uv brings one that fits. To install Gary:" >&2; \
+		echo "Gary needs Python 3.11 to 3.14; $(if $(PYTHON),$(PYTHON) is not in that range,none of $(PYTHONS) is in that range)." >&2; \
+		echo "Debian 12 and 13: apt install python3 python3-venv. Elsewhere uv brings one that fits. To install Gary:" >&2; \
 		echo "    uv tool install --python 3.12 ." >&2; \
 		echo "To go on with make:" >&2; \
 		echo '    uv python install 3.12 && make $(MAKECMDGOALS) PYTHON="$$(uv python find --system 3.12)"' >&2; \
@@ -107,15 +107,17 @@ $(STAMP): pyproject.toml docs/extending/grpc/pyproject.toml requirements.lock
 	@$(BIN)/pip install --quiet --no-deps --no-build-isolation --editable . --editable docs/extending/grpc
 	@touch $@
 
-lock: ## Choose versions anew and write requirements.lock, and requirements-agent.lock for the package
-	$(PYTHON) -m venv build/lock
-	build/lock/bin/pip install --quiet pip-tools
-	CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/pip-compile --quiet --upgrade --extra compiled --extra dask --extra dev --extra plots --all-build-deps \
-		--allow-unsafe --generate-hashes --strip-extras --no-emit-index-url --no-emit-find-links \
-		--no-emit-trusted-host --output-file requirements.lock pyproject.toml
+# uv resolves for all Pythons and architectures at once. It keeps the versions that a lock file already has.
+LOCK := build/lock/bin/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
+	--python build/lock/bin/python --custom-compile-command "make lock" pyproject.toml
+
+lock: ## Update requirements.lock and requirements-agent.lock from pyproject.toml; ARGS=--upgrade takes newer versions
+	$(CHECK_PYTHON)
+	$(PYTHON) -m venv --clear build/lock
+	build/lock/bin/pip install --quiet uv==0.13.15
+	$(LOCK) --all-extras --output-file requirements.lock $(ARGS)
 	cp requirements.lock requirements-agent.lock
-	CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/pip-compile --quiet --generate-hashes --strip-extras \
-		--no-emit-index-url --no-emit-find-links --no-emit-trusted-host --output-file requirements-agent.lock pyproject.toml
+	$(LOCK) --output-file requirements-agent.lock
 
 clean: ## Remove what was made here
 	rm -rf $(VENV) build dist *.egg-info docs/extending/grpc/*.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -185,7 +185,9 @@ def test_the_version_is_the_same_everywhere() -> None:
 def test_the_lock_file_names_versions_and_hashes_and_no_hosts() -> None:
     text = (REPOSITORY / "requirements.lock").read_text()
     assert not re.search(r"://|@ |^-|^\s+-(?!-hash)|/(home|root|tmp|opt|usr|var)/", text, re.MULTILINE)
-    pinned = re.findall(r"^([a-z0-9][a-z0-9._-]*)==\S+ \\\n    --hash=sha256:[0-9a-f]{64}", text, re.MULTILINE)
+    pinned = re.findall(
+        r"^([a-z0-9][a-z0-9._-]*)==\S+(?: ; .+)? \\\n    --hash=sha256:[0-9a-f]{64}", text, re.MULTILINE
+    )
     assert set(pinned) == set(re.findall(r"^([a-z0-9][a-z0-9._-]*)", text, re.MULTILINE))
     project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())
     asked = project["project"]["dependencies"] + project["project"]["optional-dependencies"]["dev"]

@@ -46,7 +46,7 @@ def test_make_names_uv_where_no_python_fits(tmp_path: Path, target: str, python:
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.parametrize(("minor", "is_refused"), [(10, True), (11, False), (12, False), (13, True), (14, True)])
+@pytest.mark.parametrize(("minor", "is_refused"), [(10, True), (11, False), (14, False), (15, True)])
 def test_what_pip_builds_with_names_uv_where_python_does_not_fit(minor: int, is_refused: bool) -> None:
     code = f"import sys, setuptools.build_meta; sys.version_info = (3, {minor}, 0)\n"
     code += f"from {PROJECT['build-system']['build-backend']} import build_editable, build_sdist, build_wheel"
