@@ -19,6 +19,7 @@ from gary.content.fetches import FAILURES, Fetches, reason_of
 from gary.content.store import key_of
 from gary.content.visits import Visit
 from gary.content.wire import CHUNK_BYTES, GREETING, PATIENCE_S, SILENCE_S, Line
+from gary.syscalls import memfd_create
 
 TICKET_S = 60.0
 UPLOAD_TICKET_S = 300.0
@@ -192,7 +193,7 @@ def _context(chain: str, key: str) -> tuple[ssl.SSLContext, str]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.num_tickets = 0
-    with os.fdopen(os.memfd_create("key"), "w") as file:  # OpenSSL wants a file, and this one is on no disk.
+    with os.fdopen(memfd_create("key"), "w") as file:  # OpenSSL wants a file, and this one is on no disk.
         file.write(f"{certificate}\n{key}")
         file.flush()
         context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from gary.network.base import NetworkFailed
+from gary.syscalls import memfd_create
 
 PACKAGES: Final = {"ip": "iproute2", "nft": "nftables", "wg": "wireguard-tools", "nsenter": "util-linux"}
 """All that is run, and the Debian packages that have it."""
@@ -23,7 +24,7 @@ def missing(program: str) -> str:
 
 async def run(*command: str, stdin: str = "") -> str:
     """Run a command to its end and give what it printed. Raises ``NetworkFailed`` with what it said."""
-    given = os.memfd_create("stdin")  # no pipe: what is given may be a key, and wg opens its input by name
+    given = memfd_create("stdin")  # no pipe: what is given may be a key, and wg opens its input by name
     try:
         os.write(given, stdin.encode())
         os.lseek(given, 0, os.SEEK_SET)

@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ctypes
-import os
-import sys
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -13,6 +10,7 @@ from typing import Final, TypeVar
 
 from gary.network.base import NetworkFailed
 from gary.network.commands import ip, run
+from gary.syscalls import setns
 
 T = TypeVar("T")
 
@@ -93,8 +91,4 @@ def _set_up() -> None:
 def enter(path: Path) -> None:
     """Have the calling thread, and no other, work in the network namespace at ``path`` from now on."""
     with path.open("rb") as namespace:
-        if sys.version_info >= (3, 12):
-            os.setns(namespace.fileno(), _NEW_NETWORK)
-        elif ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), _NEW_NETWORK):
-            number = ctypes.get_errno()
-            raise OSError(number, os.strerror(number), str(path))
+        setns(namespace.fileno(), _NEW_NETWORK)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import signal
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -17,13 +16,12 @@ from pathlib import Path
 from typing import Final
 
 from gary.runtime.host import ports_in
+from gary.syscalls import pidfd_open, spawn_session
 
 MARKER: Final = "GARY_CONTAINER"
 """The variable that all processes of a container inherit; by it those are found that have left its session."""
 
 _PROC: Final = Path("/proc")
-_RESET_SIGNALS: Final = sorted(signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP})
-"""Python, and whoever started the agent, ignore some; a program expects all of them as they are by default."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,21 +91,8 @@ def age_s(process: Identity) -> float:
 def spawn(argv: Sequence[str], environment: Mapping[str, str], stdout: Path, stderr: Path) -> Identity:
     """Start ``argv`` as the leader of a session of its own; what it writes goes on the files. Raises ``OSError``."""
     append = os.O_WRONLY | os.O_CREAT | os.O_APPEND
-    actions: list[tuple[int, int, str, int, int] | tuple[int, int]] = [
-        (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0),
-        (os.POSIX_SPAWN_OPEN, 1, str(stdout), append, 0o600),
-        (os.POSIX_SPAWN_OPEN, 2, str(stderr), append, 0o600),
-        *((os.POSIX_SPAWN_CLOSE, fd) for fd in _inheritable()),
-    ]
-    pid = os.posix_spawn(
-        argv[0],
-        list(argv),
-        dict(environment),
-        file_actions=actions,
-        setsid=True,
-        setsigmask=(),
-        setsigdef=_RESET_SIGNALS,
-    )
+    opened = {0: (Path(os.devnull), os.O_RDONLY), 1: (stdout, append), 2: (stderr, append)}
+    pid = spawn_session(argv, environment, opened, closed=_inheritable())
     process = identify(pid)
     assert process is not None, "a child stays in /proc until it is reaped"
     # The kernel lets us go on in the midst of its exec, a moment before the new program's environment can be read.
@@ -137,7 +122,7 @@ def _inheritable() -> list[int]:
 async def ended(process: Identity) -> None:
     """Return when it has ended; at once if it has already."""
     try:
-        descriptor = os.pidfd_open(process.pid)
+        descriptor = pidfd_open(process.pid)
     except ProcessLookupError:
         return
     loop = asyncio.get_running_loop()

@@ -1,0 +1,106 @@
+"""Linux calls that some builds of Python lack, made through the C library.
+
+Python offers a call only if the C library on the machine that built it had that call. Portable builds, such as those of
+conda-forge and older ones of uv, are made with very old libraries. These functions use the library of the host on every
+build, so there is one code path to test. They need glibc 2.27 or musl 1.1.20, and raise ``OSError`` as ``os`` does.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+
+_MFD_CLOEXEC: Final = 1
+_SYS_PIDFD_OPEN: Final = 434
+"""The same on amd64 and arm64. glibc has a function for it only since 2.36."""
+_POSIX_SPAWN_SETSIGDEF: Final = 0x04
+_POSIX_SPAWN_SETSIGMASK: Final = 0x08
+_POSIX_SPAWN_SETSID: Final = 0x80
+
+_Opaque: Final = ctypes.c_uint64 * 128
+"""Aligned room for a structure that only the C library reads. The largest, ``posix_spawnattr_t``, has 336 bytes."""
+
+
+def memfd_create(name: str) -> int:
+    """The descriptor of a new file that exists only in memory. Child processes do not inherit it."""
+    return _check_errno(_LIBC.memfd_create(_c_string(name), _MFD_CLOEXEC))
+
+
+def pidfd_open(pid: int) -> int:
+    """A descriptor that becomes readable when the process ends. Raises ``ProcessLookupError`` if there is none."""
+    return _check_errno(_LIBC.syscall(*map(ctypes.c_long, (_SYS_PIDFD_OPEN, pid, 0))))
+
+
+def setns(descriptor: int, kind: int) -> None:
+    """Move the calling thread, and no other, into the namespace that ``descriptor`` refers to."""
+    _check_errno(_LIBC.setns(descriptor, kind))
+
+
+def spawn_session(
+    argv: Sequence[str], environment: Mapping[str, str], opened: Mapping[int, tuple[Path, int]], closed: Iterable[int]
+) -> int:
+    """Start the program at ``argv[0]`` as the leader of a new session, and return its pid.
+
+    All signals are unblocked and have their default action, whatever this process does with them. ``opened`` maps
+    descriptors of the child to a path and the flags of ``os.open``; new files get mode 0600. The descriptors in
+    ``closed`` are closed in the child. Raises ``ValueError`` for a null byte or an invalid variable name.
+    """
+    for name in environment:
+        if not name or "=" in name:
+            raise ValueError(f"invalid environment variable name {name!r}: must not be empty or contain '='")
+    arguments, variables = _c_strings(argv), _c_strings([f"{name}={value}" for name, value in environment.items()])
+    actions, attributes, pid = _Opaque(), _Opaque(), ctypes.c_int()
+    with ExitStack() as stack:
+        _check_result(_LIBC.posix_spawn_file_actions_init(actions))
+        stack.callback(_LIBC.posix_spawn_file_actions_destroy, actions)
+        for descriptor, (path, flags) in opened.items():
+            _check_result(_LIBC.posix_spawn_file_actions_addopen(actions, descriptor, _c_string(path), flags, 0o600))
+        for descriptor in closed:
+            _check_result(_LIBC.posix_spawn_file_actions_addclose(actions, descriptor))
+        _check_result(_LIBC.posix_spawnattr_init(attributes))
+        stack.callback(_LIBC.posix_spawnattr_destroy, attributes)
+        _ask_for_new_session(attributes)
+        _check_result(
+            _LIBC.posix_spawn(ctypes.byref(pid), arguments[0], actions, attributes, arguments, variables), argv[0]
+        )
+    return pid.value
+
+
+def _ask_for_new_session(attributes: ctypes.Array[ctypes.c_uint64]) -> None:
+    signals = _Opaque()
+    _check_errno(_LIBC.sigemptyset(signals))
+    _check_result(_LIBC.posix_spawnattr_setsigmask(attributes, signals))
+    _check_errno(_LIBC.sigfillset(signals))
+    _check_result(_LIBC.posix_spawnattr_setsigdefault(attributes, signals))
+    flags = _POSIX_SPAWN_SETSID | _POSIX_SPAWN_SETSIGMASK | _POSIX_SPAWN_SETSIGDEF
+    _check_result(_LIBC.posix_spawnattr_setflags(attributes, ctypes.c_short(flags)))
+
+
+def _c_string(text: str | Path) -> bytes:
+    encoded = os.fsencode(text)
+    if b"\0" in encoded:  # C would silently end the string there.
+        raise ValueError("embedded null byte")
+    return encoded
+
+
+def _c_strings(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
+    return (ctypes.c_char_p * (len(texts) + 1))(*map(_c_string, texts), None)
+
+
+def _check_errno(result: int) -> int:
+    """For functions that return -1 and set ``errno``."""
+    if result < 0:
+        _check_result(ctypes.get_errno())
+    return result
+
+
+def _check_result(number: int, path: str | None = None) -> None:
+    """For functions that return an error number, or 0."""
+    if number:
+        raise OSError(number, os.strerror(number), path)
