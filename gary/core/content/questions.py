@@ -41,12 +41,13 @@ class Pull(Question[Pin]):
 class Presence:
     """``is_loaded``: the engine has it. ``is_stored``: the store has all of it. Either way others can fetch it here.
 
-    ``stored_bytes``: how far a transfer is.
+    ``stored_bytes``: how far a transfer is. ``engine_id``: what ``docker images`` shows for it here; empty if unknown.
     """
 
     is_loaded: bool = False
     is_stored: bool = False
     stored_bytes: int = 0
+    engine_id: str = ""
 
 
 @dataclass(frozen=True, slots=True)
