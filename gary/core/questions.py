@@ -68,8 +68,8 @@ class TryPort(Question[str]):
 
 @dataclass(frozen=True, slots=True)
 class DiskFacts:
-    """The state directory. ``free_files`` None: its file system has no limit of them. ``exposed``: the directory and then
-    its entries, if other users may use them. ``failure``: why it cannot be looked at.
+    """The state directory. ``free_files`` None: its file system has no limit of them. ``exposed``: the directory and
+    then its entries, if other users may use them. ``failure``: why it cannot be looked at.
     """
 
     path: str
