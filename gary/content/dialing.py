@@ -34,15 +34,26 @@ def dial(url: str) -> Iterator[socket.socket]:
         raise ValueError("its address has to begin with unix://, tcp:// or ssh://")
 
 
-def _over_tcp(address: SplitResult) -> socket.socket:
+def tls_context(url: str) -> ssl.SSLContext | None:
+    """How to verify the engine at ``url``; None if it is not reached over TLS. Raises ``OSError``."""
+    scheme = urlsplit(url).scheme
     is_verified = os.environ.get("DOCKER_TLS_VERIFY") == "1"
-    if not is_verified and address.scheme != "https":
-        return socket.create_connection((address.hostname, address.port or 2375), CONNECT_S_MAX)
+    if scheme != "https" and not (is_verified and scheme in ("tcp", "http")):
+        return None
     context = ssl.create_default_context()
+    # Python 3.13 turns this on. It rejects a CA without the keyUsage extension, which Docker's own client accepts.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if is_verified:
         directory = Path(os.environ.get("DOCKER_CERT_PATH") or Path.home() / ".docker")
         context.load_verify_locations(directory / "ca.pem")
         context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
+    return context
+
+
+def _over_tcp(address: SplitResult) -> socket.socket:
+    context = tls_context(address.geturl())
+    if context is None:
+        return socket.create_connection((address.hostname, address.port or 2375), CONNECT_S_MAX)
     with socket.create_connection((address.hostname, address.port or 2376), CONNECT_S_MAX) as plain:
         return context.wrap_socket(plain, server_hostname=address.hostname)
 
