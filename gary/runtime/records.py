@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from gary.filesystem import exists
 from gary.runtime.base import Health, Labels, StartRequest
 from gary.runtime.linux import Identity
 from gary.spec import Service, Spec, SpecError, from_json, from_stored_json, to_json
@@ -133,7 +134,7 @@ def ids(directory: Path) -> list[str]:
 
 
 def _directories(directory: Path) -> list[str]:
-    if not directory.exists():
+    if not exists(directory):
         return []
     with os.scandir(directory) as entries:
         return sorted(entry.name for entry in entries if entry.is_dir(follow_symlinks=False))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -116,8 +117,12 @@ def test_secrets_are_not_shown_where_requests_and_answers_are(root: Founded, key
 
 def children() -> set[int]:
     """The child processes of this one that have not ended, or of whose end it has not heard."""
-    threads = Path("/proc/self/task").iterdir()
-    return {int(child) for thread in threads for child in (thread / "children").read_text().split()}
+    found: set[int] = set()
+    for thread in Path("/proc/self/task").iterdir():
+        # Without os.pidfd_open, asyncio waits for each child in a thread that ends with it.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            found.update(map(int, (thread / "children").read_text().split()))
+    return found
 
 
 async def test_the_child_answers_many_at_once_says_what_it_cannot_do_and_comes_back_after_its_death() -> None:
