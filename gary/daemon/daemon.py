@@ -241,6 +241,7 @@ class Daemon:
         await self._transport.close()
         await self._notary.close()
         await self._content.close()
+        await self._files.close()
         if self._network is not None:
             await self._network.close()
         for runtime in self._runtimes.values():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 from collections.abc import Mapping
 from functools import cached_property
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
-from gary.core.content.questions import KeepFiles, LayDown
+from gary.core.content.questions import CountUnpacked, GuardFiles, KeepFiles, LayDown
 from gary.core.paths import Search
 from gary.core.policy import Policy
 from gary.core.questions import Unanswered
@@ -19,15 +20,18 @@ from gary.files.errors import LayingFailed
 from gary.files.places import Places
 from gary.runtime.base import NO_FILES, ContainerRuntime, PathRuntime
 from gary.runtime.errors import RuntimeFailure
-from gary.spec import Mount
+from gary.spec import Mount, Service
 
 if TYPE_CHECKING:
+    from gary.daemon.file_modes import ModeWatch
     from gary.files.host import HostFiles
 
-FilesQuestion = LayDown | KeepFiles | Search
+FilesQuestion = LayDown | CountUnpacked | GuardFiles | KeepFiles | Search
 
 LAYINGS_MAX = 3
 """At one time. The loop's other threads stay free."""
+
+_log = logging.getLogger(__name__)
 
 
 class Files:
@@ -42,6 +46,13 @@ class Files:
         self._threads = asyncio.Semaphore(LAYINGS_MAX)
         self._searching = asyncio.Lock()
         self._sees_files: dict[str, bool] = {}
+        self._guarded: dict[tuple[str, str], Service] = {}
+        """By deployment and fingerprint, those whose files are to keep their modes."""
+        self._watch: ModeWatch | None = None
+
+    async def close(self) -> None:
+        if self._watch is not None:
+            await self._watch.close()
 
     async def answer(self, question: FilesQuestion) -> object:
         """What ``Agent.answered`` is to be told."""
@@ -49,6 +60,11 @@ class Files:
             match question:
                 case LayDown():
                     return await self._lay_down(question)
+                case CountUnpacked(deployment):
+                    return self._host.unpacked(deployment)
+                case GuardFiles(deployment, fingerprint, service):
+                    self._guard(deployment, fingerprint, service)
+                    await self._restore(deployment, fingerprint, service)
                 case Search():
                     return await self._search(question)
                 case KeepFiles(needed):
@@ -80,7 +96,28 @@ class Files:
                 return tuple(ordinary(service, mount, question.seedable) for mount in service.mounts)
             if self._policy.declines:
                 await asyncio.to_thread(check_links, self._policy, service)
-            return await asyncio.to_thread(self._host.lay_down, deployment, fingerprint, service, question.seedable)
+            mounts = await asyncio.to_thread(self._host.lay_down, deployment, fingerprint, service, question.seedable)
+            self._guard(deployment, fingerprint, service)
+            return mounts
+
+    def _guard(self, deployment: str, fingerprint: str, service: Service) -> None:
+        from gary.daemon.file_modes import ModeWatch
+
+        if directories := self._host.directories(deployment):
+            self._guarded[deployment, fingerprint] = service
+            self._watch = self._watch or ModeWatch(self._restore_all)
+            self._watch.add(directories)
+
+    async def _restore(self, deployment: str, fingerprint: str, service: Service) -> None:
+        async with self._turns.setdefault(deployment, asyncio.Lock()), self._threads:
+            await asyncio.to_thread(self._host.restore, deployment, fingerprint, service)
+
+    async def _restore_all(self) -> None:
+        for (deployment, fingerprint), service in list(self._guarded.items()):
+            try:
+                await self._restore(deployment, fingerprint, service)
+            except (LayingFailed, OSError) as error:
+                _log.warning("%s: %s", service.name, error)
 
     async def _search(self, question: Search) -> object:
         from gary.files.search import search
@@ -117,5 +154,7 @@ class Files:
         for deployment in deployments:
             async with self._turns.setdefault(deployment, asyncio.Lock()), self._threads:
                 if (needed := self._needed.get(deployment, frozenset())) is not None:
-                    mounted = {labels.fingerprint for labels in present if labels.deployment == deployment}
-                    await asyncio.to_thread(self._host.keep, deployment, needed | mounted)
+                    kept = needed | {labels.fingerprint for labels in present if labels.deployment == deployment}
+                    for key in [key for key in self._guarded if key[0] == deployment and key[1] not in kept]:
+                        del self._guarded[key]
+                    await asyncio.to_thread(self._host.keep, deployment, kept)

@@ -11,19 +11,25 @@ import os
 import shutil
 import stat
 import tarfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
 from gary.files.errors import LayingFailed
+from gary.files.linux import syncfs
 
 PIECE_BYTES = 2**16
 DIRECTORIES_BYTES_MAX = 2**25
 """Of memory, for the directories of one archive. Each takes its name and ``_DIRECTORY_BYTES``."""
 _DIRECTORY_BYTES = 200
+FLUSHED_SINGLY_MAX = 64
+"""A tree with more entries is made durable by one flush of its file system. That also waits for what others have
+written there, so it is slower for a few files and much faster for many."""
 _ROOT = "."
+
+Archive = io.FileIO | io.BytesIO
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +65,8 @@ def appearing(path: Path, *, replaces: bool = False) -> Iterator[Path]:
             made.rename(path)  # It fails if a directory with anything in it has come meanwhile.
         else:
             os.link(made, path)
-        _flush(path.parent)
+        with _opened(path.parent) as parent:
+            os.fsync(parent)
     finally:
         os.close(descriptor)
         remove(staging)
@@ -79,50 +86,127 @@ def remove(path: Path) -> None:
     shutil.rmtree(path)
 
 
-def write(source: IO[bytes], path: Path, rights: Rights, *, is_written: bool = False) -> None:
-    """Make the file ``path``. ``is_written``: a container will write to it."""
-    with path.open("xb") as file:
+def write(source: IO[bytes], path: Path, rights: Rights) -> None:
+    """Make the file ``path``, durably."""
+    _write(source, str(path), rights, is_written=False, flushes=True)
+
+
+def _write(source: IO[bytes], path: str, rights: Rights, *, is_written: bool, flushes: bool) -> None:
+    with io.FileIO(path, "x") as raw, io.BufferedWriter(raw) as file:
         shutil.copyfileobj(source, file, PIECE_BYTES)
         file.flush()
         grant(path, rights, is_written=is_written)
-        os.fsync(file.fileno())
+        if flushes:
+            os.fsync(file.fileno())
 
 
-def grant(path: Path, rights: Rights, *, is_written: bool) -> None:
-    """An agent that may not set an owner does without, where nobody in a container loses anything by that."""
-    mode = rights.mode
+def grant(path: Path | str, rights: Rights, *, is_written: bool) -> bool:
+    """Give ``path`` these rights, and return whether that changed it. ``is_written``: a container will write to it.
+
+    An agent that may not set an owner does without, where nobody in a container loses anything by that.
+    """
+    mode, own, is_given = rights.mode, os.lstat(path), False
+    is_link = stat.S_ISLNK(own.st_mode)
     try:
-        os.lchown(path, rights.uid, rights.gid)
+        if (own.st_uid, own.st_gid) != (rights.uid, rights.gid):
+            os.lchown(path, rights.uid, rights.gid)
+            is_given = True
     except OSError as error:
-        own, not_for_all = path.lstat(), ~mode & (0o7 if is_written else 0o5)
+        not_for_all = ~mode & (0o7 if is_written else 0o5)
         owner_loses = rights.uid not in (0, own.st_uid) and mode >> 6 & not_for_all
         group_loses = rights.gid not in (0, own.st_gid) and mode >> 3 & not_for_all
-        if (owner_loses or group_loses) and not path.is_symlink():
+        if (owner_loses or group_loses) and not is_link:
             raise LayingFailed(
                 f"the agent may not give a file to {rights.uid}:{rights.gid} ({error.strerror}); run it as root"
             ) from error
         mode &= ~(stat.S_ISUID | stat.S_ISGID)
-    if not path.is_symlink():
-        path.chmod(mode)
+    # A new owner clears the set-user-ID bit.
+    if is_link or (stat.S_IMODE(own.st_mode) == mode and not is_given):
+        return is_given
+    os.chmod(path, mode)  # noqa: PTH101 - a Path for each entry would take longer than the call
+    return True
 
 
-def unpack(source: io.FileIO | io.BytesIO, path: Path, *, is_written: bool) -> None:
-    """Make ``path`` what the archive holds; see ``Mount.payload``. It closes ``source``."""
+def unpack(
+    source: Archive, path: Path, *, is_written: bool, progress: Callable[[int], None] = lambda offset: None
+) -> None:
+    """Make ``path`` what the archive holds, durably; see ``Mount.payload``. It closes ``source``.
+
+    ``progress`` is told how many bytes of the archive are done.
+    """
+    directories: dict[str, Rights] = {}
+    count = 0
+    with _reading(source) as archive, _opened(path.parent) as parent:
+        for count, entry in enumerate(_entries(archive), 1):
+            progress(entry.offset)
+            target = _target(path, entry)
+            if entry.isdir():
+                os.mkdir(target, 0o700)  # noqa: PTH102 - see grant
+                directories[target] = _rights(entry)  # It gets them last, since they may forbid writing.
+            elif entry.issym():
+                Path(target).symlink_to(entry.linkname)
+                grant(target, _rights(entry), is_written=is_written)
+            else:
+                content = archive.extractfile(entry)
+                assert content is not None
+                _write(content, target, _rights(entry), is_written=is_written, flushes=count <= FLUSHED_SINGLY_MAX)
+        if not count:
+            raise tarfile.ReadError("it is empty")
+        for target, rights in reversed(directories.items()):
+            with _opened(target) as directory:
+                grant(target, rights, is_written=is_written)
+                if count <= FLUSHED_SINGLY_MAX:
+                    os.fsync(directory)
+        if count > FLUSHED_SINGLY_MAX:
+            syncfs(parent)
+
+
+def restore_rights(source: Archive, path: Path) -> bool:
+    """Give what ``unpack`` has made at ``path`` its modes and owners again, in place. Returns whether any differed.
+
+    What has been removed or replaced by another kind of entry is passed over, with all below it. It closes ``source``.
+    """
+    has_changed, foreign = False, set[str]()
+    with _reading(source) as archive:
+        for entry in _entries(archive):
+            target = _target(path, entry)
+            if target.rpartition("/")[0] not in foreign and _is_like(target, entry):
+                has_changed |= grant(target, _rights(entry), is_written=False)
+            elif entry.isdir():
+                foreign.add(target)
+    return has_changed
+
+
+def _is_like(path: str, entry: tarfile.TarInfo) -> bool:
+    try:
+        kind = stat.S_IFMT(os.lstat(path).st_mode)
+    except FileNotFoundError:
+        return False
+    return kind == (stat.S_IFDIR if entry.isdir() else stat.S_IFLNK if entry.issym() else stat.S_IFREG)
+
+
+def _target(root: Path, entry: tarfile.TarInfo) -> str:
+    return str(root) if entry.name == _ROOT else f"{root}/{entry.name}"
+
+
+def _rights(entry: tarfile.TarInfo) -> Rights:
+    # Only root may move a directory that is not writable.
+    is_moved = entry.name == _ROOT and entry.isdir() and os.geteuid() != 0
+    return Rights(entry.uid, entry.gid, stat.S_IMODE(entry.mode) | (stat.S_IWUSR if is_moved else 0))
+
+
+@contextmanager
+def _reading(source: Archive) -> Iterator[tarfile.TarFile]:
     try:
         with _InPieces(source) as pieces, tarfile.open(fileobj=pieces, mode="r:") as archive:
-            directories = _make_entries(archive, path, is_written=is_written)
-        for name, rights in reversed(directories.items()):
-            _flush(path / name)
-            grant(path / name, rights, is_written=is_written)
+            yield archive
     except (tarfile.TarError, ValueError, OverflowError, RecursionError) as error:
         raise LayingFailed(f"its archive is not valid: {error}; deploy it again") from error
-    if directories and os.geteuid() != 0:
-        path.chmod(path.stat().st_mode | stat.S_IWUSR)  # Only root may move a directory without.
 
 
-def _make_entries(archive: tarfile.TarFile, root: Path, *, is_written: bool) -> dict[str, Rights]:
-    """Returns the directories, parents first. They get their rights last, which may forbid writing."""
-    directories: dict[str, Rights] = {}
+def _entries(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
+    """Its files, directories and symbolic links. Each lies in a directory that came before it."""
+    directories: set[str] = set()
     remembered_bytes = 0
     while (entry := archive.next()) is not None:
         archive.members.clear()  # type: ignore[attr-defined]  # It would remember every entry.
@@ -132,28 +216,20 @@ def _make_entries(archive: tarfile.TarFile, root: Path, *, is_written: bool) -> 
             raise tarfile.ReadError(f"{entry.name[:80]!r} is in none of its directories")
         if archive.pax_headers or entry.issparse() or entry.size < 0:
             raise tarfile.ReadError("it has headers that Gary does not write")
-        path, rights = root / entry.name, Rights(entry.uid, entry.gid, stat.S_IMODE(entry.mode))
         if entry.isdir():
             remembered_bytes += len(entry.name) + _DIRECTORY_BYTES
             if remembered_bytes > DIRECTORIES_BYTES_MAX:
                 raise LayingFailed("it has too many directories; put them into the image")
-            path.mkdir(0o700)
-            directories[entry.name] = rights
-        elif entry.issym():
-            path.symlink_to(entry.linkname)
-            grant(path, rights, is_written=is_written)
-        elif entry.isfile() and (content := archive.extractfile(entry)) is not None:
-            write(content, path, rights, is_written=is_written)
-        else:
+            directories.add(entry.name)
+        elif not entry.issym() and not entry.isfile():
             raise tarfile.ReadError(f"{entry.name[:80]!r} is no file, directory or symbolic link")
-    if not root.exists():
-        raise tarfile.ReadError("it is empty")
-    return directories
+        yield entry
 
 
-def _flush(directory: Path) -> None:
+@contextmanager
+def _opened(directory: Path | str) -> Iterator[int]:
     descriptor = os.open(directory, os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        yield descriptor
     finally:
         os.close(descriptor)

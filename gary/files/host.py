@@ -16,11 +16,12 @@ import threading
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from gary.content.errors import TransferFailed
 from gary.content.store import SHA256, Store
-from gary.files.archives import Rights, appearing, grant, remove, unpack, write
+from gary.files.archives import Archive, Rights, appearing, grant, remove, restore_rights, unpack, write
 from gary.files.errors import LayingFailed
 from gary.files.imprints import imprint
 from gary.files.places import Places
@@ -41,6 +42,9 @@ class HostFiles:
         self._free_bytes = free_bytes
         self._turns = [threading.Lock() for _ in range(_TURNS)]
         """By the hash of a written path, which two deployments may have in common."""
+        self._verified: dict[Path, int] = {}
+        """The trees whose rights were right, with the ctime of their top then. A recursive chmod or chown moves it."""
+        self._unpacked: dict[tuple[str, str], int] = {}
 
     def lay_down(
         self, deployment: str, fingerprint: str, service: Service, seedable: Collection[str]
@@ -64,6 +68,27 @@ class HostFiles:
                         self._provide(deployment, service, mount, may_seed=mount.source in seedable)
         return (*(laid[mount] for mount in service.mounts), *(laid[file] for file in service.files))
 
+    def unpacked(self, deployment: str) -> dict[str, int]:
+        """The answer to ``CountUnpacked``. Unlike the other methods it may be called at any time."""
+        return {digest: count for (id, digest), count in self._unpacked.copy().items() if id == deployment}
+
+    def restore(self, deployment: str, fingerprint: str, service: Service) -> None:
+        """Give what was laid down for ``service`` its modes and owners again, in place. Raises ``LayingFailed``."""
+        for directory in self.directories(deployment):
+            for number, file in enumerate(service.files):
+                with _about(f"the {file.kind} {file.name}", "restore the mode of"):
+                    if (path := directory / f"{fingerprint}.{number}").exists():
+                        grant(path, Rights(file.uid, file.gid, file.mode), is_written=False)
+            for mount in service.mounts:
+                with _about(mount.beside, "restore the modes of"):
+                    if mount.read_only and mount.payload and (path := _tree_in(directory, mount.payload)).exists():
+                        self._restore_tree(deployment, mount.payload, path)
+
+    def directories(self, deployment: str) -> list[Path]:
+        """Those that hold something of ``deployment``."""
+        name = self._store.directory(deployment).name
+        return [root / name for root in self._places.in_use() if (root / name).is_dir()]
+
     def deployments(self) -> list[str]:
         return sorted({path.name for root in self._places.in_use() for path in root.iterdir() if path.is_dir()})
 
@@ -73,6 +98,7 @@ class HostFiles:
             kept = {*fingerprints, *(name for one in fingerprints for name in _used(directory / f"{one}{_USES}"))}
             for path in sorted(directory.glob("*")):
                 if path.name.partition(".")[0] not in kept:
+                    self._verified.pop(path, None)
                     # Half a tree must not be left under the name of the whole.
                     remove(path if path.name.startswith(".") else path.rename(directory / f".{path.name}"))
             if not any(directory.glob("*")):
@@ -83,21 +109,33 @@ class HostFiles:
             raise LayingFailed("the spec has no value for it; deploy it with `gary deploy`")
         root = self._places.make_memory() if file.kind is FileKind.SECRET else self._places.disk
         path = self._directory(root, deployment) / name
-        if not _has(path, file.payload):
+        rights = Rights(file.uid, file.gid, file.mode)
+        if _has(path, file.payload):
+            grant(path, rights, is_written=False)
+        else:
             with self._opened(deployment, file.payload) as source, appearing(path, replaces=True) as made:
-                write(source, made, Rights(file.uid, file.gid, file.mode))
+                write(source, made, rights)
         return path
 
     def _lay_tree(self, deployment: str, fingerprint: str, payload: Payload) -> Path:
         directory = self._directory(self._places.disk, deployment)
-        path, uses = directory / payload.digest.removeprefix(SHA256), directory / f"{fingerprint}{_USES}"
+        path, uses = _tree_in(directory, payload), directory / f"{fingerprint}{_USES}"
         if path.name not in _used(uses):
             with uses.open("a") as file:
                 print("", path.name, file=file, flush=True)
                 os.fsync(file.fileno())
-        if not path.exists():
+        if path.exists():
+            self._restore_tree(deployment, payload, path)
+        else:
             self._unpack(deployment, payload, path, is_written=False)
+            self._verified[path] = path.lstat().st_ctime_ns
         return path
+
+    def _restore_tree(self, deployment: str, payload: Payload, path: Path) -> None:
+        """A tree counts as right only after a pass without changes: a chmod may be on its way through it."""
+        changed_at = path.lstat().st_ctime_ns
+        if self._verified.get(path) != changed_at and not restore_rights(self._opened(deployment, payload), path):
+            self._verified[path] = changed_at
 
     def _provide(self, deployment: str, service: Service, mount: Mount, *, may_seed: bool) -> None:
         """See to a path that the service writes."""
@@ -155,10 +193,14 @@ class HostFiles:
     def _unpack(self, deployment: str, payload: Payload, path: Path, *, is_written: bool) -> None:
         if payload.data is None and shutil.disk_usage(path.parent).free < payload.size_bytes + self._free_bytes:
             raise LayingFailed(f"the disk of {path.parent} is full; make room, or lower the setting disk_free_mb")
-        with self._opened(deployment, payload) as source, appearing(path) as made:
-            unpack(source, made, is_written=is_written)
+        key = deployment, payload.digest
+        try:
+            with self._opened(deployment, payload) as source, appearing(path) as made:
+                unpack(source, made, is_written=is_written, progress=partial(self._unpacked.__setitem__, key))
+        finally:
+            self._unpacked.pop(key, None)
 
-    def _opened(self, deployment: str, payload: Payload) -> io.FileIO | io.BytesIO:
+    def _opened(self, deployment: str, payload: Payload) -> Archive:
         if payload.data is not None:
             return io.BytesIO(payload.data)
         if self._store.discard_if_damaged(deployment, payload.digest):
@@ -181,14 +223,18 @@ def ordinary(service: Service, mount: Mount, seedable: Collection[str]) -> Mount
 
 
 @contextmanager
-def _about(subject: str) -> Iterator[None]:
+def _about(subject: str, verb: str = "lay down") -> Iterator[None]:
     try:
         yield
     except (LayingFailed, TransferFailed) as error:
-        raise LayingFailed(f"cannot lay down {subject}: {error}") from error
+        raise LayingFailed(f"cannot {verb} {subject}: {error}") from error
     except OSError as error:  # Without its path, which may be a digest.
         cure = "; run the agent as root, or make the path by hand" if error.errno == errno.EACCES else ""
-        raise LayingFailed(f"cannot lay down {subject}: {error.strerror}{cure}") from error
+        raise LayingFailed(f"cannot {verb} {subject}: {error.strerror}{cure}") from error
+
+
+def _tree_in(directory: Path, payload: Payload) -> Path:
+    return directory / payload.digest.removeprefix(SHA256)
 
 
 def _used(uses: Path) -> list[str]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -13,14 +14,17 @@ from gary.files.imprints import SIZE_BYTES_MAX, imprint
 
 LISTED_MAX = 100_000
 """So many entries of each directory on the way are looked at."""
+COMPARING_S = 5.0
+"""After this long, trees are reported without their contents. The node that asks waits only twice as long."""
 
 
 def search(question: Search) -> tuple[str, ...]:
     """The answer. It blocks, and raises ``OSError`` if a disk fails."""
-    return tuple(_imprint(question, sought) for sought in question.sought)
+    deadline = time.monotonic() + COMPARING_S
+    return tuple(_imprint(question, sought, deadline) for sought in question.sought)
 
 
-def _imprint(question: Search, sought: Sought) -> str:
+def _imprint(question: Search, sought: Sought, deadline: float) -> str:
     path = "/"
     for step in sought.trail:
         if not (path := _entry(path, question.salt, step)):
@@ -30,7 +34,7 @@ def _imprint(question: Search, sought: Sought) -> str:
         HostUse(paths=(os.path.realpath(path),))
     ):
         return ""
-    return imprint(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX))
+    return imprint(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX), deadline)
 
 
 def _entry(directory: str, salt: str, step: str) -> str:

@@ -13,8 +13,10 @@ from typing import Any, Final, TypeVar
 from gary.content.base import Blob, Content, Image, Source, Ticket
 from gary.core.content.questions import (
     AskRegistry,
+    CountUnpacked,
     Fetch,
     Find,
+    GuardFiles,
     IssueTicket,
     Keep,
     KeepFiles,
@@ -74,6 +76,8 @@ class Couriers:
             Fetch: self._fetch,
             Keep: self._keep,
             LayDown: self._lay_down,
+            CountUnpacked: self._count_unpacked,
+            GuardFiles: self._guard_files,
             KeepFiles: self._keep_files,
             Search: self._search,
         }
@@ -216,6 +220,15 @@ class Couriers:
         yield ANSWER_S
         self._counters["files_laid"] += 1
         return host.files.lay_down(question, host.holdings, has_room=host.storage.failing is None)
+
+    def _count_unpacked(self, host: Host, question: CountUnpacked) -> Steps[dict[str, int]]:
+        """Virtual archives are unpacked in one step."""
+        yield ANSWER_S
+        return {}
+
+    def _guard_files(self, host: Host, question: GuardFiles) -> Steps[None]:
+        """Virtual files have no modes."""
+        yield ANSWER_S
 
     def _keep_files(self, host: Host, question: KeepFiles) -> Steps[None]:
         yield ANSWER_S

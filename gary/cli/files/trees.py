@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import posixpath
 import stat
@@ -46,14 +47,15 @@ class Tree:
 
 def survey(root: Path, size_bytes_max: int, without: Container[str] = ()) -> Tree:
     """Reads no file. Of links only ``root`` is followed. ``without``: absolute paths. Raises ``CannotGo``."""
-    tree, paths = Tree(root), [root]
-    while paths:
-        path = paths.pop()
-        name = str(path.relative_to(root))
+    tree, pending = Tree(root), [(str(root), ".")]
+    while pending:
+        path, name = pending.pop()
         try:
             entry = _entry(path, name)
             if entry is not None and entry.isdir():
-                paths += (one for one in path.iterdir() if str(one) not in without)
+                prefix = "" if name == "." else f"{name}/"
+                with os.scandir(path) as listing:
+                    pending += ((one.path, prefix + one.name) for one in listing if one.path not in without)
         except OSError as error:
             raise _unreadable(name, error) from error
         if entry is None:
@@ -81,7 +83,7 @@ def packed(tree: Tree, mount_points: Mapping[str, bool]) -> Iterator[bytes]:
                     entries[name].type, entries[name].mode = tarfile.DIRTYPE, 0o755
             if not entries[name].isdir():
                 break
-    for name in sorted(entries, key=lambda one: PurePosixPath(one).parts):
+    for name in sorted(entries, key=lambda one: [] if one == "." else one.split("/")):
         yield entries[name].tobuf(tarfile.PAX_FORMAT, "utf-8")
         if size_bytes := entries[name].size:
             yield from _contents(tree.root, name, size_bytes)
@@ -89,14 +91,14 @@ def packed(tree: Tree, mount_points: Mapping[str, bool]) -> Iterator[bytes]:
     yield bytes(2 * tarfile.BLOCKSIZE)
 
 
-def _entry(path: Path, name: str) -> tarfile.TarInfo | None:
-    found, entry = path.stat(follow_symlinks=name == "."), tarfile.TarInfo(name)
+def _entry(path: str, name: str) -> tarfile.TarInfo | None:
+    found, entry = (os.stat if name == "." else os.lstat)(path), tarfile.TarInfo(name)
     if stat.S_IFMT(found.st_mode) not in _TYPES:
         return None
     entry.type = _TYPES[stat.S_IFMT(found.st_mode)]
     entry.mode, entry.uid, entry.gid = stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid
     entry.size = found.st_size if entry.isreg() else 0
-    entry.linkname = str(path.readlink()) if entry.issym() else ""
+    entry.linkname = str(Path(path).readlink()) if entry.issym() else ""
     return entry
 
 
@@ -104,7 +106,7 @@ def _contents(root: Path, name: str, left_bytes: int) -> Iterator[bytes]:
     # What has become a link or a fifo since the survey is neither followed nor waited for.
     flags = os.O_RDONLY | os.O_NONBLOCK | (0 if name == "." else os.O_NOFOLLOW)
     try:
-        with os.fdopen(os.open(root / name, flags), "rb") as file:
+        with io.FileIO(os.open(root if name == "." else f"{root}/{name}", flags)) as file:
             while chunk := file.read(min(left_bytes, _CHUNK_BYTES)):
                 left_bytes -= len(chunk)
                 yield chunk

@@ -10,6 +10,8 @@ from gary.core.advertisements import CPU_STEP, MEMORY_STEP_BYTES, Profile
 from gary.core.commands.names import listed
 from gary.core.deployments.placement import Room, objection, refusal, requirement, suits, unmet_constraint
 from gary.spec import Mode, Partition, Service, Spec
+from gary.spec.data import FILE, TREE, is_seeded
+from gary.spec.files import written
 
 
 def room_at_best(profile: Profile, kept: Iterable[Service]) -> Room:
@@ -88,7 +90,7 @@ def immovable(spec: Spec, rooms: Sequence[Room]) -> list[str]:
 def _tie(service: Service, rooms: Sequence[Room]) -> str:
     """What binds the service to its host; empty if nothing does."""
     if specs.has_home(service):
-        return f"its data are there ({listed(specs.sources(service))})"
+        return _data_tie(service)
     if service.partition is Partition.HOLD:
         return "the file says partition: hold"
     fitting = [room.name for room in rooms if unmet_constraint(service.constraints, room) is None]
@@ -96,6 +98,24 @@ def _tie(service: Service, rooms: Sequence[Room]) -> str:
         return f"only {fitting[0]} satisfies its constraints"
     taking = [room.name for room in rooms if suits(service, room, is_kept=False)]
     return f"all but {taking[0]} decline it" if len(taking) == 1 < len(fitting) else ""
+
+
+def _data_tie(service: Service) -> str:
+    """Many Compose files mount their configuration without ``:ro``. Gary has to take that for data."""
+    sources = specs.sources(service)
+    uploaded = {one.source: one for one in service.mounts if is_seeded(service, one)}
+    files, trees = (
+        [written(one.beside) for _, one in sorted(uploaded.items()) if one.imprint.startswith(kind)]
+        for kind in (FILE, TREE)
+    )
+    data = [one for one in sources if one not in uploaded or not uploaded[one].imprint.startswith(FILE)]
+    causes = [f"its data are there ({listed(data)})"] if data else []
+    causes += [f"it may write to {listed(files)}"] if files else []
+    if not files and not trees:
+        return causes[0]
+    # Without a path that it writes, a service heals by default.
+    gain = "it can move" if len(files + trees) == len(sources) else "each deploy brings your version"
+    return f"{' and '.join(causes)}; if it only reads {listed(files + trees)}, add ':ro', and {gain}"
 
 
 def _replicated(spec: Spec) -> list[Service]:

@@ -242,7 +242,10 @@ def _tell_of_fresh(state: State, mount: Mount, found: Found, hosts: Hosts, plan:
         message = (
             f"{path} is too large to go along or cannot be read, and {listed(lacking)} may run on a host without it"
         )
-        hint = f"copy it to {mount.source} on each host that is to run that; GARY_FILES_MAX raises the limit"
+        hint = (
+            "if it is larger than GARY_FILES_MAX (default: 1g), raise that; otherwise deploy as a user who may read "
+            f"all of it; or copy it to {mount.source} on each host that may run the service"
+        )
         raise CommandError(ErrorCode.REFUSED, message, hint)
     if having:
         otherwise = f"; any other host begins with your copy ({_size(mount)})" if mount.payload else ""
@@ -254,13 +257,15 @@ def _tell_of_fresh(state: State, mount: Mount, found: Found, hosts: Hosts, plan:
     writing = {home.node for home in state.homes if mount.source in home.sources}
     winners = [node for node in own if node in users and node not in writing]
     if winners and mount.imprint.startswith((FILE, TREE)):
+        differs = "may differ" if any(imprints[node] == UNKNOWN for node in winners) else "differs"
         plan.warnings.append(
-            f"{path} on {hosts.named(winners)} differs from yours, and is what the service gets; "
+            f"{path} on {hosts.named(winners)} {differs} from yours, and is what the service gets; "
             f"if it is outdated, copy yours to {mount.source} there, or add ':ro' if the service only reads it"
         )
     if passed_over := [node for node in own if node not in users]:
+        has = "may have" if any(imprints[node] == UNKNOWN for node in passed_over) else "has"
         plan.warnings.append(
-            f"{path} has other contents on {hosts.named(passed_over)}, where no slot is sent for them; "
+            f"{path} {has} other contents on {hosts.named(passed_over)}, where no slot is sent for them; "
             "a constraint, or 'gary release SLOT --to HOST', does that"
         )
 

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from gary.core.content.node import SuppliedNode
-from gary.core.content.questions import KeepFiles, LayDown
+from gary.core.content.questions import CountUnpacked, GuardFiles, KeepFiles, LayDown
 from gary.core.deployments.seeds import enclosing, seedable, with_versions
-from gary.identity import DeploymentId, service_of
+from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, RuntimeName, Service
 from gary.spec.data import is_seeded
+from gary.spec.files import written
 
 RETRY_S = 30.0
+PROGRESS_STEP_PERCENT = 10
+"""Each step is a line in the output of ``gary deploy``."""
 
 _Needed = dict[DeploymentId, frozenset[str]]
 
@@ -31,6 +34,28 @@ class Laying:
         self._trouble = ""
         self._launched: dict[DeploymentId, set[str]] = {}
         """The fingerprints that an engine may be starting, whatever has become of their promises."""
+        self._guarded: dict[DeploymentId, set[str]] = {}
+        """The fingerprints whose files the driver has been told about since this agent started."""
+        self._under_way: dict[tuple[DeploymentId, Slot], Service] = {}
+        self._unpacked: dict[DeploymentId, Mapping[str, int]] = {}
+
+    def progress(self, id: DeploymentId) -> dict[Slot, str]:
+        """How far the slots are whose files are being unpacked. It asks the driver, for the next call."""
+        services = {slot: service for (of, slot), service in self._under_way.items() if of == id}
+
+        def counted(unpacked: Mapping[str, int]) -> None:
+            if any(of == id for of, _ in self._under_way):
+                self._unpacked[id] = unpacked
+
+        if services:
+            self._node.questions.ask(CountUnpacked(id), counted)
+        unpacked = self._unpacked.get(id, {})
+        return {
+            slot: f"unpacking {written(mount.beside)}: {_percent(unpacked[payload.digest], payload.size_bytes)} %"
+            for slot, service in services.items()
+            for mount in service.mounts
+            if (payload := mount.payload) and payload.digest in unpacked
+        }
 
     def launch(self, runtime: str, request: StartRequest, *, only_creates: bool) -> None:
         """See ``ContentSupply``."""
@@ -42,7 +67,12 @@ class Laying:
         deployment = here.deployments[labels.deployment]
         outer = enclosing(deployment.state, here.node, labels.slot, service)
 
+        def over() -> None:
+            self._under_way.pop((labels.deployment, labels.slot), None)
+            self._unpacked.pop(labels.deployment, None)
+
         def ended(reason: str) -> None:
+            over()
             if here.deployments.get(labels.deployment) is not deployment:
                 return
             if only_creates:
@@ -51,6 +81,7 @@ class Laying:
                 deployment.operated(labels.slot, None, reason, here.clock.now)
 
         def laid(mounts: tuple[Mount, ...]) -> None:
+            over()
             is_kept = any(promise.slot == labels.slot for promise in deployment.state.promises_of(here.node))
             if is_kept and labels.fingerprint in self._promised(labels.deployment):
                 operate(runtime, replace(request, service=replace(service, mounts=mounts[len(outer) :], files=())))
@@ -65,19 +96,42 @@ class Laying:
         else:
             asked = with_versions(deployment.state, service)
         asked = replace(asked, mounts=(*outer, *asked.mounts))
+        self._under_way[labels.deployment, labels.slot] = asked
+        self._guarded.setdefault(labels.deployment, set()).add(labels.fingerprint)
         here.questions.ask(LayDown(labels.deployment, labels.fingerprint, runtime, asked, sources), laid, ended)
 
-    def consider(self, touched: Iterable[DeploymentId], *, is_sweep: bool) -> None:
+    def consider(self, touched: Collection[DeploymentId], *, is_sweep: bool) -> None:
         """Have removed what is not needed. While an engine is away, nobody knows what that is."""
         here = self._node
         specs = (spec for id in touched if id in here.deployments for spec in here.deployments[id].state.specs.values())
         self._is_in_use = self._is_in_use or any(has_files(service) for spec in specs for service in spec.services)
+        for id in touched if self._is_in_use else ():
+            self._guard(id)
         if not (self._is_in_use or is_sweep) or here.engines.away():
             return
         needed = self._needed()
         if is_sweep or needed != self._kept:
             self._kept = needed
             here.questions.ask(KeepFiles(needed), lambda _: None, self._failed)
+
+    def _guard(self, id: DeploymentId) -> None:
+        """Tell the driver of the files that containers had before this agent started."""
+        here, known = self._node, self._guarded.pop(id, set())
+        if (deployment := here.deployments.get(id)) is None:
+            return
+        state = deployment.state
+        promised = {
+            state.fingerprints[promise.generation, service.name]: service
+            for promise in state.promises_of(here.node)
+            if (service := state.promised(promise)) is not None and has_files(service)
+        }
+        self._guarded[id] = {*promised, *(known & self._promised(id))}
+        for fingerprint in sorted(promised.keys() - known):
+            here.questions.ask(
+                GuardFiles(id, fingerprint, promised[fingerprint]),
+                lambda _: None,
+                lambda reason: here.events.tell("volumes", reason, deployment=state.name),
+            )
 
     def _failed(self, reason: str) -> None:
         def again(now: float) -> None:
@@ -108,3 +162,7 @@ class Laying:
             for generation in (promise.generation, state.effective or promise.generation)
             if (fingerprint := state.fingerprints.get((generation, service_of(promise.slot))))
         }
+
+
+def _percent(done: int, total: int) -> int:
+    return 100 * done // max(1, total) // PROGRESS_STEP_PERCENT * PROGRESS_STEP_PERCENT

@@ -105,6 +105,25 @@ class LayDown(Question[tuple[Mount, ...]]):
 
 
 @dataclass(frozen=True, slots=True)
+class CountUnpacked(Question[Mapping[str, int]]):
+    """How many bytes are done of each archive that a ``LayDown`` is unpacking, by digest. Quickly answered."""
+
+    deployment: DeploymentId
+
+
+@dataclass(frozen=True, slots=True)
+class GuardFiles(Question[None]):
+    """Restore the modes and owners of what was laid down before this agent started, and keep them so.
+
+    ``LayDown`` includes that. What services write is left alone.
+    """
+
+    deployment: DeploymentId
+    fingerprint: str
+    service: Service
+
+
+@dataclass(frozen=True, slots=True)
 class KeepFiles(Question[None]):
     """Remove what was laid down for other fingerprints than these, but nothing that services write.
 

@@ -13,7 +13,7 @@ from gary.core.content.questions import Keep
 from gary.core.content.staging import Staging
 from gary.core.content.stock import Stock
 from gary.core.deployments.node import Lack
-from gary.identity import DeploymentId
+from gary.identity import DeploymentId, Slot
 from gary.runtime.base import StartRequest
 from gary.spec import Service
 
@@ -101,6 +101,10 @@ class Supply:
 
     def launch(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> None:
         self._laying.launch(runtime, request, only_creates=only_creates)
+
+    def progress(self, deployment: DeploymentId) -> dict[Slot, str]:
+        """For reports: how far this node is with the files of each slot that waits for them."""
+        return self._laying.progress(deployment)
 
     def hand_over(self, deployment: DeploymentId) -> bool:
         is_deploying = not self._node.advertising.is_draining and self._staged.is_under_way(deployment)

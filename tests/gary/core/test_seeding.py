@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from gary.core.commands.forecast import immovable
 from gary.core.commands.search import Found
 from gary.core.commands.seeding import Hosts, seeded
 from gary.core.commands.succession import former_sources, with_host_paths
@@ -55,3 +56,21 @@ def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(at_home: str,
     spec, _ = seeded(running, shop(replace(MOUNT, imprint="file:2")), Found({"db": {"a": at_home}}), FULL)
     state = after(MOUNT, *spec.services[0].mounts, MOUNT)
     assert with_versions(state, state.services["web"]).mounts[0].replaces == undone
+
+
+@pytest.mark.parametrize(
+    ("others", "advice"),
+    [
+        ((), "it may write to ./db; if it only reads ./db, add ':ro', and it can move"),
+        (
+            (Mount(MountType.VOLUME, "rows", "/rows"),),
+            "its data are there (rows) and it may write to ./db; "
+            "if it only reads ./db, add ':ro', and each deploy brings your version",
+        ),
+    ],
+)
+def test_the_warning_about_a_writable_file_says_what_read_only_would_gain(
+    others: tuple[Mount, ...], advice: str
+) -> None:
+    service = replace(shop().services[0], mounts=(MOUNT, *others))
+    assert immovable(Spec("shop", (service,)), []) == [f"web will not move if its host dies: {advice}"]

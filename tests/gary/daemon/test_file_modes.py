@@ -1,0 +1,80 @@
+"""Mounted files get their modes and owners back, in place, after somebody has changed them."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import subprocess
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from gary.config import AgentConfig
+from gary.core.content.questions import GuardFiles, LayDown
+from gary.core.policy import Policy
+from gary.daemon import file_modes
+from gary.daemon.files import Files
+from gary.files.archives import remove
+from gary.runtime.memory import MemoryRuntime
+from gary.spec import File, FileKind, Mount, MountType, Payload, Service
+from tests.gary.files.test_laying import SECRET, TREE
+
+SERVICE = Service(
+    "web",
+    files=(File(FileKind.CONFIG, "motd", "/motd", payload=Payload.of(b"hello")), SECRET),
+    mounts=(Mount(MountType.BIND, "/project/site", "/site", read_only=True, beside="site", payload=TREE),),
+)
+LAY_DOWN = LayDown("shop", "f1", "docker", SERVICE)
+
+
+@contextlib.asynccontextmanager
+async def agent(state_dir: Path) -> AsyncIterator[Files]:
+    async with contextlib.AsyncExitStack() as stack:
+        files = Files(AgentConfig(state_dir), {"docker": MemoryRuntime()}, Policy())
+        stack.push_async_callback(files.close)
+        yield files
+
+
+def rights(files: Files) -> dict[Path, tuple[int, ...]]:
+    found = {
+        path: path.lstat() for root in files.places.in_use() for path in root.rglob("*") if not path.match("*.uses")
+    }
+    return {path: (one.st_ino, one.st_mode, one.st_uid, one.st_gid) for path, one in found.items()}
+
+
+def damage(files: Files) -> None:
+    subprocess.run(["chmod", "-R", "go-rwx", *files.places.in_use()], check=True)
+    if os.geteuid() == 0:
+        inner = [path for root in files.places.in_use() for path in root.glob("*/*")]
+        subprocess.run(["chown", "-hR", "4321:4321", *inner], check=True)
+
+
+def test_they_are_restored_before_a_start_after_a_restart_and_while_containers_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(file_modes, "SETTLE_S", 0.01)
+
+    async def play() -> None:
+        async with agent(tmp_path) as files:
+            mounts = await files.answer(LAY_DOWN)
+            right = rights(files)
+            damage(files)
+            assert rights(files) != right
+            assert await files.answer(LAY_DOWN) == mounts
+            assert rights(files) == right
+        damage(files)
+        async with agent(tmp_path) as files:
+            assert await files.answer(GuardFiles("shop", "f1", SERVICE)) is None
+            assert rights(files) == right
+            damage(files)
+            async with asyncio.timeout(30):
+                while rights(files) != right:  # noqa: ASYNC110 - nothing tells when a repair has ended
+                    await asyncio.sleep(0.01)
+
+    try:
+        asyncio.run(play())
+    finally:
+        for root in Files(AgentConfig(tmp_path), {}, Policy()).places.in_use():
+            remove(root)
