@@ -12,11 +12,11 @@ from typing import Final
 from gary.compose import keys
 from gary.compose.errors import Place, Problems, Wrong
 from gary.compose.readers import absolute_path, host_path, is_null, named_texts, one_of, parsed, table, text
-from gary.compose.tree import Entry, Node, Table, Text
+from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.compose.values import file_mode, flag, size_bytes
-from gary.spec.data import lies_in
+from gary.spec.data import host_sources, lies_in
 from gary.spec.limits import CREATE_HOST_PATH, MOUNT_FLAG, PROPAGATIONS, SELINUX_MODES
-from gary.spec.model import Mount, MountType
+from gary.spec.model import Mount, MountType, Spec
 
 _CONSISTENCIES: Final = ("cached", "delegated", "consistent")
 """On Linux all mounts are consistent."""
@@ -86,6 +86,21 @@ def read_mount(node: Node, directory: Path, volumes: Mapping[str, Mount], proble
     if isinstance(node, Table):
         return _long(node, directory, volumes, problems)
     return _short(node, directory, volumes)
+
+
+def short_syntax_paths(services: Mapping[str, Entry], spec: Spec) -> tuple[str, ...]:
+    """The absolute paths that Compose creates if they are missing. ``spec`` was read from ``services``."""
+    found: set[str] = set()
+    for service in spec.services:
+        volumes = under(services[service.name].value, "volumes")
+        written = (
+            [one.text.split(":") for one in volumes.items if isinstance(one, Text)]
+            if isinstance(volumes, Items)
+            else []
+        )
+        targets = {parts[1] for parts in written if parts[1:] and parts[0].startswith(("/", "~"))}
+        found |= host_sources(service) & {one.source for one in service.mounts if one.target in targets}
+    return tuple(sorted(found))
 
 
 def _short(node: Node, directory: Path, volumes: Mapping[str, Mount]) -> Mount:

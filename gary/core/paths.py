@@ -13,6 +13,9 @@ from itertools import accumulate
 from gary.core.policy import Policy
 from gary.core.questions import Question
 
+HIDDEN = "hidden"
+"""In place of an imprint: the host cannot tell whether something is there."""
+
 
 @dataclass(frozen=True, slots=True)
 class Sought:
@@ -24,7 +27,10 @@ class Sought:
 
 @dataclass(frozen=True, slots=True)
 class Search(Question[tuple[str, ...]]):
-    """The imprint of what lies at each of ``sought``. No text: nothing does, or ``policy`` lets nobody mount it."""
+    """The imprint of what lies at each of ``sought``, or ``HIDDEN``.
+
+    No text: nothing does, or ``policy`` lets nobody mount it.
+    """
 
     salt: str
     sought: tuple[Sought, ...]

@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 
 from gary.config import AgentConfig
 from gary.core.content.questions import CountUnpacked, GuardFiles, KeepFiles, LayDown
-from gary.core.paths import Search
+from gary.core.paths import HIDDEN, Search
 from gary.core.policy import Policy
 from gary.core.questions import Unanswered
 from gary.daemon.host_access import check_links
@@ -96,7 +96,9 @@ class Files:
                 return tuple(ordinary(service, mount, question.seedable) for mount in service.mounts)
             if self._policy.declines:
                 await asyncio.to_thread(check_links, self._policy, service)
-            mounts = await asyncio.to_thread(self._host.lay_down, deployment, fingerprint, service, question.seedable)
+            mounts = await asyncio.to_thread(
+                self._host.lay_down, deployment, fingerprint, service, question.seedable, question.creatable
+            )
             self._guard(deployment, fingerprint, service)
             return mounts
 
@@ -128,10 +130,10 @@ class Files:
         except OSError as error:
             return Unanswered(str(error.strerror))  # Without the path: this node may be no member.
         try:
-            counts = not any(found) or all([await self._is_local(name) for name in self._runtimes])
+            counts = all([await self._is_local(name) for name in self._runtimes])
         except RuntimeFailure:
             counts = True  # An engine that is away does not make the data less.
-        return found if counts else ("",) * len(found)
+        return found if counts else (HIDDEN,) * len(found)
 
     async def _is_local(self, name: str) -> bool:
         """Whether that runtime sees this agent's files. A socket may lead out of a container, or into a machine."""

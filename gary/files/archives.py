@@ -65,8 +65,7 @@ def appearing(path: Path, *, replaces: bool = False) -> Iterator[Path]:
             made.rename(path)  # It fails if a directory with anything in it has come meanwhile.
         else:
             os.link(made, path)
-        with _opened(path.parent) as parent:
-            os.fsync(parent)
+        flush(path.parent)
     finally:
         os.close(descriptor)
         remove(staging)
@@ -224,6 +223,12 @@ def _entries(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
         elif not entry.issym() and not entry.isfile():
             raise tarfile.ReadError(f"{entry.name[:80]!r} is no file, directory or symbolic link")
         yield entry
+
+
+def flush(directory: Path) -> None:
+    """Make its entries durable."""
+    with _opened(directory) as descriptor:
+        os.fsync(descriptor)
 
 
 @contextmanager

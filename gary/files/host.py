@@ -21,10 +21,11 @@ from pathlib import Path
 
 from gary.content.errors import TransferFailed
 from gary.content.store import SHA256, Store
-from gary.files.archives import Archive, Rights, appearing, grant, remove, restore_rights, unpack, write
+from gary.files.archives import Archive, Rights, appearing, flush, grant, remove, restore_rights, unpack, write
 from gary.files.errors import LayingFailed
 from gary.files.imprints import imprint
 from gary.files.places import Places
+from gary.filesystem import exists
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
 from gary.spec.data import EMPTY, FILE, TREE, has_home, is_seeded
 from gary.spec.limits import CREATE_HOST_PATH
@@ -47,7 +48,12 @@ class HostFiles:
         self._unpacked: dict[tuple[str, str], int] = {}
 
     def lay_down(
-        self, deployment: str, fingerprint: str, service: Service, seedable: Collection[str]
+        self,
+        deployment: str,
+        fingerprint: str,
+        service: Service,
+        seedable: Collection[str],
+        creatable: Collection[tuple[str, str]] = (),
     ) -> tuple[Mount, ...]:
         """The answer to ``LayDown``. Raises ``LayingFailed``."""
         laid: dict[Mount | File, Mount] = {}
@@ -66,6 +72,9 @@ class HostFiles:
                 elif is_seeded(service, mount):
                     with self._turns[hash(mount.source) % _TURNS]:
                         self._provide(deployment, service, mount, may_seed=mount.source in seedable)
+        for source, base in creatable:  # After the seeds: one of them may be its parent.
+            with _about(source, "create"), self._turns[hash(source) % _TURNS]:
+                self._create(Path(source), base, service.user)
         return (*(laid[mount] for mount in service.mounts), *(laid[file] for file in service.files))
 
     def unpacked(self, deployment: str) -> dict[str, int]:
@@ -170,25 +179,29 @@ class HostFiles:
 
     def _check_outside(self, path: Path) -> None:
         if Path(os.path.realpath(path)).is_relative_to(self._places.state_dir) or self._places.holds(str(path)):
-            raise LayingFailed(f"{path} is in a directory of the agent; deploy from another directory")
+            raise LayingFailed(
+                f"{path} is in a directory of the agent; mount another path, or deploy from another directory"
+            )
 
     def _seed(self, deployment: str, mount: Mount, user: str) -> None:
         path = Path(mount.source)
         self._check_outside(path)
         # At the user's, a closed directory above the project may be all that keeps others from its files.
         depth = max(1, sum(part != ".." for part in Path(mount.beside).parts))
-        for parent in reversed(path.parents):
-            if not parent.exists():
-                parent.mkdir(exist_ok=True)
-                parent.chmod(0o700 if len(path.parts) - len(parent.parts) == depth else 0o755)
-        if mount.payload is not None:
+        _make_parents(path, closed_depth=depth)
+        if mount.payload is None:
+            _make_empty(path, user)
+        else:
             self._unpack(deployment, mount.payload, path, is_written=True)
+
+    def _create(self, path: Path, base: str, user: str) -> None:
+        if not _is_missing(str(path)):
             return
-        # A program that does not start as root cannot take the directory itself.
-        uid, gid = (int(part) if part.isdecimal() and len(part) < 10 else 0 for part in user.partition(":")[::2])
-        with appearing(path) as made:
-            made.mkdir()
-            grant(made, Rights(uid, gid, 0o755), is_written=True)
+        if _is_missing(base):
+            raise LayingFailed(f"{base} is missing on this host and may have held data; restore it, or create it")
+        self._check_outside(path)
+        _make_parents(path)
+        _make_empty(path, user)
 
     def _unpack(self, deployment: str, payload: Payload, path: Path, *, is_written: bool) -> None:
         if payload.data is None and shutil.disk_usage(path.parent).free < payload.size_bytes + self._free_bytes:
@@ -233,12 +246,29 @@ def _about(subject: str, verb: str = "lay down") -> Iterator[None]:
         raise LayingFailed(f"cannot {verb} {subject}: {error.strerror}{cure}") from error
 
 
+def _make_parents(path: Path, closed_depth: int = 0) -> None:
+    """Of those that are missing, the one ``closed_depth`` levels above ``path`` is for the agent's user alone."""
+    for parent in reversed(path.parents):
+        if not exists(parent):
+            parent.mkdir(exist_ok=True)
+            parent.chmod(0o700 if len(path.parts) - len(parent.parts) == closed_depth else 0o755)
+            flush(parent.parent)
+
+
+def _make_empty(path: Path, user: str) -> None:
+    # A program that does not start as root cannot take the directory itself.
+    uid, gid = (int(part) if part.isdecimal() and len(part) < 10 else 0 for part in user.partition(":")[::2])
+    with appearing(path) as made:
+        made.mkdir()
+        grant(made, Rights(uid, gid, 0o755), is_written=True)
+
+
 def _tree_in(directory: Path, payload: Payload) -> Path:
     return directory / payload.digest.removeprefix(SHA256)
 
 
 def _used(uses: Path) -> list[str]:
-    return uses.read_text(errors="replace").split() if uses.exists() else []
+    return uses.read_text(errors="replace").split() if exists(uses) else []
 
 
 def _has(path: Path, payload: Payload) -> bool:

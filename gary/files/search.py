@@ -8,9 +8,10 @@ from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 
-from gary.core.paths import Search, Sought, veiled
-from gary.core.policy import HostUse
+from gary.core.paths import HIDDEN, Search, Sought, veiled
+from gary.core.policy import HostUse, Policy
 from gary.files.imprints import SIZE_BYTES_MAX, imprint
+from gary.spec.data import lies_in
 
 LISTED_MAX = 100_000
 """So many entries of each directory on the way are looked at."""
@@ -27,19 +28,31 @@ def search(question: Search) -> tuple[str, ...]:
 def _imprint(question: Search, sought: Sought, deadline: float) -> str:
     path = "/"
     for step in sought.trail:
-        if not (path := _entry(path, question.salt, step)):
+        entry = _entry(path, question.salt, step)
+        if entry is None:
+            leads_to_allowed = any(lies_in(one, path) for one in question.policy.bind_dirs)
+            return HIDDEN if leads_to_allowed or not _is_declined(question.policy, path) else ""
+        if not entry:
             return ""
-    resolved = replace(question.policy, bind_dirs=tuple(map(os.path.realpath, question.policy.bind_dirs)))
-    if question.policy.objection(HostUse(paths=(path,))) or resolved.objection(
-        HostUse(paths=(os.path.realpath(path),))
-    ):
+        path = entry
+    if _is_declined(question.policy, path):
         return ""
-    return imprint(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX), deadline)
+    # Without an imprint it is a link that leads nowhere, perhaps to a disk that is not mounted.
+    return imprint(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX), deadline) or HIDDEN
 
 
-def _entry(directory: str, salt: str, step: str) -> str:
+def _is_declined(policy: Policy, path: str) -> bool:
+    resolved = replace(policy, bind_dirs=tuple(map(os.path.realpath, policy.bind_dirs)))
+    return bool(
+        policy.objection(HostUse(paths=(path,))) or resolved.objection(HostUse(paths=(os.path.realpath(path),)))
+    )
+
+
+def _entry(directory: str, salt: str, step: str) -> str | None:
+    """The path that ``step`` stands for. Empty: ``directory`` has no such entry. None: it cannot be listed in full."""
     try:
         with os.scandir(directory) as entries:
-            return next((one.path for one in islice(entries, LISTED_MAX) if veiled(salt, one.path) == step), "")
+            found = next((one.path for one in islice(entries, LISTED_MAX) if veiled(salt, one.path) == step), "")
+            return found or ("" if next(entries, None) is None else None)
     except (FileNotFoundError, NotADirectoryError, PermissionError):
-        return ""  # Such as another user's home, to an agent that is not root.
+        return None  # Such as another user's home, to an agent that is not root.

@@ -38,6 +38,7 @@ from gary.spec.model import (
     Mount,
     MountType,
     Network,
+    NewDirectory,
     Order,
     Partition,
     Port,
@@ -277,6 +278,7 @@ _REQUIRED: Final[Mapping[type, frozenset[str]]] = {
     Ulimit: frozenset({"name", "soft", "hard"}),
     Device: frozenset({"source", "target"}),
     Network: frozenset({"name"}),
+    NewDirectory: frozenset({"path"}),
     Pin: frozenset({"origin", "variants"}),
     Variant: frozenset({"platform"}),
     File: frozenset({"kind", "name", "target"}),
@@ -291,6 +293,7 @@ _PROTOTYPES: Final[Mapping[type, Any]] = {
     Ulimit: Ulimit("", 0, 0),
     Device: Device("", ""),
     Network: Network(""),
+    NewDirectory: NewDirectory(""),
     Healthcheck: Healthcheck(),
     RestartPolicy: RestartPolicy(),
     Resources: Resources(),
@@ -711,6 +714,9 @@ def _document_name(value: object, path: str) -> str:
     return value if isinstance(value, str) and external.DOCUMENT_NAME.fullmatch(value) else _NAME(value, path)
 
 
+_NEW_DIRECTORY = instance_of(
+    NewDirectory, Record({"path": _FILLED, "may_create": flag, "nodes": list_of(_FILLED)}, required=("path",))
+)
 _SPEC = Record(
     {
         "name": _document_name,
@@ -718,6 +724,7 @@ _SPEC = Record(
         "resilience": integer(1, limits.RESILIENCE_MAX),
         "networks": _networks,
         "value": _payload,
+        "new_directories": list_of(_NEW_DIRECTORY),
     },
     required=("name", "services"),
 )

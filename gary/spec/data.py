@@ -12,6 +12,8 @@ _OF_THE_HOST: Final = re.compile(
     r"/(?:etc|proc|sys|dev|run|var/run|var/log|tmp|usr|lib|boot)(?:/|$)|.*\.sock(?:et)?$|/$"
 )
 
+_NO_DIRECTORY: Final = re.compile(r"/(?:proc|sys|dev)(?:/|$)|.*\.sock(?:et)?$")
+
 FILE: Final = "file:"
 TREE: Final = "tree:"
 """An imprint is one of these two and a hash, or one of the next two."""
@@ -19,6 +21,16 @@ EMPTY: Final = "empty"
 """A directory without files."""
 UNKNOWN: Final = "unknown"
 """Something that is too large, or cannot be read."""
+
+
+def host_sources(service: Service) -> set[str]:
+    """The paths of its host that it mounts, and that no deploy uploads."""
+    return {one.source for one in service.mounts if one.type is MountType.BIND and not one.beside}
+
+
+def belongs_to_system(mount: Mount) -> bool:
+    """Whether an empty directory in its place would be wrong: it is a socket, a device, or a system path to read."""
+    return bool((_OF_THE_HOST if mount.read_only else _NO_DIRECTORY).match(mount.source))
 
 
 def sources(service: Service, *, read_only: bool = False) -> tuple[str, ...]:

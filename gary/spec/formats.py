@@ -64,6 +64,7 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "edition": (2, "edition"),
 }
 """The format since which a service has a field, and the field's name in Compose files; all others are of the first."""
+NEW_DIRECTORIES_SINCE: Final = 3
 _NETWORKS_SINCE: Final = 2
 _PARTS_SINCE: Final = 2
 _UNREAD_IS_KEPT_SINCE: Final = 2
@@ -83,8 +84,11 @@ def needs(spec: Spec, beyond: int = FIRST) -> tuple[str, ...]:
 def within(spec: Spec, format: int) -> Spec:
     """``spec`` without what ``format`` cannot say and its readers do anyway, such as ``pull_policy: missing``.
 
-    Nothing goes along then: what lies beside the Compose file is a path of the host.
+    Before format 3 no absolute path is created. Before format 2 nothing goes along: what lies beside the Compose file
+    is a path of the host.
     """
+    if format < NEW_DIRECTORIES_SINCE:
+        spec = replace(spec, new_directories=())
     if format >= _SINCE["pull_policy"][0]:
         return spec
     services = (
@@ -124,6 +128,8 @@ def _later(spec: Spec) -> Iterator[tuple[int, str]]:
         yield from ((_UNREAD_IS_KEPT_SINCE, join(path, key)) for key, _ in service.unread)
     if spec.networks:
         yield _NETWORKS_SINCE, "networks"
+    if spec.new_directories:
+        yield NEW_DIRECTORIES_SINCE, "volumes"
     if spec.value is not None:
         yield _PARTS_SINCE, "secrets"
     yield from ((_UNREAD_IS_KEPT_SINCE, join("", key)) for key, _ in spec.unread)

@@ -403,6 +403,19 @@ class Network:
 
 
 @dataclass(frozen=True, slots=True)
+class NewDirectory:
+    """An absolute ``path`` that services mount, and that no host was known to have when they were deployed.
+
+    ``may_create``: every host that may run them has said that it lacks it. ``nodes``: those hosts, if one of the
+    services is global. A command lists the paths that Compose would create, and the agent decides the rest.
+    """
+
+    path: str
+    may_create: bool = False
+    nodes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Spec:
     """One application, or a network that applications share, which has ``networks`` alone.
 
@@ -418,6 +431,7 @@ class Spec:
     networks: tuple[Network, ...] = ()
     value: Payload | None = None
     unread: Unread = ()
+    new_directories: tuple[NewDirectory, ...] = ()
 
     @property
     def is_network(self) -> bool:

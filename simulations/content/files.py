@@ -62,6 +62,10 @@ class Files:
                 self.own[mount.source] = mount.imprint or EMPTY
             source = lay(mount.payload, ON_DISK, mount.target) if mount.read_only and mount.payload else mount.source
             mounts.append(replace(mount, source=source, beside="", payload=None, imprint="", replaces=()))
+        for path, base in question.creatable:
+            if path not in self.own and base != "/" and base not in self.own:
+                raise ContentFailed(f"{base} is missing on this host")
+            self.own.setdefault(path, EMPTY)
         for file in service.files:
             source = lay(file.payload, IN_MEMORY if file.kind is FileKind.SECRET else ON_DISK, file.target)
             mounts.append(Mount(MountType.BIND, source, file.target, read_only=True))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
 from dataclasses import replace
 
 from gary import spec as specs
@@ -77,7 +77,8 @@ def _limit(service: Service, room: Room) -> tuple[int, str]:
 
 def immovable(spec: Spec, rooms: Sequence[Room]) -> list[str]:
     """A sentence for each service that no other host takes over when its own dies."""
-    ties = {service.name: _tie(service, rooms) for service in _replicated(spec)}
+    new = {one.path for one in spec.new_directories}
+    ties = {service.name: _tie(service, rooms, new) for service in _replicated(spec)}
     sharing, found = specs.sharing(spec), []
     for name, tie in ties.items():
         partners = sorted(other for other in sharing.get(name, ()) if ties.get(other))
@@ -87,10 +88,10 @@ def immovable(spec: Spec, rooms: Sequence[Room]) -> list[str]:
     return found
 
 
-def _tie(service: Service, rooms: Sequence[Room]) -> str:
-    """What binds the service to its host; empty if nothing does."""
+def _tie(service: Service, rooms: Sequence[Room], new: Set[str]) -> str:
+    """What binds the service to its host; empty if nothing does. ``new``: paths that no host has yet."""
     if specs.has_home(service):
-        return _data_tie(service)
+        return _data_tie(service, new)
     if service.partition is Partition.HOLD:
         return "the file says partition: hold"
     fitting = [room.name for room in rooms if unmet_constraint(service.constraints, room) is None]
@@ -100,7 +101,7 @@ def _tie(service: Service, rooms: Sequence[Room]) -> str:
     return f"all but {taking[0]} decline it" if len(taking) == 1 < len(fitting) else ""
 
 
-def _data_tie(service: Service) -> str:
+def _data_tie(service: Service, new: Set[str]) -> str:
     """Many Compose files mount their configuration without ``:ro``. Gary has to take that for data."""
     sources = specs.sources(service)
     uploaded = {one.source: one for one in service.mounts if is_seeded(service, one)}
@@ -109,7 +110,7 @@ def _data_tie(service: Service) -> str:
         for kind in (FILE, TREE)
     )
     data = [one for one in sources if one not in uploaded or not uploaded[one].imprint.startswith(FILE)]
-    causes = [f"its data are there ({listed(data)})"] if data else []
+    causes = [f"its data {'will be' if set(data) <= new else 'are'} there ({listed(data)})"] if data else []
     causes += [f"it may write to {listed(files)}"] if files else []
     if not files and not trees:
         return causes[0]

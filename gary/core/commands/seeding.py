@@ -25,7 +25,8 @@ VERSIONS_MAX = 16
 @dataclass(frozen=True, slots=True)
 class Hosts:
     """``rooms``: of the live ones. ``given_at``: where the command is typed, if that is known. ``have_homes``: some
-    have data of an earlier deployment of the name, and will say of which slots.
+    have data of an earlier deployment of the name, and will say of which slots. ``other_rooms``: of the hosts
+    that are away or have not introduced themselves, as far as they are known.
     """
 
     rooms: Mapping[NodeId, Room]
@@ -33,6 +34,7 @@ class Hosts:
     away: Sequence[NodeId] = ()
     given_at: NodeId = ""
     have_homes: bool = False
+    other_rooms: Mapping[NodeId, Room | None] = field(default_factory=dict)
 
     def named(self, nodes: Sequence[NodeId]) -> str:
         return listed(sorted(map(self.name, nodes)))
@@ -42,6 +44,7 @@ class Hosts:
 class Seeding:
     """``homes``: the slots that are to start where their paths are already. ``host_paths``: what lies beside the
     Compose file, and stays a path of the hosts for all services. ``needless``: seeds that a command need not pack.
+    ``missing``: warnings about paths that hosts lack, which count even if the deploy changes nothing.
     """
 
     homes: dict[Slot, NodeId] = field(default_factory=dict)
@@ -49,6 +52,7 @@ class Seeding:
     warnings: list[str] = field(default_factory=list)
     host_paths: list[str] = field(default_factory=list)
     needless: list[str] = field(default_factory=list)
+    missing: list[str] = field(default_factory=list)
 
 
 def to_search(old: Spec | None, spec: Spec) -> list[Mount]:

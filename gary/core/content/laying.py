@@ -7,7 +7,9 @@ from dataclasses import replace
 
 from gary.core.content.node import SuppliedNode
 from gary.core.content.questions import CountUnpacked, GuardFiles, KeepFiles, LayDown
+from gary.core.deployments.new_directories import creatable
 from gary.core.deployments.seeds import enclosing, seedable, with_versions
+from gary.core.deployments.state import State
 from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, RuntimeName, Service
@@ -61,10 +63,11 @@ class Laying:
         """See ``ContentSupply``."""
         here, labels, service = self._node, request.labels, request.service
         operate = here.engines.create_container if only_creates else here.engines.start_container
-        if not has_files(service) or runtime == RuntimeName.PROCESS:  # That one refuses them, and says why.
+        deployment = here.deployments[labels.deployment]
+        new = self._creatable(deployment.state, request)
+        if not (has_files(service) or new) or runtime == RuntimeName.PROCESS:  # That one refuses them, and says why.
             operate(runtime, request)
             return
-        deployment = here.deployments[labels.deployment]
         outer = enclosing(deployment.state, here.node, labels.slot, service)
 
         def over() -> None:
@@ -98,7 +101,14 @@ class Laying:
         asked = replace(asked, mounts=(*outer, *asked.mounts))
         self._under_way[labels.deployment, labels.slot] = asked
         self._guarded.setdefault(labels.deployment, set()).add(labels.fingerprint)
-        here.questions.ask(LayDown(labels.deployment, labels.fingerprint, runtime, asked, sources), laid, ended)
+        here.questions.ask(LayDown(labels.deployment, labels.fingerprint, runtime, asked, sources, new), laid, ended)
+
+    def _creatable(self, state: State, request: StartRequest) -> tuple[tuple[str, str], ...]:
+        """Nothing for a container that exists: it has had its directories, even if it was never healthy."""
+        here, labels = self._node, request.labels
+        new = creatable(state, here.node, labels.slot, request.service)
+        present = here.engines.containers(labels.deployment) if new else ()
+        return () if any(one.labels.fingerprint == labels.fingerprint for one in present) else new
 
     def consider(self, touched: Collection[DeploymentId], *, is_sweep: bool) -> None:
         """Have removed what is not needed. While an engine is away, nobody knows what that is."""

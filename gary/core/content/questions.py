@@ -94,7 +94,8 @@ class LayDown(Question[tuple[Mount, ...]]):
 
     The answer is all mounts of that container, as ordinary ones: those of ``service``, then one for each of its files.
     ``seedable``: the sources of the writable mounts that may be made if they are missing. Any other that lay beside the
-    Compose file has to be there.
+    Compose file has to be there. ``creatable``: absolute paths that become empty directories if they are missing, each
+    with a directory above it that has to exist.
     """
 
     deployment: DeploymentId
@@ -102,6 +103,7 @@ class LayDown(Question[tuple[Mount, ...]]):
     runtime: str
     service: Service
     seedable: frozenset[str] = frozenset()
+    creatable: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

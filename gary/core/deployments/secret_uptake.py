@@ -5,6 +5,7 @@ from __future__ import annotations
 from gary.core.deployments.assignment import live_members
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
+from gary.core.deployments.new_directories import without_used_directories
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.secret_values import origins, renewed
 from gary.core.deployments.state import State
@@ -42,8 +43,9 @@ class SecretUptake:
         self._due_since = None
         changed = [name for name, origin in origins(spec).items() if origin != state.secrets[name]]
         what = f"the new value of {', '.join(sorted(changed or state.secrets))}"
+        generation = Generation(state.effective.instance, state.clock + 1, here.node)
         try:
-            draft.deploy(Generation(state.effective.instance, state.clock + 1, here.node), spec, state.format)
+            draft.deploy(generation, without_used_directories(state, spec), state.format)
         except SpecError as error:
             self._refused = spec
             words = f"{what} is not taken up, since the spec with it {error.reason}: set a smaller one"

@@ -182,3 +182,31 @@ def test_other_users_of_a_host_cannot_reach_what_is_seeded_in_new_directories(no
     node.data = Path(os.path.normpath(top / "shop" / beside))
     path = node.lay(replace(node.mount(TREE), beside=beside))
     assert 0o700 in [parent.stat().st_mode & 0o777 for parent in path.parents if parent.is_relative_to(top)]
+
+
+def test_restoring_modes_follows_no_link_and_leaves_what_services_write(node: Node) -> None:
+    service = Service("web", mounts=(node.mount(TREE, read_only=True), replace(node.mount(TREE), target="/rw")))
+    tree, data = (Path(one.source) for one in node.files.lay_down("shop", "f1", service, [str(node.data)]))
+    remove(tree / "bin")
+    (tree / "bin").symlink_to(data / "bin")
+    (data / "bin/run").chmod(0o600)
+    node.files.restore("shop", "f1", service)
+    assert (data / "bin/run").stat().st_mode & 0o777 == 0o600
+
+
+def test_an_absolute_path_is_created_only_below_what_has_to_exist(node: Node) -> None:
+    service = Service("web", user=f"{os.getuid()}:{os.getgid()}", mounts=(node.mount(None).of_the_host(),))
+
+    def create(path: Path, base: Path) -> None:
+        node.files.lay_down("shop", "f1", service, (), [(str(path), str(base))])
+
+    with pytest.raises(LayingFailed, match="may have held data"):
+        create(node.data, node.data.parent)
+    with pytest.raises(LayingFailed, match="a directory of the agent"):
+        create(node.places.state_dir / "new", Path("/"))
+    assert not node.data.parent.exists()
+    create(node.data, Path("/"))
+    assert [path.stat().st_mode & 0o777 for path in (node.data, node.data.parent)] == [0o755, 0o755]
+    (node.data / "rows").touch()
+    create(node.data, Path("/"))
+    assert (node.data / "rows").exists()

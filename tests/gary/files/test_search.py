@@ -6,7 +6,7 @@ import os
 import shutil
 from pathlib import Path
 
-from gary.core.paths import Search, Sought, trail
+from gary.core.paths import HIDDEN, Search, Sought, trail
 from gary.core.policy import Policy
 from gary.files.imprints import imprint
 from gary.files.search import search
@@ -29,7 +29,8 @@ def test_it_tells_apart_what_may_lie_there(tmp_path: Path) -> None:
     (data / "rows").write_text("one")
     assert found(data).startswith(TREE)
     assert found(data / "rows").startswith(FILE)
-    assert found(data / "rows" / "below") == ""
+    (data / "link").symlink_to("unmounted")
+    assert found(data / "rows" / "below") == found(data / "link") == found(data / "link" / "below") == HIDDEN
     assert found(data, size_bytes_max=2) == found(data / "pipe") == UNKNOWN
 
 
