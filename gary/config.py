@@ -259,8 +259,10 @@ class _Setting(Generic[T]):
 
 
 def _text(given: object) -> str:
-    if not isinstance(given, str) or not given:
+    if not isinstance(given, str):
         raise ValueError(f"{given!r} is not a text")
+    if not given:
+        raise ValueError("is empty; give a value, or leave the setting out")
     return given
 
 
@@ -343,6 +345,8 @@ def _labels(given: object) -> tuple[tuple[str, str], ...]:
     for key, value in pairs:
         if not _LABEL_KEY.fullmatch(key):
             raise ValueError(f"{key!r} is not a label: letters, digits, dots, dashes, slashes and underscores")
+        if key in SETTING_NAMES and not isinstance(value, str):
+            raise ValueError(f"{key} is a setting, and TOML puts it into the table above it; move it before [labels]")
         if not isinstance(value, str) or len(value) > 256 or not value.isprintable():
             raise ValueError(f"the value of label {key!r} must be a text of at most 256 printable characters")
         if key in labels:
@@ -543,15 +547,15 @@ def _read_file(
     asked = flags.get("config") or environment.get("GARY_CONFIG")
     if not asked and not DEFAULT_FILE.exists():
         return "gary.toml", {}
-    import tomllib  # Here, because the agent itself is given its settings and reads no file.
+    # Here, because the agent itself is given its settings and reads no file.
+    from gary.text_files import TextFileError, read_text
+    from gary.toml_files import parse_toml
 
     path = Path(str(asked or DEFAULT_FILE))
     try:
-        return path.name, tomllib.loads(path.read_text(encoding="utf-8"))
-    except OSError as error:
-        problems.append(ConfigProblem(str(path), f"cannot be read: {error.strerror}"))
-    except ValueError as error:  # No UTF-8, or no TOML.
-        problems.append(ConfigProblem(str(path), f"is not TOML: {error}"))
+        return path.name, parse_toml(read_text(path))
+    except TextFileError as error:
+        problems.append(ConfigProblem(str(path), str(error)))
     return path.name, {}
 
 
@@ -571,7 +575,7 @@ def _unknown(
 
 def _inconsistencies(values: Mapping[str, object], sources: Mapping[str, str]) -> list[ConfigProblem]:
     state_dir, given = values.get("state_dir"), values.get("socket")
-    if not isinstance(state_dir, Path):
+    if not isinstance(state_dir, Path) or "socket" not in values:
         return []
     path = given if isinstance(given, Path) else state_dir / SOCKET_NAME
     problems = []

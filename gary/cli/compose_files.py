@@ -19,6 +19,7 @@ from gary.compose.errors import Problems
 from gary.compose.interpolation import Lookup
 from gary.compose.sources import DEFAULT_FILES, default_env_files, default_files, variables
 from gary.spec import Spec, to_json
+from gary.spec.limits import SIZE_BYTES_MAX
 
 _STANDARD_INPUT = Path("-")
 
@@ -50,7 +51,7 @@ def chosen(choice: Choice, agent: Client) -> Application:
     warnings: list[ComposeError] = []
     try:
         files, lookup = _files(choice)
-        sources = [Source(None, sys.stdin.buffer.read()) if one == _STANDARD_INPUT else Source(one) for one in files]
+        sources = [Source(None, _piped()) if one == _STANDARD_INPUT else Source(one) for one in files]
         found = read(sources, lookup, name=choice.name, profiles=choice.profiles, warn=warnings.append)
     except ComposeErrors as wrong:
         # A warning on the line of an error may be its cause. The others would hide the errors.
@@ -65,6 +66,11 @@ def chosen(choice: Choice, agent: Client) -> Application:
     return replace(found, spec=_named_by_variable(found, agent))
 
 
+def _piped() -> bytes:
+    """One byte more than a file may have is enough to refuse it."""
+    return sys.stdin.buffer.read(SIZE_BYTES_MAX + 1) if sys.stdin else b""
+
+
 def _tell(warnings: Sequence[ComposeError]) -> None:
     for warning in warnings:
         say(f"warning: {warning}")
@@ -77,7 +83,6 @@ def _files(choice: Choice) -> tuple[Sequence[Path], Lookup]:
     lookup = variables(os.environ.get, choice.env_files, problems)
     if not choice.files:
         lookup = variables(lookup, default_env_files(Path()), problems)
-    problems.check()
     if choice.files:
         return choice.files, lookup
     files = default_files(Path(), lookup)

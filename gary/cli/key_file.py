@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 import secrets
+import shlex
 import stat
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from gary.errors import GaryError
+from gary.text_files import TextFileError, read_text
 
 if TYPE_CHECKING:
     from gary.core.trust.keys import KeyPair
@@ -38,17 +40,23 @@ def load_key(file: Path) -> KeyPair:
         if not file.exists():
             _make(file, SEED_SIZE_BYTES)
         mode = stat.S_IMODE(file.stat().st_mode)
-        text = file.read_text().strip()
-    except (OSError, UnicodeDecodeError) as error:
+        text = read_text(file).strip()
+    except TextFileError as error:
+        raise UnusableKey(f"the operator's key {file} {error}") from error
+    except OSError as error:
         raise UnusableKey(f"the operator's key {file} cannot be used: {error}") from error
     if mode & 0o077:
-        raise UnusableKey(f"others can read the operator's key {file} (mode {mode:04o}): chmod 600 {file}")
+        fix = f"chmod 600 {shlex.quote(str(file.absolute()))}"
+        raise UnusableKey(f"others can read the operator's key {file} (mode {mode:04o}): {fix}")
     try:
         seed = bytes.fromhex(text)
     except ValueError:
         seed = b""
     if len(seed) != SEED_SIZE_BYTES:
-        raise UnusableKey(f"{file} holds no operator's key; move it away, and the next command makes one")
+        raise UnusableKey(
+            f"{file} holds no operator's key: expected {2 * SEED_SIZE_BYTES} hexadecimal digits. Restore it from a "
+            "copy. If you move it away, the next command makes a new key, which has none of the old one's grants"
+        )
     return KeyPair(seed)
 
 

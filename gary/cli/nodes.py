@@ -13,8 +13,9 @@ from gary.cli.exits import AgentUnreachable, BadInput, NotWhole, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, say, show, working, wrapped
 from gary.config import DEFAULT_PORT, join_address, split_address
+from gary.text_files import TextFileError, decoded, read_text
 
-TOKEN_LENGTH_MAX = 8192
+TOKEN_FILE_BYTES_MAX = 65_536
 
 
 def add_to(app: typer.Typer) -> None:
@@ -130,12 +131,17 @@ def _token(token: str | None, file: Path | None) -> str | None:
         raise BadInput("both --token and --token-file are given; one is enough")
     if file is None:
         return token
+    is_piped = str(file) == "-"
+    source = "standard input" if is_piped else file
     try:
-        text = sys.stdin.read(TOKEN_LENGTH_MAX) if str(file) == "-" else file.read_text()[:TOKEN_LENGTH_MAX]
-    except (OSError, UnicodeDecodeError) as error:
-        raise BadInput(f"the token cannot be read from {file}: {error}") from error
+        if is_piped:
+            text = decoded(sys.stdin.buffer.read(TOKEN_FILE_BYTES_MAX + 1) if sys.stdin else b"", TOKEN_FILE_BYTES_MAX)
+        else:
+            text = read_text(file, TOKEN_FILE_BYTES_MAX)
+    except TextFileError as error:
+        raise BadInput(f"there is no token in {source}: it {error}") from error
     if not text.strip():
-        raise BadInput(f"there is no token in {'standard input' if str(file) == '-' else file}")
+        raise BadInput(f"there is no token in {source}: it is empty")
     return "".join(text.split())
 
 

@@ -24,7 +24,7 @@ from gary.compose.service import Surroundings, read_service
 from gary.compose.slips import explained
 from gary.compose.sources import Source, default_env_files, variables
 from gary.compose.tree import Entry, Node, Table, entries_under, under
-from gary.spec import Network, Service, Spec, SpecError, from_json, to_json
+from gary.spec import Service, Spec, SpecError, from_json, to_json
 from gary.spec.data import source_of
 from gary.spec.limits import (
     NAME,
@@ -39,6 +39,7 @@ from gary.spec.model import Mount
 Warn = Callable[[ComposeError], None]
 
 _NAME_VARIABLE = "COMPOSE_PROJECT_NAME"
+_DECLARING = ("volumes", "networks", "secrets", "configs")
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,8 +105,8 @@ def read(
     except Wrong as wrong:
         problems.add(wrong.place, wrong.reason, wrong.hint)
         raise ComposeErrors(explained(problems.errors, assembly.texts)) from wrong
-    if problems.errors:
-        raise ComposeErrors(explained(problems.errors, assembly.texts))
+    if problems.errors or problems.conflicts:
+        raise ComposeErrors(explained(problems.errors or problems.conflicts, assembly.texts))
     written = entries_under(tree, "services")
     with_partition = frozenset(one for one in written if under(written[one].value, "x-gary", "partition"))
     return Application(_canonical(spec, tree), own_name, builds, declarations, with_partition)
@@ -139,12 +140,12 @@ def _application(
     entries = keys.honoured(tree, keys.TOP, problems)
     if "version" in entries:
         warn(entries["version"].place, "has no effect; Compose calls it obsolete")
-    volumes: dict[str, Mount] = {}
-    if "volumes" in entries and not is_null(entries["volumes"].value):
-        volumes = problems.read(lambda node: read_volumes(node, directory, problems), entries["volumes"].value, volumes)
-    networks: dict[str, Network] = {}
-    if "networks" in entries:
-        networks = problems.read(lambda node: read_networks(node, problems, warn), entries["networks"].value, networks)
+    # Reading ends at one of these that is no mapping, or else each use of its names would be an error, too.
+    declared = {
+        key: table(entries[key].value) for key in _DECLARING if key in entries and not is_null(entries[key].value)
+    }
+    volumes = read_volumes(declared["volumes"], directory, problems) if "volumes" in declared else {}
+    networks = read_networks(declared["networks"], problems, warn) if "networks" in declared else {}
     gary = table_of(entries["x-gary"].value, keys.X_GARY, problems) if "x-gary" in entries else {}
     resilience = RESILIENCE_DEFAULT
     if "resilience" in gary:
@@ -158,7 +159,9 @@ def _application(
     used = {source for service in services for source in service.same_everywhere}
     for source, place in everywhere.items():
         if not left_out and not any(PurePath(one).is_relative_to(source) for one in used):
-            problems.add(place, f"names {source[:64]!r}, which no service mounts", "Write it as the services do")
+            problems.add_conflict(
+                place, f"names {source[:64]!r}, which no service mounts", "Write it as the services do"
+            )
     joined = {network for service in services for network in service.networks}
     special = tuple(networks[one] for one in sorted(joined & networks.keys()) if is_special(networks[one]))
     spec = Spec(name, services, resilience, special)
@@ -212,6 +215,9 @@ def _services(
         raise Wrong(tree.place, "has no services", "Add services: with at least one service")
     found, builds = [], []
     written = {name: one for name, one in table(entries["services"].value).entries.items() if name not in left_out}
+    count = sum(not name.startswith("x-") for name in written)
+    if count > SERVICES_MAX:
+        raise Wrong(entries["services"].place, f"has {count} services; at most {SERVICES_MAX} are taken")
     around = replace(around, names=replace(around.names, services=written.keys()), services=written)
     for name, entry in written.items():
         if name.startswith("x-"):
@@ -231,8 +237,6 @@ def _services(
     if not found:
         hint = "Name one of their profiles with --profile" if left_out else "Add at least one"
         raise Wrong(entries["services"].place, "has no service", hint)
-    if len(found) > SERVICES_MAX:
-        raise Wrong(entries["services"].place, f"has {len(found)} services; at most {SERVICES_MAX} are taken")
     _check_ingress(found, written, around.problems)
     return with_dependencies(found, written, left_out, around.problems), builds
 
@@ -280,4 +284,5 @@ def _canonical(spec: Spec, tree: Table) -> Spec:
         if services is not None and isinstance(services.value, Table):
             entry = services.value.entries.get(rest.partition(".")[0])
             place = entry.place if entry is not None else services.place
-        raise ComposeErrors([problem(replace(place, key=error.path), error.reason)]) from error
+        reason = error.reason if error.path else f"the application is too large: expanded, it {error.reason}"
+        raise ComposeErrors([problem(replace(place, key=error.path), reason)]) from error

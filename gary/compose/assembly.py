@@ -19,7 +19,7 @@ from gary.compose.interpolation import Lookup
 from gary.compose.merge import cleared, merged_tables
 from gary.compose.readers import host_path, is_null, items, table, text
 from gary.compose.sources import Source, default_env_files, variables
-from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, parse, under, with_value
+from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, extent, parse, under, with_value
 
 _FILES_MAX: Final = 512
 _DEPTH_MAX: Final = 32
@@ -66,6 +66,7 @@ class Assembly:
             raise Wrong(named_at or top, f"is one file too many; at most {_FILES_MAX} are read")
         if source.shown not in self.texts:
             self.texts[source.shown] = source.text(named_at)
+        self.problems.count(named_at or top, characters=len(self.texts[source.shown]))
         self.variables[source.shown] = lookup
         found = []
         for node in parse(self.texts[source.shown], top, lookup, self.problems, self.warn, only):
@@ -117,6 +118,8 @@ class Assembly:
         if is_null(base):
             return own
         inherited = table(self._extended(base, document, lookup, (*heirs, extends.place)))
+        values, characters = extent(inherited)
+        self.problems.count(extends.place, values=values, characters=characters)
         whole = merged_tables(cleared(inherited, own, self.warn, keys.SERVICE), own, keys.SERVICE)
         return replace(whole, place=own.place)
 

@@ -103,7 +103,7 @@ def read_build(service: Service, entry: Entry, default_image: str, around: Surro
     if build.dockerfile and build.inline:
         problems.add(entries["dockerfile_inline"].place, "does not go with dockerfile", "Remove one of the two")
     if service.platform and build.platforms and service.platform not in build.platforms:
-        problems.add(entries["platforms"].place, f"lacks {service.platform}, the service's platform", "Add it")
+        problems.add_conflict(entries["platforms"].place, f"lacks {service.platform}, the service's platform", "Add it")
     return replace(build, platforms=(service.platform,)) if service.platform else build
 
 
@@ -113,7 +113,7 @@ def in_order(builds: Sequence[Build], services: Sequence[Service], problems: Pro
     for build in builds:
         for base in set(build.bases) - by_service.keys():
             reason = f"has service:{base[:64]} as a context, which is no service that is built"
-            problems.add(build.place, reason, "Name one that has build, or write docker-image://IMAGE")
+            problems.add_conflict(build.place, reason, "Name one that has build, or write docker-image://IMAGE")
     needed = {build.service: build.bases for build in builds}
     wished = {one.name: [*needed.get(one.name, ()), *(on.service for on in one.depends_on)] for one in services}
     for graph in (wished, needed):
@@ -129,8 +129,7 @@ def _default_image(name: str, place: Place, problems: Problems) -> str:
     try:
         values.image(name.lower())
     except ValueError:
-        if not problems.errors:  # Else it may follow from a name that is wrong.
-            problems.add(place, f"would make an image called {name!r}, which no image can be", "Name it in image")
+        problems.add_conflict(place, f"would make an image called {name!r}, which no image can be", "Name it in image")
     return name.lower()
 
 
@@ -156,7 +155,7 @@ def _contexts(node: Node, around: Surroundings) -> tuple[tuple[str, str], ...]:
         if name and source:
             found[name] = _context(source, place, around)
         else:
-            around.problems.add(place, "must be NAME=CONTEXT")
+            around.problems.add_conflict(place, "must be NAME=CONTEXT")
     return tuple(found.items())
 
 
@@ -176,6 +175,7 @@ def _options(around: Surroundings) -> Mapping[str, tuple[str, Callable[[Node], S
     def arguments(node: Node) -> list[str]:
         written = () if is_null(node) else pairs(node, problems)
         found = {name: around.lookup(name) if value is None else value for name, value, _ in written}
+        problems.count(node.place, characters=sum(len(value or "") for value in found.values()))
         return [f"{name}={value}" for name, value in found.items() if value is not None]
 
     def ssh(node: Node) -> list[str]:

@@ -81,7 +81,7 @@ def _present(
             problems.add(one.place, f"refers to the service {name[:64]!r}, which the file does not have")
         elif one.dependency.required:
             hint = "Name one of them with --profile, or write required: false"
-            problems.add(one.place, f"refers to the service {name[:64]!r}, which its profiles leave out", hint)
+            problems.add_conflict(one.place, f"refers to the service {name[:64]!r}, which its profiles leave out", hint)
 
 
 def _as_job(service: Service, entry: Entry, awaited_at: Place, problems: Problems) -> Service:
@@ -90,7 +90,7 @@ def _as_job(service: Service, entry: Entry, awaited_at: Place, problems: Problem
         return replace(service, restart=RestartPolicy(RestartCondition.NONE))
     if service.restart.condition is RestartCondition.ANY:
         reason = f"waits for the end of {service.name}, which is always started again"
-        problems.add(awaited_at, reason, 'Give it restart: "no" or on-failure')
+        problems.add_conflict(awaited_at, reason, 'Give it restart: "no" or on-failure')
     return service
 
 
@@ -111,7 +111,8 @@ def _in_order(
     except CycleError as error:
         circle = error.args[1][::-1]
         for name, other in pairwise(circle):
-            problems.add(awaited[name][other], f"waits in a circle: {' -> '.join(circle)}", "Remove one of these")
+            reason = f"waits in a circle: {' -> '.join(circle)}"
+            problems.add_conflict(awaited[name][other], reason, "Remove one of these")
         return ()
 
 

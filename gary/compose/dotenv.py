@@ -14,12 +14,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from gary.compose.encoding import decoded
-from gary.compose.errors import Place, Problems
+from gary.compose.errors import Place, Problems, Wrong
 from gary.compose.interpolation import InterpolationError, Lookup, interpolate
-from gary.spec.limits import SIZE_BYTES_MAX
+from gary.compose.readers import file_text
 
 _STATEMENT: Final = re.compile(r"[^\S\n]*(?:export[ \t]+)?(?P<name>[\w.\[\]-]+)[^\S\n]*(?P<sign>[=:])?[^\S\n]*")
+_COMMENTS: Final = re.compile(r"(?:\s+|#.*)*+")
 _ESCAPE: Final = re.compile(r"\\(0[0-9]{0,3}|.)", re.DOTALL)
 _OCTAL: Final = re.compile(r"0[0-3][0-7]{2}")
 _ESCAPES: Final = {**dict(zip('abfnrtv"\\', '\a\b\f\n\r\t\v"\\', strict=True)), "$": "$$"}
@@ -30,19 +30,9 @@ def read_dotenv(
 ) -> dict[str, str]:
     """The variables in the file at ``path``. ``place``: who asked, blamed if the file cannot be read."""
     try:
-        with path.open("rb") as file:
-            data = file.read(SIZE_BYTES_MAX + 1)
-    except (OSError, ValueError) as error:
-        reason = getattr(error, "strerror", None) or error
-        problems.add(place, f"the file {path} cannot be read: {reason}")
-        return {}
-    if len(data) > SIZE_BYTES_MAX:
-        problems.add(place, f"the file {path} is larger than {SIZE_BYTES_MAX} bytes")
-        return {}
-    try:
-        text = decoded(data)
-    except UnicodeDecodeError:
-        problems.add(place, f"the file {path} is not UTF-8 text")
+        text = file_text(path, place, problems)
+    except Wrong as wrong:
+        problems.note(wrong)
         return {}
     return parse_dotenv(text, str(path), lookup, problems, earlier)
 
@@ -61,18 +51,29 @@ def parse_dotenv(
         return found.get(name, earlier.get(name)) if value is None else value
 
     text = text.replace("\r\n", "\n")
-    position, line = 0, 1
+    position, counted, line = _after_comments(text, 0), 0, 1
     while position < len(text):
+        line, counted = line + text.count("\n", counted, position), position
         place = Place(file, line, 1, "")
         end = _line_end(text, position)
+        problems.count(place, values=1, characters=end - position)
         try:
-            end = _statement(text, position, end, found, lookup, known)
+            name, value, end = _statement(text, position, end, lookup, known)
         except _Unreadable as error:
             problems.add(place, error.reason, error.hint)
             end = max(end, error.end)
-        line += text.count("\n", position, end + 1)
-        position = end + 1
+        else:
+            if value is not None:
+                problems.count(place, characters=len(value))
+                found[name] = value
+        position = _after_comments(text, end + 1)
     return found
+
+
+def _after_comments(text: str, position: int) -> int:
+    """Where the next statement begins."""
+    skipped = _COMMENTS.match(text, position)
+    return skipped.end() if skipped else position
 
 
 class _Unreadable(Exception):
@@ -81,21 +82,15 @@ class _Unreadable(Exception):
         self.reason, self.hint, self.end = reason, hint, end
 
 
-def _statement(text: str, start: int, end: int, found: dict[str, str], lookup: Lookup, known: Lookup) -> int:
-    """Put what the line from ``start`` to ``end`` says into ``found``; return where its last line ends."""
-    line = text[start:end]
-    if not line.strip() or line.lstrip().startswith("#"):
-        return end
+def _statement(text: str, start: int, end: int, lookup: Lookup, known: Lookup) -> tuple[str, str | None, int]:
+    """The name and value that the line from ``start`` to ``end`` gives, and where its last line ends."""
     statement = _STATEMENT.match(text, start, end)
     rest = text[statement.end() : end].rstrip() if statement else ""
     if statement is None or (statement["sign"] is None and rest and not rest.startswith("#")):
-        raise _Unreadable("is not NAME=value", "Begin a comment with #")
+        raise _not_a_statement(text[start:end])
     name = statement["name"]
     if statement["sign"] is None:
-        inherited = lookup(name)
-        if inherited is not None:
-            found[name] = inherited
-        return end
+        return name, lookup(name), end
     quote, value = rest[:1], rest.partition(" #")[0].rstrip()
     if quote and quote in "'\"":
         closing = _closing(text, statement.end())
@@ -109,10 +104,19 @@ def _statement(text: str, start: int, end: int, found: dict[str, str], lookup: L
             raise _Unreadable(f"something follows the quoted value of {name}", end=end)
         value = text[statement.end() + 1 : closing]
     try:
-        found[name] = _unquoted(value, quote, known)
+        return name, _unquoted(value, quote, known), end
     except InterpolationError as error:
-        raise _Unreadable(f"the value of {name} {error.reason}", end=end) from error
-    return end
+        raise _Unreadable(f"the value of {name} {error.without_text}", end=end) from error
+
+
+def _not_a_statement(line: str) -> _Unreadable:
+    if line.startswith(("```", "~~~")):
+        return _Unreadable("is a Markdown fence", "Keep only the lines between the fences")
+    if re.match(r"(?i)set +\w+=|\$env:", line):
+        return _Unreadable("is a command of a Windows shell", "Write NAME=value")
+    if re.match(r"[\w. -]*[\u200b-\u200f\u2060\ufeff]", line):
+        return _Unreadable("has an invisible character before the value", "Type the line again")
+    return _Unreadable("is not NAME=value", "Put quotes around a value of several lines, and # before a comment")
 
 
 def _line_end(text: str, position: int) -> int:

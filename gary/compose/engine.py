@@ -56,7 +56,7 @@ def engine_fields(entries: Entries, deploy: Entries, directory: Path, problems: 
     if "labels" in deploy:
         found["service_labels"] = named_texts(deploy["labels"].value, problems)
     if "security_opt" in entries:
-        option = partial(_security_option, directory=directory)
+        option = partial(_security_option, directory=directory, problems=problems)
         found["security_opt"] = problems.read(
             lambda one: texts(one, problems, option), entries["security_opt"].value, ()
         )
@@ -89,14 +89,14 @@ def _words(node: Node, problems: Problems) -> tuple[str, ...]:
     return texts(node, problems, text)
 
 
-def _security_option(node: Node, directory: Path) -> str:
+def _security_option(node: Node, directory: Path, problems: Problems) -> str:
     """Engines take a seccomp profile itself, not its path."""
     written = text(node)
     if not written.startswith(("seccomp:", "seccomp=")) or (value := written[len("seccomp=") :]) in _PROFILES:
         return written
     path = Path(host_path(value, directory, node.place))
     try:
-        profile = json.loads(file_text(path, node.place))
+        profile = json.loads(file_text(path, node.place, problems))
     except (ValueError, RecursionError) as error:
         raise Wrong(node.place, f"the seccomp profile {path} is not JSON: {error}") from error
     return f"seccomp={json.dumps(profile, separators=(',', ':'))}"

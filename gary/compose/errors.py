@@ -7,6 +7,10 @@ from dataclasses import dataclass, field, replace
 from typing import Final, TypeVar
 
 _SHORT_LIST_MAX: Final = 10
+_ERRORS_MAX: Final = 1000
+_VALUES_MAX: Final = 150_000
+_CHARACTERS_MAX: Final = 32 << 20
+"""Of all files of an application together. Its spec has at most 1 MiB, so one that can be deployed needs far less."""
 _WEIGHTY: Final = ("is not supported", "needs the variable", "the file ")
 """How the reasons begin that decide whether a file can run at all, the weightiest first."""
 
@@ -91,6 +95,10 @@ class Wrong(Exception):
         self.hint = hint
 
 
+class Conflict(Wrong):
+    """Values that do not fit together. It is told only if all values could be read: it may follow from a wrong one."""
+
+
 In = TypeVar("In")
 Out = TypeVar("Out")
 Default = TypeVar("Default")
@@ -98,30 +106,63 @@ Default = TypeVar("Default")
 
 @dataclass(slots=True)
 class Problems:
-    """Collects what is wrong, so that the user hears all of it at once."""
+    """Collects what is wrong, so that the user hears all of it at once.
+
+    It also bounds the work. ``add`` and ``count`` raise ``ComposeErrors`` where reading on would take too long.
+    """
 
     errors: list[ComposeError] = field(default_factory=list)
-    spoilt: set[Place] = field(default_factory=set)
+    conflicts: list[ComposeError] = field(default_factory=list)
+    spoilt: set[tuple[str, str]] = field(default_factory=set)
+    """Files and keys."""
+    _values: int = 0
+    _characters: int = 0
 
     def add(self, place: Place, reason: str, hint: str = "", *, spoils: bool = False) -> None:
-        """Note that something is wrong at ``place``. ``spoils``: whatever else is found there is its consequence."""
-        if place not in self.spoilt:
+        """Note that something is wrong at ``place``.
+
+        ``spoils``: whatever else is found at its key, or in the list item that has this key, is its consequence.
+        """
+        if (place.file, place.key) not in self.spoilt or spoils:
             self.errors.append(problem(place, reason, hint))
         if spoils:
-            self.spoilt.add(place)
+            parent = place.key.rpartition(".")[0]
+            self.spoilt |= {(place.file, place.key), (place.file, parent if parent.endswith("]") else place.key)}
+        if len(self.errors) >= _ERRORS_MAX:
+            last = problem(replace(place, key=""), f"reading stopped here, after {_ERRORS_MAX} errors")
+            raise ComposeErrors([*self.errors, last])
+
+    def add_conflict(self, place: Place, reason: str, hint: str = "") -> None:
+        """Note a ``Conflict``."""
+        if len(self.conflicts) < _ERRORS_MAX:
+            self.conflicts.append(problem(place, reason, hint))
+
+    def note(self, wrong: Wrong) -> None:
+        """Note what a reader has raised."""
+        add = self.add_conflict if isinstance(wrong, Conflict) else self.add
+        add(wrong.place, wrong.reason, wrong.hint)
+
+    def count(self, place: Place, *, values: int = 0, characters: int = 0) -> None:
+        """Count what is read or copied at ``place``. Everything that can multiply the input has to call this."""
+        self._values += values
+        self._characters += characters
+        if self._values > _VALUES_MAX or self._characters > _CHARACTERS_MAX:
+            limit = f"{_VALUES_MAX} values" if self._values > _VALUES_MAX else f"{_CHARACTERS_MAX} characters"
+            reason = f"the application is too large: variables, aliases, ranges and files expand to more than {limit}"
+            raise ComposeErrors([problem(place, reason, "Look for a large value that is used many times")])
 
     def read(self, reader: Callable[[In], Out], value: In, default: Default) -> Out | Default:
         """``reader(value)``, or ``default`` once what is wrong has been noted."""
         try:
             return reader(value)
         except Wrong as wrong:
-            self.add(wrong.place, wrong.reason, wrong.hint)
+            self.note(wrong)
             return default
 
     def check(self) -> None:
         """Raise ``ComposeErrors`` if anything was noted."""
-        if self.errors:
-            raise ComposeErrors(self.errors)
+        if self.errors or self.conflicts:
+            raise ComposeErrors(self.errors or self.conflicts)
 
 
 def problem(place: Place, reason: str, hint: str = "") -> ComposeError:

@@ -13,7 +13,6 @@ from typing import Final
 from gary.compose import keys, values
 from gary.compose.errors import Place, Problems, Wrong
 from gary.compose.interpolation import Lookup
-from gary.compose.mounts import table_of
 from gary.compose.readers import host_path, is_null, parsed, table, text, texts
 from gary.compose.tree import Entry, Node, Table, Text, under
 from gary.spec import File, FileKind, Mount
@@ -61,7 +60,7 @@ def _declared(
 ) -> Declared:
     _name(Text(entry.place, name), FILE_NAME, FILE_NAME_RULE)
     scope = keys.SECRET if kind is FileKind.SECRET else keys.CONFIG
-    entries = table_of(entry.value, scope, problems)
+    entries = keys.honoured(entry.value, scope, problems) if isinstance(entry.value, Table) else {}
     given = [key for key in _SOURCES if key in entries]
     if given[1:]:
         raise Wrong(entries[given[1]].place, f"does not go with {given[0]}", "Remove one of the two")
@@ -78,7 +77,9 @@ def _declared(
         raise Wrong(node.place, "is empty", "Name the file" if "file" in given else "Name the variable")
     if "file" in given:
         return Declared(node.place, path=host_path(text(node), directory, node.place))
-    return Declared(node.place, variable=text(node), value=lookups[node.place.file](text(node)))
+    value = lookups[node.place.file](text(node))
+    problems.count(node.place, characters=len(value or ""))
+    return Declared(node.place, variable=text(node), value=value)
 
 
 def _name(node: Node, pattern: re.Pattern[str], rule: str) -> str:

@@ -92,7 +92,7 @@ def _braced(inner: str, lookup: Lookup, unset: Callable[[str], None], depth: int
     argument = _interpolate(argument, lookup, unset, depth + 1)
     if operator[0].endswith("?"):
         raise InterpolationError(
-            f"needs the variable {name[0]}" + (f": {argument}" if argument else ", which is not set")
+            f"needs the variable {name[0]}" + (f": {argument[:1000]}" if argument else ", which is not set")
         )
     return argument
 

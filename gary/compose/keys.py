@@ -493,7 +493,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "constraints": Honoured(
             "`node.labels.NAME`, `node.id`, `node.hostname` (the node's name), `node.platform.os`, "
             "`node.platform.arch`, `engine.labels.NAME` with `==` or `!=`. Every node meets any constraint on "
-            "`node.role`."
+            "`node.role`. Unlike in Swarm, letter case counts in the values of labels, ids and host names."
         ),
         "max_replicas_per_node": Honoured("Default 0: no limit."),
         "preferences": Honoured(""),
@@ -512,7 +512,7 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "max_failure_ratio": Honoured("As under `update_config`."),
         "monitor": Honoured("As under `update_config`."),
         "order": Honoured("As under `update_config`."),
-        "failure_action": Honoured("`pause` (default) or `continue`."),
+        "failure_action": Honoured("`pause` (default) or `continue`. `rollback` means `pause`, as in Swarm."),
     },
     PREFERENCE: {
         "spread": Honoured("A label, such as `node.labels.rack`: replicas are spread over its values."),

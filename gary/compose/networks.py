@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from gary.compose import keys
-from gary.compose.errors import Place, Problems, Tell, Wrong
+from gary.compose.errors import Conflict, Place, Problems, Tell, Wrong
 from gary.compose.mounts import table_of
 from gary.compose.names import WRITTEN_NAME_RULE
 from gary.compose.readers import is_null, items, pairs, parsed, table, text, texts
@@ -226,7 +226,7 @@ def _network_mode(node: Node) -> dict[str, str]:
         return {"network_mode": "none", "network_of": name}
     if kind == "container":
         reason = f"is {written[:64]!r}, but that container may run on another node"
-        raise Wrong(node.place, reason, "Write service:NAME, with a service of this file")
+        raise Conflict(node.place, reason, "Write service:NAME, with a service of this file")
     if written not in (*NETWORK_MODES, "default"):
         raise Wrong(node.place, f"is {written[:64]!r}; it must be one of {', '.join(NETWORK_MODES)}, service:NAME")
     return {"network_mode": "bridge" if written == "default" else written}
@@ -410,7 +410,7 @@ def check_network(service: Service, entries: Entries, deploy: Entries, problems:
         reason = f"does not go with network_mode: service:{service.network_of}"
         for key in _OF_THE_OWNER:
             if key in entries:
-                problems.add(entries[key].place, reason, f"Move it to {service.network_of}")
+                problems.add_conflict(entries[key].place, reason, f"Move it to {service.network_of}")
         return
     reason = "needs a private network, and this service is in none"
     hint = f"It runs on {service.runtime} with network_mode: {service.network_mode}"
@@ -430,4 +430,4 @@ def check_together(spec: Spec, tree: Table, problems: Problems) -> None:
         for key in fault.keys:
             if isinstance(node, Table) and key in node.entries:
                 place, node = node.entries[key].place, node.entries[key].value
-        problems.add(place, fault.reason, fault.hint)
+        problems.add_conflict(place, fault.reason, fault.hint)

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import TypeVar
 
 from gary.compose import values
-from gary.compose.encoding import decoded
 from gary.compose.errors import Place, Problems, Wrong
 from gary.compose.tree import Items, Node, Table, Text
 from gary.spec.limits import SIZE_BYTES_MAX
+from gary.text_files import TextFileError, read_text
 
 T = TypeVar("T")
 
@@ -91,7 +91,7 @@ def texts(node: Node, problems: Problems, read: Callable[[Node], T]) -> tuple[T,
         try:
             found.append(read(item))
         except Wrong as wrong:
-            problems.add(wrong.place, wrong.reason, wrong.hint)
+            problems.note(wrong)
     return tuple(found)
 
 
@@ -132,18 +132,14 @@ def arguments(node: Node) -> tuple[str, ...] | None:
     return None if is_null(node) else parsed(values.arguments)(node)
 
 
-def file_text(path: Path, place: Place) -> str:
+def file_text(path: Path, place: Place, problems: Problems) -> str:
     """What is in a file that is named at ``place``."""
     try:
-        with path.open("rb") as file:
-            data = file.read(SIZE_BYTES_MAX + 1)
-        if len(data) > SIZE_BYTES_MAX:
-            raise Wrong(place, f"the file {path} is larger than {SIZE_BYTES_MAX} bytes")
-        return decoded(data)
-    except OSError as error:
-        raise Wrong(place, f"the file {path} cannot be read: {error.strerror}") from error
-    except UnicodeError as error:
-        raise Wrong(place, f"the file {path} is not UTF-8 text") from error
+        found = read_text(path, SIZE_BYTES_MAX)
+    except TextFileError as error:
+        raise Wrong(place, f"the file {path} {error}") from error
+    problems.count(place, values=1, characters=len(found))
+    return found
 
 
 def is_null(node: Node) -> bool:

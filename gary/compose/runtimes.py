@@ -53,7 +53,9 @@ def check_runtime(service: Service, place: Place, entries: Mapping[str, Entry], 
     """Note what does not fit ``service.runtime``: ``any`` must fit each runtime."""
     imageless = "image" not in entries and "build" not in entries
     if service.runtime is not RuntimeName.PROCESS and imageless:
-        problems.add(place, "has no image to run", "Add image, or x-gary: {runtime: process} and a command")
+        # With x-gary, a wrong runtime may be the cause.
+        add = problems.add_conflict if "x-gary" in entries else problems.add
+        add(place, "has no image to run", "Add image, or x-gary: {runtime: process} and a command")
     if service.runtime is not RuntimeName.DOCKER:
         _check_process(service, place, entries, problems)
 
@@ -68,7 +70,7 @@ def _check_process(service: Service, place: Place, entries: Mapping[str, Entry],
             problems.add(entries[key].place, f"does not go with {runtime}: {instead}", hint)
     if "network_mode" in entries and service.network_mode != "host":
         reason = f"does not go with {runtime}: a process is on the host's network"
-        problems.add(entries["network_mode"].place, reason, "Write host, or leave it out")
+        problems.add_conflict(entries["network_mode"].place, reason, "Write host, or leave it out")
     if service.device_requests and not {"gpus", "devices"} & entries.keys():
         problems.add(entries["deploy"].place, f"reserves devices, which does not go with {runtime}", hint)
     _check_process_limits(service, entries, runtime, problems)

@@ -33,6 +33,7 @@ from gary.compose.readers import (
 from gary.compose.runtimes import check_runtime
 from gary.compose.settings import read_settings
 from gary.compose.siblings import borrowed_mounts, with_network_of_service
+from gary.compose.spellings import plain_deploy
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.spec import templates
 from gary.spec.data import is_on_network, source_of, sources
@@ -85,7 +86,9 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
         problems.read(table, entry.value, None)
         return Service(name)
     entries = with_network_of_service(keys.honoured(entry.value, keys.SERVICE, problems), around.services)
-    deploy = _section(entries, "deploy", keys.DEPLOY, problems)
+    deploy = {}
+    if "deploy" in entries:
+        deploy = table_of(plain_deploy(entries["deploy"].value, around.warn), keys.DEPLOY, problems)
     gary = _section(entries, "x-gary", keys.SERVICE_X_GARY, problems)
     resources = _section(deploy, "resources", keys.RESOURCES, problems)
     reservations = _section(resources, "reservations", keys.RESERVATIONS, problems)
@@ -143,7 +146,7 @@ def _check_mac_address(service: Service, entries: Entries, problems: Problems) -
             place, "does not go with this network_mode: the container has no interface of its own", "Remove it"
         )
     elif service.replicas > 1 and service.replicas_per_node_max != 1:
-        problems.add(
+        problems.add_conflict(
             place, "would be that of several replicas on one node", "Set deploy.placement.max_replicas_per_node: 1"
         )
 
@@ -223,6 +226,7 @@ def _environment(entries: Entries, around: Surroundings) -> tuple[tuple[str, str
             around.problems.add(place, "has a variable without a name" if not name else "has a name with '=' in it")
         else:
             written[name] = around.lookup(name) if value is None else value
+            around.problems.count(place, characters=len(written[name] or ""))
         if value and templates.TEMPLATE.search(value):
             around.warn(place, "has a template of Swarm, which stays as it is: Gary fills in those of hostname only")
     read: dict[str, str] = {}
@@ -251,7 +255,10 @@ def _env_file(node: Node, around: Surroundings, earlier: Mapping[str, str]) -> d
     if not required and not path.exists():
         return {}
     if is_raw:
-        return _raw_variables(file_text(path, node.place), around.lookup)
+        written = file_text(path, node.place, around.problems)
+        found = _raw_variables(written, around.lookup)
+        around.problems.count(node.place, values=written.count("\n"), characters=sum(map(len, found.values())))
+        return found
     return read_dotenv(path, around.lookup, around.problems, node.place, earlier)
 
 
@@ -288,17 +295,21 @@ def _ports(entries: Entries, problems: Problems) -> dict[str, Any]:
     """Those of the replicas' own nodes, and those at which every node answers."""
     found: dict[str, list[Port]] = {"ports": [], "ingress": []}
     taken: set[tuple[int, str, str]] = set()
+    seen: set[tuple[bool, Port]] = set()
     node = entries["ports"].value if "ports" in entries else None
     for item in problems.read(items, node, ()) if node is not None else ():
         for port in problems.read(lambda one: _port(one, problems), item, ()):
-            own = found["ingress" if _is_ingress(item) else "ports"]
-            if port.host is not None and port in own:
+            problems.count(item.place, values=1)
+            is_ingress = _is_ingress(item)
+            if port.host is not None and (is_ingress, port) in seen:
                 continue
+            seen.add((is_ingress, port))
             if port.host is not None and (port.host, port.protocol, port.host_ip) in taken:
                 problems.add(item.place, f"publishes the host's port {port.host}/{port.protocol} a second time")
-            elif port.host is not None:
+                break  # One error is enough for a range.
+            if port.host is not None:
                 taken.add((port.host, port.protocol, port.host_ip))
-            own.append(port)
+            found["ingress" if is_ingress else "ports"].append(port)
     return {field: tuple(ports) for field, ports in found.items()}
 
 
@@ -337,12 +348,21 @@ def _expose(entries: Entries, problems: Problems) -> tuple[Port, ...]:
         numbers, _, protocol = written.partition("/")
         return values.published(numbers, "", "", protocol or "tcp")
 
-    return tuple(port for ports in _list(entries, "expose", parsed(exposed), problems) for port in ports)
+    def read(node: Node) -> tuple[Port, ...]:
+        ports = parsed(exposed)(node)
+        problems.count(node.place, values=len(ports))
+        return ports
+
+    return tuple(port for ports in _list(entries, "expose", read, problems) for port in ports)
 
 
 def _mounts(entries: Entries, around: Surroundings) -> tuple[Mount, ...]:
-    def mounted(node: Node) -> Mount:
-        return read_mount(node, around.directory, around.volumes, around.problems)
+    def mounted(node: Node, problems: Problems = around.problems) -> Mount:
+        mount = read_mount(node, around.directory, around.volumes, problems)
+        # Each mount has its own copy of what the volume declares.
+        copied = (*mount.options, *mount.labels, (mount.source, mount.target))
+        around.problems.count(node.place, values=len(copied), characters=sum(len(a) + len(b) for a, b in copied))
+        return mount
 
     written: list[tuple[Node, Callable[[Node], Mount]]] = []
     if "volumes" in entries:
@@ -353,7 +373,8 @@ def _mounts(entries: Entries, around: Surroundings) -> tuple[Mount, ...]:
 
     def of_another(node: Node) -> Mount | None:
         told_there = Problems()
-        return told_there.read(lambda one: read_mount(one, around.directory, around.volumes, told_there), node, None)
+        around.problems.count(node.place, values=1)
+        return told_there.read(lambda one: mounted(one, told_there), node, None)
 
     borrow = partial(borrowed_mounts, services=around.services, read=of_another)
     found = {one.target: one for some in _list(entries, "volumes_from", borrow, around.problems) for one in some}
@@ -520,9 +541,11 @@ def _placement(entries: Entries, deploy: Entries, around: Surroundings) -> dict[
     if scale and found.setdefault("replicas", scale["replicas"]) != scale["replicas"]:
         problems.add(entries["scale"].place, "differs from deploy.replicas", "Remove one of the two")
     if found.get("mode") is Mode.GLOBAL:
-        for section, key in ((deploy, "replicas"), (entries, "scale"), (own, "max_replicas_per_node")):
+        for section, key in ((deploy, "replicas"), (entries, "scale")):
             if key in section:
                 problems.add(section[key].place, "does not go with mode: global", "Remove one of the two")
+        if found.pop("replicas_per_node_max", 0):
+            around.warn(own["max_replicas_per_node"].place, "has no effect with mode: global")
     return found
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 
-from gary.compose.errors import Wrong
+from gary.compose.errors import Conflict, Wrong
 from gary.compose.readers import text
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.spec.data import source_of
@@ -30,7 +30,7 @@ def borrowed_mounts(node: Node, services: Entries, read: Callable[[Node], Mount 
     found = tuple(_borrowed(node, services, read, set()))
     if not found or not all(map(source_of, found)):
         reason = "names a service whose volumes have no names, and those belong to one container"
-        raise Wrong(node.place, reason, "Mount named volumes there")
+        raise Conflict(node.place, reason, "Mount named volumes there")
     return found
 
 

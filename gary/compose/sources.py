@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Final
 
 from gary.compose.dotenv import read_dotenv
-from gary.compose.encoding import decoded
 from gary.compose.errors import Place, Problems, Wrong
 from gary.compose.interpolation import Lookup
 from gary.spec.limits import SIZE_BYTES_MAX
+from gary.text_files import TextFileError, decoded, read_text
 
 # Both in the order in which Compose prefers them.
 DEFAULT_FILES: Final = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
@@ -32,24 +32,15 @@ class Source:
 
     def text(self, named_at: Place | None = None) -> str:
         """Raises ``Wrong``; for a file that cannot be read at ``named_at``, if another file names it."""
-        top, data = Place(self.shown, 0, 0, ""), self.data
-        if data is None:
-            try:
-                with (self.path or Path(DEFAULT_FILES[0])).open("rb") as stream:
-                    data = stream.read(SIZE_BYTES_MAX + 1)
-            except (OSError, ValueError) as error:
-                reason = f"cannot be read: {getattr(error, 'strerror', None) or error}"
-                raise Wrong(named_at or top, f"the file {self.shown} {reason}" if named_at else reason) from error
-        if len(data) > SIZE_BYTES_MAX:
-            raise Wrong(top, f"is larger than {SIZE_BYTES_MAX} bytes")
-        if isinstance(data, str):
-            return data
+        data = self.data.encode(errors="surrogatepass") if isinstance(self.data, str) else self.data
         try:
-            return decoded(data)
-        except UnicodeDecodeError as error:
-            before = data[: error.start]
-            place = Place(self.shown, before.count(b"\n") + 1, len(before) - before.rfind(b"\n"), "")
-            raise Wrong(place, "is not UTF-8 text", "Save it as UTF-8") from error
+            if data is None:
+                return read_text(self.path or Path(DEFAULT_FILES[0]), SIZE_BYTES_MAX)
+            return decoded(data, SIZE_BYTES_MAX)
+        except TextFileError as error:
+            if named_at and not error.line:
+                raise Wrong(named_at, f"the file {self.shown} {error.reason}") from error
+            raise Wrong(Place(self.shown, error.line, error.column, ""), error.reason, error.hint) from error
 
 
 def default_files(directory: Path, lookup: Lookup) -> list[Path]:
@@ -73,7 +64,11 @@ def _first(directory: Path, names: Sequence[str]) -> list[Path]:
 
 
 def variables(outer: Lookup, files: Sequence[Path], problems: Problems, named_at: Place | None = None) -> Lookup:
-    """``outer``, and where that is silent the variables in ``files``, of which the last one wins."""
+    """``outer``, and where that is silent the variables in ``files``, of which the last one wins.
+
+    Raises ``ComposeErrors`` if a file is wrong: each use of a variable that it fails to set would be an error, too.
+    """
+    errors_before = len(problems.errors)
     own: dict[str, str] = {}
 
     def lookup(name: str) -> str | None:
@@ -82,4 +77,6 @@ def variables(outer: Lookup, files: Sequence[Path], problems: Problems, named_at
 
     for file in files:
         own |= read_dotenv(file, lookup, problems, named_at or Place(str(file), 0, 0, ""))
+    if len(problems.errors) > errors_before:
+        problems.check()
     return lookup

@@ -16,15 +16,11 @@ import yaml
 
 from gary.compose.errors import Place, Problems, Tell, Wrong
 from gary.compose.interpolation import InterpolationError, Lookup, interpolate
-from gary.spec.limits import SIZE_BYTES_MAX
 
 NOT_YAML: Final = "is not YAML"
 
 _DOCUMENTS_MAX: Final = 256
 _DEPTH_MAX: Final = 48
-_NODES_MAX: Final = 100_000
-_CHARACTERS_MAX: Final = 8 * SIZE_BYTES_MAX
-"""Of all values together once variables and aliases are replaced."""
 _TAGS: Final = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "int", "float", "bool", "null", "map", "seq"))
 _RESET: Final = "!reset"
 _MERGE_TAGS: Final = (_RESET, "!override")
@@ -92,6 +88,19 @@ def entries_under(node: Node, key: str) -> dict[str, Entry]:
     """Those of the mapping at ``key``; none if anything else is there."""
     found = under(node, key)
     return found.entries if isinstance(found, Table) else {}
+
+
+def extent(node: Node) -> tuple[int, int]:
+    """How many values ``node`` has, itself included, and how many characters."""
+    if isinstance(node, Text):
+        return 1, len(node.text)
+    names, children = ((), node.items) if isinstance(node, Items) else (node.entries, _values_of(node))
+    extents = [extent(child) for child in children]
+    return 1 + sum(values for values, _ in extents), sum(map(len, names)) + sum(size for _, size in extents)
+
+
+def _values_of(table: Table) -> tuple[Node, ...]:
+    return tuple(entry.value for entry in table.entries.values())
 
 
 def with_value(table: Table, key: str, value: Node) -> Table:
@@ -206,19 +215,18 @@ class _Resolver:
     problems: Problems
     warn: Tell
     only: str
-    nodes: int = 0
-    characters: int = 0
 
     def resolve(self, raw: _Raw, key: str, depth: int) -> Node:
         place = self._place(raw, key)
-        self.nodes += 1
-        if self.nodes > _NODES_MAX or self.characters > _CHARACTERS_MAX or depth > _DEPTH_MAX:
-            raise Wrong(place, "the file becomes too large once its aliases and variables are replaced")
+        self.problems.count(place, values=1)
+        if depth > _DEPTH_MAX:
+            raise Wrong(place, f"is too large: its aliases nest more than {_DEPTH_MAX} deep")
         if isinstance(raw.value, str):
             return self._text(raw, raw.value, place)
         if raw.mapping:
             return self._table(raw, key, depth)
         items: list[Any] = raw.value
+        self.problems.count(place, characters=len(items))
         kept = ((index, item) for index, item in enumerate(items) if item.tag != _RESET)
         return Items(place, tuple(self.resolve(item, f"{key}[{index}]", depth + 1) for index, item in kept))
 
@@ -236,7 +244,7 @@ class _Resolver:
         except InterpolationError as error:
             self.problems.add(place, error.reason if is_quotable else error.without_text, spoils=True)
             value = ""
-        self.characters += len(value)
+        self.problems.count(place, characters=max(len(text), len(value)))
         is_from_pwd = bool(_PWD.match(text) and self.lookup("PWD"))
         return Text(place, value, is_bare=raw.plain and value == text, is_from_pwd=is_from_pwd)
 
@@ -251,6 +259,7 @@ class _Resolver:
                 self.problems.add(place, "a key must be a text")
                 continue
             name = name_raw.value
+            self.problems.count(place, values=value_raw.tag == _RESET, characters=len(name))
             if name == "<<" and name_raw.plain:
                 if sources:
                     self.warn(place, "has a second <<, which Compose refuses; the first wins. Write <<: [*one, *other]")

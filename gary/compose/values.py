@@ -9,7 +9,7 @@ import ipaddress
 import re
 import shlex
 import signal as signals
-from decimal import Decimal
+from fractions import Fraction
 from typing import Final
 
 from gary.spec.limits import (
@@ -28,9 +28,13 @@ from gary.spec.model import Constraint, Port, PullPolicy
 _TRUE: Final = frozenset({"true", "yes", "y", "on"})
 _FALSE: Final = frozenset({"false", "no", "n", "off"})
 _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,18}")
-_DURATION: Final = re.compile(r"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(h|ms|m|s|us|µs|ns)")
-_UNITS_S: Final = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-6, "ns": 1e-9}
-_SIZE: Final = re.compile(r"([0-9]{1,18}(?:\.[0-9]{0,18})?|\.[0-9]{1,18}) ?([kmgtp]?)i?b?", re.IGNORECASE)
+_DECIMAL: Final = re.compile(r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:e[+-]?[0-9]{1,2})?|[+-]?[0-9]+/0*[1-9][0-9]*")
+_PREFIXED: Final = re.compile(r"[+-]?0(?:b[01]+|o[0-7]+|x[0-9a-f]+)")
+_HEXADECIMAL_FLOAT: Final = re.compile(r"[+-]?0x(?:[0-9a-f]+\.?[0-9a-f]*|\.[0-9a-f]+)p[+-]?[0-9]{1,2}")
+_MICRO: Final = ("us", "\N{MICRO SIGN}s", "\N{GREEK SMALL LETTER MU}s")
+_UNITS_S: Final = {"h": 3600.0, "ms": 1e-3, "m": 60.0, "s": 1.0, **dict.fromkeys(_MICRO, 1e-6), "ns": 1e-9}
+_DURATION: Final = re.compile(rf"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)({'|'.join(_UNITS_S)})")
+_SIZE: Final = re.compile(r"(\S{0,63}[0-9.]) ?([kmgtp]?)i?b?", re.IGNORECASE)
 _COMPOSE_SIZE: Final = re.compile(r"[0-9.]+ ?(?:[kmgtp](?:i?b)?|b)?", re.IGNORECASE)
 _REALTIME_SIGNAL: Final = re.compile(r"SIGRT(?:MIN\+[0-9]{1,2}|MAX-[0-9]{1,2})")
 
@@ -56,6 +60,18 @@ def flag(text: str) -> bool:
     raise ValueError(f"is {_shown(text)}; it must be true or false")
 
 
+def number(text: str) -> Fraction | None:
+    """A number as YAML or Go writes it: ``0.5``, ``5e-1``, ``1/2``, ``1_000``, ``0x10``. None: it is not one."""
+    if len(text) > 64 or text.startswith("_"):
+        return None
+    digits = text.lower().replace("_", "")
+    if _DECIMAL.fullmatch(digits):
+        return Fraction(digits)
+    if _PREFIXED.fullmatch(digits):
+        return Fraction(int(digits, 0))
+    return Fraction(float.fromhex(digits)) if _HEXADECIMAL_FLOAT.fullmatch(digits) else None
+
+
 def integer(text: str, low: int, high: int) -> int:
     """A whole number from ``low`` to ``high``."""
     if not _INTEGER.fullmatch(text):
@@ -68,19 +84,19 @@ def integer(text: str, low: int, high: int) -> int:
 
 def cpus(text: str) -> float:
     """A number of CPUs, such as ``0.5``. 0 is no limit."""
-    if not re.fullmatch(r"[0-9]{0,9}(?:\.[0-9]{1,9})?|[0-9]{1,9}\.", text) or not text:
+    value = number(text)
+    if value is None or value < 0 or 0 < value < Fraction(1, 10**9):
         raise ValueError(f"is {_shown(text)}; it must be a number of CPUs, such as 0.5")
-    value = float(text)
     if value > CPUS_MAX:
         raise ValueError(f"is {text}; at most {CPUS_MAX:g} CPUs are taken")
-    return value
+    return round(float(value), 9)
 
 
 def duration_s(text: str) -> float:
     """Seconds of a duration as Go writes it: ``1m30s``, ``500ms``, ``1.5h``. ``0`` needs no unit."""
-    if text == "0":
+    if re.fullmatch(r"[+-]?0|-0+(?:\.0*)?(?:h|m?s|m)", text):
         return 0.0
-    rest, total = text, 0.0
+    rest, total = text.removeprefix("+") or text, 0.0
     while rest:
         part = _DURATION.match(rest)
         if part is None or len(text) > 64:
@@ -98,9 +114,10 @@ def duration_s(text: str) -> float:
 def size_bytes(text: str) -> int:
     """Bytes of a size: ``512m``, ``1.5g``, ``1024``. Units are powers of 1024."""
     match = _SIZE.fullmatch(text.strip())
-    if match is None:
+    amount = number(match[1]) if match and "/" not in text else None
+    if match is None or amount is None or amount < 0:
         raise ValueError(f"is {_shown(text)}; it must be a size, such as 512m or 1.5g")
-    value = int(Decimal(match[1]) * 1024 ** " kmgtp".index(match[2].lower() or " "))
+    value = int(amount * 1024 ** " kmgtp".index(match[2].lower() or " "))
     if value > BYTES_MAX:
         raise ValueError(f"is {text}, which is more than any machine has")
     return value
@@ -175,7 +192,7 @@ def pull_policy(text: str) -> PullPolicy:
 def is_about_role(text: str) -> bool:
     """Whether a constraint tells Swarm's managers from its workers."""
     match = _CONSTRAINT.fullmatch(text)
-    return match is not None and match[1] == "node.role" and match[3] != ""
+    return match is not None and match[1].lower() == "node.role" and match[3] != ""
 
 
 def constraint(text: str) -> Constraint:
@@ -187,17 +204,20 @@ def constraint(text: str) -> Constraint:
 
 
 def attribute(text: str) -> str:
-    """Something by which nodes can be told apart."""
-    if not CONSTRAINT_ATTRIBUTE.fullmatch(text):
+    """Something by which nodes can be told apart. As in Swarm, letter case counts only in the name of a label."""
+    label = re.fullmatch(r"(?i)((?:node|engine)\.labels\.)(.*)", text)
+    plain = label[1].lower() + label[2] if label else text.lower()
+    if not CONSTRAINT_ATTRIBUTE.fullmatch(plain):
         raise ValueError(f"asks for {text[:64]}; nodes can be chosen by {CONSTRAINT_ATTRIBUTE_RULE}")
-    return text
+    return plain
 
 
 def ratio(text: str) -> float:
     """A share, from 0 to 1."""
-    if not re.fullmatch(r"0|0?\.[0-9]+|1(?:\.0*)?", text):
+    value = number(text)
+    if value is None or not 0 <= value <= 1:
         raise ValueError(f"is {_shown(text)}; it must be a number from 0 to 1, such as 0.2")
-    return float(text)
+    return float(value)
 
 
 def ports(text: str) -> tuple[Port, ...]:

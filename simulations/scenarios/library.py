@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from importlib.resources import files
 from pathlib import Path
 
+from gary.text_files import TextFileError, read_text
 from simulations import units
 from simulations.scenarios.model import Deployments, Hosts, Scenario
 from simulations.scenarios.projects import outline
@@ -43,14 +44,17 @@ def find(given: str) -> Source:
     """The scenario of that name, or in that file. Raises ``ScenarioError``."""
     if given in names():
         return Source(f"{given}.toml", (_SHIPPED / f"{given}.toml").read_text(encoding="utf-8"))
-    if not given.endswith(".toml"):
+    if not given.lower().endswith(".toml"):
         said = f"there is no such scenario; there are {', '.join(names())}, and files that end with .toml"
         raise ScenarioError(given, [Problem(0, "", said)])
     try:
-        return Source(given, Path(given).read_text(encoding="utf-8"))
-    except (OSError, UnicodeDecodeError) as error:
-        said = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
-        raise ScenarioError(given, [Problem(0, "", f"cannot be read: {said}")]) from error
+        text = read_text(Path(given))
+    except TextFileError as error:
+        raise ScenarioError.of_file(given, error) from error
+    if all(line.lstrip()[:1] in ("", "#") for line in text.split("\n")):
+        said = "is empty; 'gary simulate scenarios zone-loss' prints a scenario to start from"
+        raise ScenarioError(given, [Problem(0, "", said)])
+    return Source(given, text)
 
 
 @dataclass(frozen=True, slots=True)

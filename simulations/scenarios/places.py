@@ -16,9 +16,11 @@ def lines(text: str) -> dict[Path, int]:
     table: Path = ()
     tables: Counter[Path] = Counter()
     statement, began = "", 0
-    for number, line in enumerate(text.splitlines(keepends=True), 1):
+    for number, line in enumerate(text.split("\n"), 1):
         began = began if statement else number
-        statement += line
+        statement += f"{line}\n"
+        if line.rstrip().endswith(",") and "#" not in line:
+            continue  # Parsing a long array again after each of its lines would take minutes.
         try:
             parsed = tomllib.loads(statement)
         except tomllib.TOMLDecodeError:

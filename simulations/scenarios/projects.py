@@ -11,8 +11,8 @@ from simulations.content.stand_ins import filled, without_values
 
 
 def outline(path: Path) -> str:
-    """Nothing is built, and no file of a secret, config or mount is opened. Raises ``OSError``, ``ComposeErrors``."""
-    application = read([Source(path, path.read_bytes())], lambda variable: None)
+    """Nothing is built, and no file of a secret, config or mount is opened. Raises ``ComposeErrors``."""
+    application = read([Source(path)], lambda variable: None)
     built = [build.image for build in application.builds]
     return json.dumps({"spec": to_json(without_values(application.spec)), "built": built})
 

@@ -6,8 +6,6 @@ has a ``kind`` is a fault, and has that fault's fields beside those of ``Planned
 
 from __future__ import annotations
 
-import re
-import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import MISSING, dataclass, fields, replace
 from types import UnionType
@@ -16,6 +14,8 @@ from typing import Annotated, Any, Final, TypeVar, Union, get_args, get_origin, 
 from gary.compose import ComposeErrors
 from gary.spec import Origin, Spec
 from gary.spec.platforms import platform
+from gary.text_files import TextFileError
+from gary.toml_files import parse_toml
 from simulations import units
 from simulations.content.workshop import Declared
 from simulations.faults.base import Fault
@@ -32,6 +32,16 @@ SIZE_CHARACTERS_MAX: Final = 1_000_000
 FORMINGS: Final = ("at once", "by tokens")
 PROFILES: Final = ("lan", "wan")
 _UNITS: Final = ("_bytes_per_s", "_bytes", "_s")
+_COMPARED_WITH: Final[Mapping[str | int, tuple[str, ...]]] = {
+    **dict.fromkeys(("topology", "zone", "zones", "rack"), ("topology",)),
+    **dict.fromkeys(("holding", "app"), ("deployments",)),
+    "name": ("deployments", "images"),
+    "image": ("deployments", "images"),
+    "hosts": ("hosts",),
+    "at": ("for",),
+    "times": ("faults",),
+}
+"""The sections against which a key is judged. It is not judged if one has errors, since defaults stand in there."""
 _SCALARS: Final[Mapping[Any, Callable[[object], Any]]] = {
     str: units.word,
     int: units.whole,
@@ -57,6 +67,11 @@ class ScenarioError(Exception):
         self.problems = sorted(set(problems))
         super().__init__("\n".join(self.lines()))
 
+    @classmethod
+    def of_file(cls, file: str, error: TextFileError) -> ScenarioError:
+        """The error of a file that is not text, or not TOML."""
+        return cls(file, [Problem(error.line, "", f"{error.reason}. {error.hint}" if error.hint else error.reason)])
+
     def lines(self) -> list[str]:
         """``FILE:LINE: KEY: what is wrong`` for each problem."""
         return [
@@ -73,9 +88,9 @@ def read(text: str, file: str, opened: Callable[[str], str], sets: Sequence[tupl
     if len(text) > SIZE_CHARACTERS_MAX:
         raise ScenarioError(file, [Problem(1, "", f"is longer than {SIZE_CHARACTERS_MAX} characters")])
     try:
-        table = tomllib.loads(text)
-    except (tomllib.TOMLDecodeError, RecursionError) as error:
-        raise ScenarioError(file, [Problem(_line_in(str(error)), "", f"is not TOML: {error}")]) from error
+        table = parse_toml(text)
+    except TextFileError as error:
+        raise ScenarioError.of_file(file, error) from error
     reader = _Reader(places.lines(text), opened)
     for key, value in sets:
         reader.put(table, key, value)
@@ -104,10 +119,15 @@ class _Reader:
     def __init__(self, lines: dict[places.Path, int], opened: Callable[[str], str]) -> None:
         self.problems: list[Problem] = []
         self.built: set[str] = set()
+        self._wrong_sections: set[str | int] = set()
+        self._unread_sections: frozenset[str | int] = frozenset()
         self._lines = lines
         self._opened = opened
 
     def wrong(self, path: places.Path, said: str) -> None:
+        if path and self._unread_sections.intersection(_COMPARED_WITH.get(path[-1], ())):
+            return
+        self._wrong_sections.update(path[:1])
         key = "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path).removeprefix(".")
         self.problems.append(Problem(places.line_of(path, self._lines), key, said))
 
@@ -115,8 +135,8 @@ class _Reader:
         """Let ``key`` in ``table`` have another value: as TOML has it, or else a text."""
         path = tuple(int(part) if part.isdigit() else part for part in key.split("."))
         try:
-            given = tomllib.loads(f"value = {value}")["value"]
-        except tomllib.TOMLDecodeError:
+            given = parse_toml(f"value = {value}")["value"]
+        except TextFileError:
             given = value
         at: Any = table
         try:
@@ -137,19 +157,21 @@ class _Reader:
         """An instance of ``kind``, some of whose fields are ``known``. Keys ``beside`` its own are somebody else's."""
         if not isinstance(given, dict):
             self.wrong(path, f"{given!r} is not a table")
-            return kind()
+            return _WRONG
         hints = get_type_hints(kind, include_extras=True)
         own = {key_of(field.name): field for field in fields(kind) if field.name not in known}
         for key in given:
             if key not in own and key not in beside:
                 self.wrong((*path, key), f"there is no such key; keys are {', '.join(sorted({*own, *beside}))}")
         values: dict[str, Any] = dict(known)
+        required = {field.name for field in own.values() if field.default is field.default_factory is MISSING}
         for key, field in own.items():
             if key in given:
                 values[field.name] = self.value(hints[field.name], given[key], (*path, key))
-            elif field.default is MISSING and field.default_factory is MISSING:
+            elif field.name in required:
                 self.wrong(path, f"lacks {key}")
-                values[field.name] = None
+        if any(values.get(name, _WRONG) is _WRONG for name in required):
+            return _WRONG
         return kind(**{name: value for name, value in values.items() if value is not _WRONG})
 
     def value(self, hint: Any, given: object, path: places.Path) -> Any:
@@ -173,15 +195,18 @@ class _Reader:
 
     def judge(self, scenario: Scenario) -> None:
         """What cannot be, though each value by itself could."""
+        self._unread_sections = frozenset(self._wrong_sections)
+        if "hosts" in self._unread_sections:
+            scenario = replace(scenario, hosts=tuple(Hosts() if one is _WRONG else one for one in scenario.hosts))
         if scenario.nodes < 1:
             self.wrong(("hosts",), "a cluster has at least one host")
+        elif not any(hosts.count and hosts.joins_s is None for hosts in scenario.hosts):
+            self.wrong(("hosts",), "some have to be there from the beginning: without joins")
         if scenario.forming not in FORMINGS:
             self.wrong(("forming",), f"{scenario.forming!r} is none of {', '.join(FORMINGS)}")
         if scenario.profile not in PROFILES:
             self.wrong(("profile",), f"{scenario.profile!r} is none of {', '.join(PROFILES)}")
-        if not any(hosts.count and hosts.joins_s is None for hosts in scenario.hosts):
-            self.wrong(("hosts",), "some have to be there from the beginning: without joins")
-        zones = set(scenario.topology.zones)
+        zones = {zone for _, zone in _right(scenario.topology.zones)}
         if not zones or not scenario.topology.racks:
             self.wrong(("topology",), "there is at least one zone, and one rack in each")
         for number, hosts in _right(scenario.hosts):
@@ -191,7 +216,7 @@ class _Reader:
         for number, between in _right(scenario.topology.between):
             if len(between.zones) != 2:
                 self.wrong(("topology", "between", number, "zones"), "names two zones")
-            for zone in between.zones:
+            for _, zone in _right(between.zones):
                 self._known("zone", zone, zones, ("topology", "between", number, "zones"))
         images = self._images(scenario)
         apps: dict[str, int] = {}
@@ -284,7 +309,7 @@ class _Reader:
         return values
 
     def _planned(self, given: object, path: places.Path) -> Any:
-        if not isinstance(given, dict) or given.get("kind") not in KINDS:
+        if not isinstance(given, dict) or str(given.get("kind")) not in KINDS:
             what = given.get("kind") if isinstance(given, dict) else given
             self.wrong((*path, "kind"), f"{what!r} is no fault; faults are {', '.join(KINDS)}")
             return _WRONG
@@ -298,7 +323,7 @@ class _Reader:
             frozenset({"kind"}) | shared,
         )
         plan = {key: value for key, value in given.items() if key in shared}
-        return self.table(Planned, plan, path, fault=fault)
+        return _WRONG if fault is _WRONG else self.table(Planned, plan, path, fault=fault)
 
     def _compose(self, given: object, path: places.Path) -> Any:
         try:
@@ -307,8 +332,6 @@ class _Reader:
         except ComposeErrors as errors:
             for error in errors.errors:
                 self.wrong(path, str(error))
-        except OSError as error:
-            self.wrong(path, f"{name} cannot be read: {error.strerror}")
         except ValueError as error:
             self.wrong(path, str(error))
         else:
@@ -335,9 +358,3 @@ def _is_numbered(name: str, prefix: str, first: int, count: int) -> bool:
     number = name.removeprefix(prefix)
     is_number = number.isdecimal() and len(number) <= len(str(first + count))
     return is_number and name == f"{prefix}{int(number)}" and first <= int(number) < first + count
-
-
-def _line_in(said: str) -> int:
-    """The line that ``tomllib`` names in an error, 1 if none."""
-    found = re.search(r"at line (\d+)", said)
-    return int(found[1]) if found else 1

@@ -115,7 +115,7 @@ def test_a_wrong_value_is_refused_with_its_reason(flags: dict[str, object], reas
         resolve({"state_dir": str(tmp_path), **flags}, {})
 
 
-@pytest.mark.parametrize("content", [b"\xff\xfe", b"= 1", b"[labels]\nzone = 1"])
+@pytest.mark.parametrize("content", [b"\xff", b"= 1", b"[labels]\nzone = 1"])
 def test_a_broken_file_is_refused(content: bytes, tmp_path: Path) -> None:
     (tmp_path / "gary.toml").write_bytes(content)
     with pytest.raises(ConfigError, match=r"gary\.toml"):

@@ -93,7 +93,7 @@ def test_what_has_no_effect_leaves_no_trace() -> None:
         ("oom_score_adj: 2000", "from -1000 to 1000"),
         ("blkio_config: {device_read_bps: [{path: /dev/sda}]}", "path and rate"),
         ("gpus: [{count: 1, device_ids: [a]}]", "both count and device_ids"),
-        ("deploy: {rollback_config: {failure_action: rollback}}", "pause, continue"),
+        ("deploy: {rollback_config: {failure_action: retry}}", "pause, continue"),
         ("mac_address: '02:00:00:00:00:01', scale: 2", "several replicas"),
         ("ports: ['81-83:80-81']", "equal length"),
         ("ports: [{target: 80, published: 81-82, mode: ingress}]", "Publish one port"),
