@@ -15,6 +15,8 @@ import aiodocker
 import aiohttp
 from aiodocker.exceptions import DockerError
 
+from gary.content import api_versions
+from gary.content.dialing import tls_context
 from gary.content.engine import EngineError
 from gary.runtime import docker_api as api
 from gary.runtime.errors import EngineUnavailable
@@ -99,18 +101,23 @@ class Connection:
             if self._docker is None:
                 try:
                     timeout = aiohttp.ClientTimeout(sock_connect=CONNECT_S_MAX)
-                    self._docker = aiodocker.Docker(url=self._url, timeout=timeout)
+                    tls = tls_context(self._url)
+                    url = self._url if tls is None else f"https://{self._url.partition('://')[2]}"
+                    self._docker = aiodocker.Docker(url=url, timeout=timeout, ssl_context=tls)
                 except (ValueError, ImportError) as error:
                     raise EngineUnavailable(NAME, f"{self._url!r} is no address of an engine: {error}") from error
                 # By default 100. Logs and slow stops would soon have them all, and the engine would seem to be away.
                 self._docker.connector._limit = 0
             if self._docker.api_version == "auto":
                 try:
-                    self._learn(await self._docker.version())
+                    described = await self._docker._query_json("version", versioned_api=False)
                 except DockerError as error:
                     if error.status == _NO_CONNECTION:
                         raise
                     raise EngineUnavailable(NAME, f"it does not tell its version: {error.message}") from error
+                version = api_versions.negotiate(described)
+                self._learn(described)
+                self._docker.api_version = f"v{version}"
             return self._docker
 
     @contextmanager

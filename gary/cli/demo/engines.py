@@ -14,6 +14,7 @@ from typing import Protocol
 from urllib.parse import quote
 
 from gary.cli.client import UnixConnection
+from gary.content import api_versions
 from gary.errors import GaryError
 
 IMAGE = "busybox"
@@ -55,8 +56,11 @@ class DockerEngine:
         """Raises ``Unusable`` unless the engine answers and has the image or can pull it."""
         self._socket_path = socket_path
         self._pulled = False
-        if self._ask("GET", "/_ping")[0] != 200:
-            raise Unusable(f"no engine answers at {socket_path}")
+        self._prefix = ""
+        try:
+            self._prefix = f"/v{api_versions.negotiate(json.loads(self._ask('GET', '/version')[1]))}"
+        except (ValueError, AttributeError) as error:
+            raise Unusable(f"no engine answers at {socket_path}") from error
         if self._ask("GET", f"/images/{IMAGE}/json")[0] != 200:
             status, _ = self._ask("POST", f"/images/create?fromImage={IMAGE}&tag=latest", PULL_TIMEOUT_S)
             if status != 200 or self._ask("GET", f"/images/{IMAGE}/json")[0] != 200:
@@ -88,7 +92,7 @@ class DockerEngine:
     def _ask(self, method: str, path: str, timeout_s: float = REQUEST_TIMEOUT_S) -> tuple[int, bytes]:
         connection = UnixConnection(self._socket_path, timeout_s)
         try:
-            connection.request(method, path, headers={"Host": "docker"})
+            connection.request(method, self._prefix + path, headers={"Host": "docker"})
             response = connection.getresponse()
             return response.status, response.read()
         except (OSError, http.client.HTTPException) as error:

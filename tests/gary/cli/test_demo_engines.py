@@ -33,7 +33,9 @@ class _Handler(BaseHTTPRequestHandler):
     server: FakeEngine
 
     def do_GET(self) -> None:
-        self._answer(self.server.containers if self.path.startswith("/containers/json") else {})
+        self._answer(
+            self.server.containers if self.path.startswith("/v1.51/containers/json") else {"ApiVersion": "1.99"}
+        )
 
     def do_DELETE(self) -> None:
         self.server.removed.append(self.path.partition("?")[0])
@@ -65,4 +67,4 @@ def test_what_somebody_runs_from_an_image_that_was_made_of_a_container_outlives_
     demo = DockerEngine(tmp_path / "engine.sock")
     assert demo.count("n", tmp_path) == 1
     demo.destroy("n", tmp_path)
-    assert engine.removed == ["/containers/web"]
+    assert engine.removed == ["/v1.51/containers/web"]
