@@ -15,12 +15,12 @@ import re
 import subprocess
 import tarfile
 import zlib
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import IO, Any, Final, Protocol, cast
 
-from gary.content.identity import digest_in, platform_of
+from gary.content.identity import digest_in, platform_of, source_of
 from gary.spec.pins import Origin, Pin, Variant
 
 CHUNK_BYTES: Final = 256 << 10
@@ -30,7 +30,11 @@ _DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
 _BY_DIGEST: Final = re.compile(r"(?:blobs/sha256/)?([0-9a-f]{64})(?:\.json|\.tar)?")
 _GZIP: Final = b"\x1f\x8b\x08"
 _ZSTD: Final = b"\x28\xb5\x2f\xfd"
+_SOURCE: Final = "containerd.io/distribution.source."
+_MANIFEST: Final = "application/vnd.oci.image.manifest.v1+json"
 
+Document = Mapping[str, Any]
+"""A manifest, a list of manifests, or a descriptor, as the OCI image specification has them."""
 OpenLayer = Callable[[str], tuple[int, Iterable[bytes]]]
 """Gives the size and the bytes of the layer with a diff id."""
 
@@ -148,7 +152,11 @@ def _feed(file: _File, pipe: IO[bytes]) -> None:
 
 def layers_of(configuration: bytes) -> tuple[str, ...]:
     """The diff ids, the lowest first; one may come several times. Raises ``ArchiveError``."""
-    contents = _document(configuration).get("rootfs")
+    return _diff_ids(_document(configuration))
+
+
+def _diff_ids(configuration: Document) -> tuple[str, ...]:
+    contents = configuration.get("rootfs")
     layers = (contents.get("diff_ids") or []) if isinstance(contents, dict) else None
     if not isinstance(layers, list) or not all(_DIGEST.fullmatch(str(layer)) for layer in layers):
         raise ArchiveError("the configuration of the image does not name its layers; build or pull it again")
@@ -166,37 +174,98 @@ def _document(data: bytes) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """``ids``: digests of configurations, by platform. ``has_source``: containerd has noted a registry that has it."""
+    """What the archive of one image in the containerd store has.
+
+    ``ids``: the digests of the configurations, by platform, of the variants that have all their layers. ``blobs``: the
+    descriptors of those layers, by diff id. ``incomplete``: the manifests of the other variants. ``sources``: the
+    repositories that the image was pulled from or pushed to, as ``identity.source_of`` writes them.
+    """
 
     ids: Mapping[str, str]
-    has_source: bool
+    blobs: Mapping[str, Document]
+    incomplete: Sequence[Document]
+    sources: frozenset[str]
 
     def pin(self, name: str, inspected: Mapping[str, Any]) -> Pin | None:
-        """What ``name`` means in containerd's store, which gives a digest also to what was built there."""
-        digest, size = digest_in(name, inspected) if self.has_source else "", int(inspected.get("Size") or 0)
+        """What ``name`` means. The store shows a digest under every name, also one that no registry has heard of."""
+        is_of_registry = "@" in name or source_of(name) in self.sources
+        digest, size = digest_in(name, inspected) if is_of_registry else "", int(inspected.get("Size") or 0)
         variants = tuple(Variant(platform, id, size) for platform, id in sorted(self.ids.items()))
         return Pin(Origin.PRIVATE if digest else Origin.LOCAL, variants, digest) if variants else None
 
 
-def survey(stream: Readable) -> Survey:
-    """The images that an archive has in full. Attestations are none. Raises ``ArchiveError``."""
-    platforms: dict[str, str] = {}
-    needs: dict[str, set[str]] = {}
-    present, has_source = set(), False
+def survey(stream: Readable, id: str = "") -> Survey:
+    """Read the OCI archive of the image that the engine calls ``id``; without one, of its only image.
+
+    Other images in the archive and attestations do not count. Raises ``ArchiveError``, also if the image is not in it.
+    """
+    documents = _documents(stream)
+    roots = [one for one in _listed(documents.get("index.json", {}), "manifests") if id in ("", one["digest"])]
+    if len({root["digest"] for root in roots}) != 1:
+        raise ArchiveError(f"the engine has exported another image than {id[:19] or 'the one that was asked for'}")
+    ids, incomplete = {}, []
+    blobs: dict[str, Document] = {}
+    for manifest in _manifests(roots[0]["digest"], documents):
+        layers, digest = _listed(manifest, "layers"), str(manifest["config"].get("digest"))
+        configuration = documents.get(digest, {})
+        if not configuration or any(layer["digest"] not in documents for layer in layers):
+            incomplete.append(manifest)
+        elif configuration.get("os") != "unknown" and len(diff_ids := _diff_ids(configuration)) == len(layers):
+            ids[platform_of(configuration)] = digest
+            blobs.update(zip(diff_ids, layers, strict=True))
+    notes = (roots[0].get("annotations") or {}).items()
+    hosts = {key.removeprefix(_SOURCE): str(paths) for key, paths in notes if key.startswith(_SOURCE)}
+    sources = frozenset(f"{host}/{path}" for host, paths in hosts.items() for path in paths.split(","))
+    return Survey(ids, blobs, incomplete, sources)
+
+
+def _documents(stream: Readable) -> dict[str, Document]:
+    """``index.json``, and all blobs by digest. Only lists, manifests and configurations have their content."""
+    documents: dict[str, Document] = {}
     for name, file in _files(stream):
         is_document = file.head.startswith(b"{") and file.size_bytes <= DOCUMENT_BYTES_MAX
         data = file.read(file.size_bytes) if is_document else b""
-        if name == "index.json":
-            has_source = b'"containerd.io/distribution.source.' in data
-        elif named := _BY_DIGEST.fullmatch(name):
-            present.add(digest := f"sha256:{named[1]}")
-            # Lists of an image's packages are large, and many times as large when they are decoded.
-            match _document(data) if b'"layers"' in data and b'"predicateType"' not in data else {}:
-                case {"rootfs": _, "os": os} as configuration if os != "unknown":
-                    platforms[digest] = platform_of(configuration)
-                case {"config": {"digest": str(id)}, "layers": list(layers)}:
-                    needs[id] = {str(layer.get("digest")) for layer in layers if isinstance(layer, dict)}
-    return Survey({platform: id for id, platform in platforms.items() if needs.get(id, set()) <= present}, has_source)
+        # Lists of an image's packages are large, and many times as large when they are decoded.
+        is_wanted = (b'"layers"' in data or b'"manifests"' in data) and b'"predicateType"' not in data
+        named = _BY_DIGEST.fullmatch(name)
+        documents[f"sha256:{named[1]}" if named else name] = _document(data) if is_wanted else {}
+    return documents
+
+
+def _listed(document: Document, key: str) -> list[Document]:
+    """The descriptors under ``key``."""
+    listed = document.get(key)
+    entries = listed if isinstance(listed, list) else ()
+    return [entry for entry in entries if isinstance(entry, dict) and isinstance(entry.get("digest"), str)]
+
+
+def _manifests(root: str, documents: Mapping[str, Document]) -> Iterator[Document]:
+    """Those in the archive to which ``root`` leads, except for the ones that a list marks as attestations."""
+    reached = [root]
+    for digest in reached:
+        document = documents.get(digest, {})
+        if isinstance(document.get("config"), dict):
+            yield document
+        for entry in _listed(document, "manifests"):
+            if entry["digest"] not in reached and (entry.get("platform") or {}).get("os") != "unknown":
+                reached.append(entry["digest"])
+
+
+def manifest_archive(configuration: Document, layers: Sequence[Document]) -> tuple[str, bytes]:
+    """The id and the archive of an image that is made of blobs which the containerd store has already.
+
+    Takes their descriptors. The archive has nothing but a manifest.
+    """
+    manifest = json.dumps({"schemaVersion": 2, "mediaType": _MANIFEST, "config": configuration, "layers": layers})
+    hashed = hashlib.sha256(manifest.encode()).hexdigest()
+    listed = {"mediaType": _MANIFEST, "digest": f"sha256:{hashed}", "size": len(manifest)}
+    files = {
+        "oci-layout": json.dumps({"imageLayoutVersion": "1.0.0"}),
+        f"blobs/sha256/{hashed}": manifest,
+        "index.json": json.dumps({"schemaVersion": 2, "manifests": [listed]}),
+    }
+    entries = (_entry(name, len(text), [text.encode()]) for name, text in files.items())
+    return f"sha256:{hashed}", b"".join(itertools.chain(*entries)) + bytes(2 * _BLOCK_BYTES)
 
 
 def archive(name: str, configuration: bytes, layer: OpenLayer, present: int = 0) -> Iterator[bytes]:

@@ -6,15 +6,16 @@ import contextlib
 import functools
 import hashlib
 import http.client
+import itertools
 import json
 import socket
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 from urllib.parse import quote
 
-from gary.content import archives, identity
+from gary.content import api_versions, archives, identity
 from gary.content.base import Image
 from gary.content.dialing import dial
 from gary.spec.pins import Pin
@@ -79,6 +80,12 @@ class Engine:
         self._manifests: dict[str, str] = {}
         """The ids in containerd's store, by the digests of the configurations that were seen there."""
         self._layers = functools.lru_cache(COMPARED_MAX)(self._layers_of)
+        self._completing = threading.Lock()
+        self._described = functools.cache(self._describe)
+
+    def forget_version(self) -> None:
+        """The engine has restarted, perhaps as another version or with another store."""
+        self._described.cache_clear()
 
     def interrupt(self) -> None:
         """Have the calls fail that other threads are in."""
@@ -94,7 +101,11 @@ class Engine:
             return None
         if id := identity.id_in(inspected):
             return identity.pin_of(name, inspected, id)
-        return self._surveyed(inspected).pin(name, inspected)
+        survey = self._surveyed(inspected)
+        if not survey.ids:
+            copies = filter(None, map(self._complete, survey.incomplete))
+            survey = replace(survey, ids=dict(pair for copy in copies for pair in self._surveyed(copy).ids.items()))
+        return survey.pin(name, inspected)
 
     @_translated()
     def find(self, image: Image) -> Found | None:
@@ -110,12 +121,15 @@ class Engine:
     def _candidates(self, image: Image) -> Iterator[str]:
         yield from identity.names_of(image)
         # It may have lost its name to a later build.
+        listed = self._newest()
+        yield from (entry["Id"] for entry in listed if identity.is_tagged_as(image, entry))
         if seen := self._manifests.get(identity.variant_of(image).id):
             yield seen
         size = identity.variant_of(image).size_bytes
         if size and self._has_containerds_store:
             # Only its size tells which archive is worth reading.
-            yield from (id for id in self._newest() if (self.inspect(id) or {}).get("Size") == size)
+            ids = (entry["Id"] for entry in listed[:COMPARED_MAX])
+            yield from (id for id in ids if (self.inspect(id) or {}).get("Size") == size)
 
     def has(self, image: Image) -> bool:
         return self.find(image) is not None
@@ -152,12 +166,67 @@ class Engine:
         """How many of the lowest of these diff ids ``load`` can leave out. Only Docker's classic store allows any."""
         if self._has_containerds_store or self._is_podman:
             return 0
-        most = 0
-        for id in self._newest():
-            theirs = self._layers(id)
-            while most < len(layers) and theirs[: most + 1] == tuple(layers[: most + 1]):
-                most += 1
-        return most
+        return max(self._shared_layers(layers).values(), default=0)
+
+    def _shared_layers(self, layers: Sequence[str]) -> dict[str, int]:
+        """By id, how many of the lowest of these diff ids are the lowest of that image, too."""
+        ids = (entry["Id"] for entry in self._newest()[:COMPARED_MAX])
+        pairs = {id: zip(self._layers(id), layers, strict=False) for id in ids}
+        return {id: len(list(itertools.takewhile(lambda pair: pair[0] == pair[1], pairs[id]))) for id in pairs}
+
+    @_translated()
+    def exportable(self, inspected: Mapping[str, Any], platform: str) -> str:
+        """The id of the inspected image if its archive is whole, else of a whole copy; empty if none can be made."""
+        if identity.id_in(inspected):
+            return str(inspected["Id"])
+        copies = filter(None, map(self._complete, self._surveyed(inspected).incomplete))
+        for one in itertools.chain([inspected], copies):
+            if any(identity.is_same_platform(has, platform) for has in self._surveyed(one).ids):
+                return str(one["Id"])
+        return ""
+
+    def _complete(self, manifest: archives.Document) -> Mapping[str, Any] | None:
+        """Make an unnamed copy of an image that lacks blobs, and inspect it. None: no other image has the layers.
+
+        The containerd store does not pull a layer that it has unpacked before, even from a blob that was compressed
+        differently. It can run the image, but not export it (moby#49473). The copy has the same configuration, and
+        names the blobs of the image that has those layers.
+        """
+        with self._completing:
+            # The engine tells the diff ids only of an image that lacks nothing, as one without layers does.
+            if (probe := self._assemble(manifest["config"], [])) is None:
+                return None
+            self._discard(probe)
+            layers = identity.layers_in(probe)
+            blobs = self._blobs_for(layers)
+            if not blobs or len(layers) != len(manifest["layers"]):
+                return None
+            copy = self._assemble(manifest["config"], [*blobs, *manifest["layers"][len(blobs) :]])
+            if copy is not None and not self._surveyed(copy).ids:
+                self._discard(copy)
+                return None
+            return copy
+
+    def _blobs_for(self, layers: Sequence[str]) -> list[archives.Document]:
+        """Descriptors for as many of the lowest of these diff ids as a whole image has."""
+        for id, count in sorted(self._shared_layers(layers).items(), key=lambda pair: -pair[1]):
+            if count and (inspected := self.inspect(id)) is not None:
+                blobs = self._surveyed(inspected).blobs
+                if all(layer in blobs for layer in layers[:count]):
+                    return [blobs[layer] for layer in layers[:count]]
+        return []
+
+    def _assemble(
+        self, configuration: archives.Document, layers: Sequence[archives.Document]
+    ) -> Mapping[str, Any] | None:
+        id, archive = archives.manifest_archive(configuration, layers)
+        with self._request("POST", "/images/load?quiet=1", SILENCE_S_MAX, [archive]) as answer:
+            answer.whole()  # The caller examines the image itself.
+        return self.inspect(id)
+
+    def _discard(self, inspected: Mapping[str, Any]) -> None:
+        if not identity.tags_in(inspected):
+            self._ask(f"/images/{inspected['Id']}?noprune=1", "DELETE")
 
     def load(self, image: Image, configuration: bytes, layer: archives.OpenLayer, present: int = 0) -> None:
         """Load it under Gary's own name. If ``layer`` raises, that passes, and nothing is loaded.
@@ -183,17 +252,24 @@ class Engine:
             raise EngineError(f"the engine has not got {image.name} for {image.platform} as it was deployed")
         return found
 
-    @functools.cached_property
+    @property
     def _has_containerds_store(self) -> bool:
-        return not self._is_podman and "io.containerd.snapshotter" in str(self._ask("/info").get("DriverStatus"))
+        return not self._is_podman and "io.containerd.snapshotter" in str(self._described("/info").get("DriverStatus"))
 
-    @functools.cached_property
+    @property
     def _is_podman(self) -> bool:
-        return any(part.get("Name") == "Podman Engine" for part in self._ask("/version").get("Components") or ())
+        return any(part.get("Name") == "Podman Engine" for part in self._described("/version").get("Components") or ())
 
-    def _newest(self) -> list[str]:
-        listed = sorted(self._ask("/images/json"), key=lambda entry: -entry.get("Created", 0))
-        return [entry["Id"] for entry in listed[:COMPARED_MAX]]
+    @_translated()
+    def _api_version(self) -> str:
+        return api_versions.negotiate(self._described("/version"))
+
+    def _describe(self, target: str) -> Any:
+        return self._ask(target)
+
+    def _newest(self) -> list[Mapping[str, Any]]:
+        """All images as the engine lists them, the newest first."""
+        return sorted(self._ask("/images/json"), key=lambda entry: -entry.get("Created", 0))
 
     def _layers_of(self, id: str) -> tuple[str, ...]:
         inspected = self.inspect(id)
@@ -201,16 +277,16 @@ class Engine:
 
     def _surveyed(self, inspected: Mapping[str, Any]) -> archives.Survey:
         with self._surveying:  # Replicas ask for one image at the same time.
-            survey = self._surveys(inspected["Id"], str(inspected.get("Metadata")))
+            survey = self._surveys(inspected["Id"], str([inspected.get(key) for key in ("Metadata", "Size", "RootFS")]))
             known = list(self._manifests.items())[-COMPARED_MAX:]
             self._manifests = dict(known) | dict.fromkeys(survey.ids.values(), inspected["Id"])
         return survey
 
     def _survey(self, id: str, _changed: str) -> archives.Survey:
-        """``_changed`` is for the cache: another platform may have been pulled under the same id."""
+        """``_changed`` is for the cache: further platforms or layers may have been pulled under the same id."""
         try:
             with self._save(id) as stream:
-                return archives.survey(stream)
+                return archives.survey(stream, id)
         except archives.ArchiveError as error:
             raise EngineError(str(error)) from error
 
@@ -219,12 +295,13 @@ class Engine:
 
     def inspect(self, name: str) -> Mapping[str, Any] | None:
         """What the engine says of the image with this name or id; None if it has none."""
+        version = self._api_version()
         try:
-            return dict(self._ask(f"/images/{quote(name, safe='/:@')}/json"))
+            return dict(self._ask(f"/images/{quote(identity.exact_name(name), safe='/:@')}/json"))
         except EngineError as error:
             if error.status not in (301, 400, 404):  # The first two are for what cannot be a name.
                 raise
-            return None
+        return None if self._api_version() == version else self.inspect(name)
 
     def _ask(self, target: str, method: str = "GET") -> Any:
         with self._request(method, target, REQUEST_S_MAX) as answer, _translated():
@@ -235,6 +312,7 @@ class Engine:
         self, method: str, target: str, silence_s: float, body: Iterable[bytes] | None = None
     ) -> Iterator[_Answer]:
         """What ``body`` or the caller raises passes as it is."""
+        target = target if target == "/version" else f"/v{self._api_version()}{target}"
         kind = "" if body is None else "Content-Type: application/x-tar\r\nTransfer-Encoding: chunked\r\n"
         with contextlib.ExitStack() as stack:
             with _translated():
@@ -249,6 +327,8 @@ class Engine:
                 response = stack.enter_context(http.client.HTTPResponse(connection))
                 response.begin()
             answer = _Answer(response)
+            if response.status == 400:  # which is also how an engine refuses a version of the API
+                self.forget_version()
             if response.status >= 300:
                 raise EngineError(f"the engine says: {_words(answer.read())}", response.status)
             yield answer

@@ -14,6 +14,9 @@ from gary.spec.pins import Origin, Pin, Variant
 
 OWN_PREFIX: Final = "gary.local/"
 """An image has a name that begins so if Gary brought it. Nothing is ever pulled by such a name."""
+HELD_PREFIX: Final = f"{OWN_PREFIX}held/"
+"""The beginning of the tags by which an agent holds on to images that it did not bring."""
+_ID: Final = re.compile(r"sha256:[0-9a-f]+|[0-9a-f]{12,64}")
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 _IMPLIED: Final = {("arm64", "v8"), ("amd64", "v1")}
 
@@ -28,6 +31,21 @@ def _familiar(name: str) -> str:
     return re.sub(r"^((index\.)?docker\.io/)?(library/)?", "", repository_of(name))
 
 
+def exact_name(name: str) -> str:
+    """The name with its implied tag. Without one, an engine takes ``db`` for the beginning of any image's id."""
+    return name if name != repository_of(name) or _ID.fullmatch(name) else f"{name}:latest"
+
+
+def source_of(name: str) -> str:
+    """Its repository as containerd notes it on what it pulls and pushes: ``docker.io/library/nginx``. No port."""
+    host, _, path = (repository := repository_of(name)).partition("/")
+    if not path or not re.search(r"[.:]|^localhost$", host):
+        host, path = "docker.io", repository
+    if host in ("docker.io", "index.docker.io"):
+        return f"docker.io/{path}" if "/" in path else f"docker.io/library/{path}"
+    return f"{re.sub(r':[0-9]+$', '', host).strip('[]')}/{path}"
+
+
 def variant_of(image: Image) -> Variant:
     return next((one for one in image.pin.variants if one.platform == image.platform), Variant(image.platform))
 
@@ -37,9 +55,27 @@ def own_name(image: Image) -> str:
     repository = repository_of(image.name)
     tag = re.sub(r"^\W+|[^\w.-]", "", image.name.partition("@")[0].removeprefix(repository), flags=re.ASCII)
     words = re.findall(r"[a-z0-9]+", repository.rpartition("/")[2].lower()[:100])
+    return f"{OWN_PREFIX}{'-'.join(words) or 'image'}:{tag[:80] or 'latest'}{_ending(image)}"
+
+
+def _ending(image: Image) -> str:
     architecture = "".join(image.platform.split("/")[1:])[:24]
-    mark = _mark(image.pin.digest or variant_of(image).id)
-    return f"{OWN_PREFIX}{'-'.join(words) or 'image'}:{tag[:80] or 'latest'}-{architecture}-{mark}"
+    return f"-{architecture}-{_mark(image.pin.digest or variant_of(image).id)}"
+
+
+def held_name(image: Image, holder: str) -> str:
+    """Such as ``gary.local/held/89abcdef/web:1.2-amd64-0123456789abcdef``. ``holder`` tells agents apart."""
+    return f"{HELD_PREFIX}{holder}/{own_name(image).removeprefix(OWN_PREFIX)}"
+
+
+def is_tagged_as(image: Image, described: Mapping[str, Any]) -> bool:
+    """Whether Gary has tagged the listed or inspected image as this one, under whatever name it was deployed."""
+    return any(tag.startswith(OWN_PREFIX) and tag.endswith(_ending(image)) for tag in tags_in(described))
+
+
+def tags_in(described: Mapping[str, Any]) -> list[str]:
+    """Those of a listed or inspected image. The containerd store lists digests among them, which are left out."""
+    return [tag for tag in described.get("RepoTags") or () if "@" not in tag and tag != "<none>:<none>"]
 
 
 def _mark(digest: str) -> str:
@@ -47,8 +83,8 @@ def _mark(digest: str) -> str:
 
 
 def own_names_in(described: Mapping[str, Any]) -> list[str]:
-    """Those of a listed or inspected image that Gary has given."""
-    return [name for name in described.get("RepoTags") or () if name.startswith(OWN_PREFIX)]
+    """Those of a listed or inspected image that say that Gary has brought it."""
+    return [tag for tag in tags_in(described) if tag.startswith(OWN_PREFIX) and not tag.startswith(HELD_PREFIX)]
 
 
 def brought_digests(described: Mapping[str, Any], names: Iterable[str]) -> list[str]:
@@ -90,9 +126,16 @@ def id_in(inspected: Mapping[str, Any]) -> str:
     return "" if is_of_manifest else id
 
 
+def has_other_platform(inspected: Mapping[str, Any], platform: str) -> bool:
+    """Whether it is known not to be for ``platform``. Of a list of manifests an engine describes only one entry."""
+    is_single = id_in(inspected) or ".manifest.v" in (inspected.get("Descriptor") or {}).get("mediaType", "")
+    return bool(is_single and inspected.get("Os")) and not is_same_platform(platform_of(inspected), platform)
+
+
 def digests_in(inspected: Mapping[str, Any]) -> list[str]:
-    """Its names of the form ``REPOSITORY@sha256:…``."""
-    return [str(name) for name in inspected.get("RepoDigests") or () if "@sha256:" in name]
+    """Its names of the form ``REPOSITORY@sha256:…``. The containerd store lists those that were pulled as tags."""
+    names = (str(name) for key in ("RepoDigests", "RepoTags") for name in inspected.get(key) or ())
+    return [name for name in dict.fromkeys(names) if "@sha256:" in name]
 
 
 def layers_in(inspected: Mapping[str, Any]) -> tuple[str, ...]:
@@ -104,7 +147,7 @@ def is_meant(image: Image, inspected: Mapping[str, Any]) -> bool | None:
     wanted, found = variant_of(image).id, id_in(inspected)
     if wanted and found:
         return wanted == found
-    if own_name(image) in (inspected.get("RepoTags") or ()):
+    if is_tagged_as(image, inspected):
         return True
     has_digest = any(name.partition("@")[2] == image.pin.digest for name in digests_in(inspected))
     if has_digest and is_same_platform(platform_of(inspected), image.platform):

@@ -6,6 +6,8 @@ nothing was ever brought.
 
 from __future__ import annotations
 
+import hashlib
+import logging
 from collections import Counter
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
@@ -17,7 +19,7 @@ from gary.core.content.questions import AskRegistry, Fetch, Find, IssueTicket, K
 from gary.core.questions import Unanswered
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
-from gary.runtime.images import ImageRuntime
+from gary.runtime.images import ImageHolder, ImageRuntime
 from gossip.transport import Credentials
 
 if TYPE_CHECKING:
@@ -30,6 +32,8 @@ _COUNTERS = (
     *("exports", "loads", "connections_refused", "couriers_started"),
 )
 
+_log = logging.getLogger("gary")
+
 
 class HostContent:
     """``credentials``: what the node shows at present."""
@@ -39,6 +43,9 @@ class HostContent:
         self.counters = Counter(dict.fromkeys(_COUNTERS, 0))
         self._config = config
         self._runtime = next((runtime for runtime in runtimes.values() if isinstance(runtime, ImageRuntime)), None)
+        self._holding = next((runtime for runtime in runtimes.values() if isinstance(runtime, ImageHolder)), None)
+        # Not the node's id: an agent that starts over in the same directory removes the tags of the one before it.
+        self._holder = hashlib.sha256(bytes(config.content_dir.absolute())).hexdigest()[:8]
         self._stock: Stock | None = None
         self._keep: Keep | None = None
 
@@ -61,8 +68,11 @@ class HostContent:
                     await self._fetch(question)
                 case Keep():
                     self._keep = question
-                    if self._has_stock():
-                        await self._stocked().keep(question)
+                    try:
+                        if self._has_stock():
+                            await self._stocked().keep(question)
+                    finally:
+                        await self._release_images()
         except (TransferFailed, RuntimeFailure, OSError) as error:
             return Unanswered(str(error))
         return None
@@ -95,9 +105,22 @@ class HostContent:
     async def _find(self, deployment: str, content: Content) -> Presence:
         stored = await self._stocked().find(deployment, content) if self._has_stock() else Presence()
         try:
+            if isinstance(content, Image) and self._holding is not None:
+                id = await self._holding.hold_image(content, self._holder)
+                return Presence(bool(id), stored.is_stored, stored.stored_bytes, id)
             return Presence(await self._is_loaded(content), stored.is_stored, stored.stored_bytes)
         except RuntimeFailure:
             return stored  # An engine that is away gives nothing, and the store does without it.
+
+    async def _release_images(self) -> None:
+        """Follows the latest ``Keep``, not the one being answered. Nothing is released while a need is unknown."""
+        if self._keep is None or None in self._keep.needed.values() or self._holding is None:
+            return
+        contents = (content for needed in self._keep.needed.values() for content in needed or ())
+        try:
+            await self._holding.release_images([one for one in contents if isinstance(one, Image)], self._holder)
+        except RuntimeFailure as error:
+            _log.debug("tags that nobody needs stay until the next sweep: %s", error)
 
     async def _fetch(self, question: Fetch) -> None:
         deployment, content, stock = question.deployment, question.content, self._stocked()

@@ -1,4 +1,4 @@
-"""The pinned images of a Docker engine: asking registries, pulling, finding and removing.
+"""The pinned images of a Docker engine: asking registries, pulling, finding, holding and removing.
 
 Finding is left to ``gary.content.engine``, in threads, so that agent and courier agree on what the engine has.
 """
@@ -25,6 +25,10 @@ from gary.spec import Origin, Pin, Service, Variant
 REGISTRY_S_MAX: Final = 8.0
 """For a question, which is four or five requests to a registry. An engine by itself would wait for half a minute."""
 THREADS_MAX: Final = 4
+_INCOMPLETE: Final = (
+    "the engine has pulled it without some layers, so it cannot pass it on; to download them, run there: "
+    "echo FROM {source} | docker buildx build --load -"
+)
 
 logger = logging.getLogger(__name__)
 
@@ -45,11 +49,13 @@ class DockerImages:
         self._registry_s_max = registry_s_max
         self._threads: ThreadPoolExecutor | None = None
         self._borrowing = asyncio.Lock()
+        self._holding = asyncio.Lock()
         self._is_podman = False
         self._platform = ""
 
     def learn(self, version: Mapping[str, Any]) -> None:
         """What the engine has said of itself."""
+        self._engine.forget_version()
         self._is_podman = api.is_podman(version)
         self._platform = f"{version.get('Os')}/{version.get('Arch')}"
 
@@ -139,10 +145,24 @@ class DockerImages:
 
     async def pull(self, image: Image, login: Login | None) -> Pin:
         found = await self.find(image) or await self._bring(image, login)
+        found = await self._exportable(image, found)
         id = await self._in_thread(lambda: self._engine.id_of(image))
         pulled = Variant(image.platform, id, int(found.inspected.get("Size") or 0))
         variants = (pulled if one.platform == image.platform and not one.id else one for one in image.pin.variants)
         return replace(image.pin, variants=tuple(variants))
+
+    async def _exportable(self, image: Image, found: Found) -> Found:
+        """Replace a pulled image with a whole copy if the engine cannot export it. Members need that to share it."""
+        id = await self._in_thread(lambda: self._engine.exportable(found.inspected, image.platform))
+        if id == found.inspected["Id"] or (not id and image.pin.origin is Origin.PUBLIC):
+            return found
+        if not id:
+            raise ImageMissing(image.name, _INCOMPLETE.format(source=identity.name_at_registry(image)))
+        if (own := identity.own_name(image)) in identity.own_names_in(found.inspected):
+            for name in (*self._own_digests(found.inspected), own):
+                await self._remove(name)
+        await self._name(id, image)
+        return await self.find(image) or found
 
     async def _bring(self, image: Image, login: Login | None) -> Found:
         source = identity.name_at_registry(image)
@@ -155,7 +175,7 @@ class DockerImages:
         await self._pull_from_registry(image.name, source, image.platform, login)
         inspected = await self._ask("GET", f"images/{_quoted(source)}/json", {})
         platform = identity.platform_of(inspected)
-        if identity.id_in(inspected) and not identity.is_same_platform(platform, image.platform):
+        if identity.has_other_platform(inspected, image.platform):
             if is_ours:
                 await self._name(source, replace(image, platform=platform))  # by which it is removed
             raise RegistryFailure(image.name, RegistryTrouble.NO_PLATFORM, f"it is {platform}, not {image.platform}")
@@ -173,8 +193,39 @@ class DockerImages:
             raise ImageMissing(name, error.detail) from None
 
     async def _name(self, source: str, image: Image) -> None:
-        repository, _, tag = identity.own_name(image).rpartition(":")
+        await self._tag(source, identity.own_name(image))
+
+    async def _tag(self, source: str, name: str) -> None:
+        repository, _, tag = name.rpartition(":")
         await self._ask("POST", f"images/{_quoted(source)}/tag?{urlencode({'repo': repository, 'tag': tag})}", {})
+
+    async def hold(self, image: Image, holder: str) -> str:
+        """The containerd store drops an image when a build takes its last tag, even one that a container runs."""
+        if (found := await self.find(image)) is None:
+            return ""
+        id, tags, name = found.inspected["Id"], identity.tags_in(found.inspected), identity.held_name(image, holder)
+        # An image that the user knows by its id alone would be deleted with Gary's tag.
+        is_nameless = not tags and id.removeprefix("sha256:").startswith(image.name.removeprefix("sha256:"))
+        if name in tags or identity.own_name(image) in tags or is_nameless:
+            return str(id)
+        async with self._holding:
+            try:
+                # A build with attestations gives the same image a new id each time. The first one will do.
+                if await self._in_thread(lambda: self._engine.inspect(name)) is None:
+                    await self._tag(id, name)
+            except EngineError as error:
+                if error.status == 404:
+                    return ""
+                logger.warning("cannot tag %s, so a build of that name may remove it: %s", image.name, error)
+        return str(id)
+
+    async def release(self, needed: Collection[Image], holder: str) -> None:
+        names, prefix = {identity.held_name(image, holder) for image in needed}, f"{identity.HELD_PREFIX}{holder}/"
+        async with self._holding:
+            for entry in await self._ask("GET", "images/json", {}):
+                for tag in identity.tags_in(entry):
+                    if tag.startswith(prefix) and tag not in names:
+                        await self._remove(tag)
 
     async def keep(self, needed: Collection[Image]) -> None:
         names = {identity.own_name(image) for image in needed}
@@ -186,12 +237,17 @@ class DockerImages:
         used |= {container["ImageID"] for container in await self._ask("GET", "containers/json?all=1", {})}
         for entry in spare:
             if entry["Id"] not in used:
-                own = identity.own_names_in(entry)
-                is_shared = any(tag not in own and "@" not in tag for tag in entry["RepoTags"])
-                digests = [] if is_shared else identity.brought_digests(entry, identity.digests_in(entry))
+                own, digests = identity.own_names_in(entry), self._own_digests(entry)
                 # Podman takes a digest for the whole image, and perhaps for another platform's.
                 for name in (*own, entry["Id"]) if digests and self._is_podman else (*digests, *own):
                     await self._remove(name)
+
+    def _own_digests(self, described: Mapping[str, Any]) -> list[str]:
+        """The digests by which Gary has pulled it; none if removing them could take somebody's tag along."""
+        others = set(identity.tags_in(described)).difference(identity.own_names_in(described))
+        if any(self._is_podman or not tag.startswith(identity.HELD_PREFIX) for tag in others):
+            return []
+        return identity.brought_digests(described, identity.digests_in(described))
 
     async def _remove(self, name: str) -> None:
         """The name, and the image if that was its last one. Never by force."""

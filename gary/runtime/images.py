@@ -38,3 +38,18 @@ class ImageRuntime(Protocol):
 
     async def keep_images(self, needed: Collection[Image]) -> None:
         """Remove the images that Gary has brought, but for these and those that containers have."""
+
+
+@runtime_checkable
+class ImageHolder(Protocol):
+    """What an ``ImageRuntime`` may have in addition, if its engine drops images that lose their names.
+
+    ``holder``: eight hexadecimal digits that tell the agents of one engine apart. Both methods may raise
+    ``EngineUnavailable``.
+    """
+
+    async def hold_image(self, image: Image, holder: str) -> str:
+        """Keep it in the engine, whatever becomes of its other names. Gives the engine's id; empty if it is absent."""
+
+    async def release_images(self, needed: Collection[Image], holder: str) -> None:
+        """Undo ``hold_image`` for all but these."""

@@ -1,18 +1,14 @@
-"""Podman and a bare containerd in a machine, and an image as newer builders make it."""
+"""Podman in a machine, and an image as newer builders make it."""
 
 from __future__ import annotations
 
-import contextlib
 import gzip
 import json
-import signal
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Mapping, Sequence
 from typing import Any
 
-from tests.engines.dockers import DEFAULT
-from tests.engines.engines import STOP_TIMEOUT_S, Engine, configuration_of, digest_of, tar_of
-from tests.engines.namespaces import Machine, address, run
+from tests.engines.engines import Engine, configuration_of, digest_of, tar_of
+from tests.engines.namespaces import address
 
 _OCI = "application/vnd.oci.image"
 # Podman keeps locks and caches at fixed places, which are to be this process's own.
@@ -34,25 +30,6 @@ class Podman(Engine):
         with self.log.open("ab") as log:
             self._process = self.machine.spawn(["unshare", "-m", "sh", "-ec", _APART, "-", *command], log, environment)
         self.wait_until_it_answers()
-
-
-@contextlib.contextmanager
-def containerd(machine: Machine, directory: Path) -> Iterator[Callable[..., str]]:
-    """Gives ``ctr images``, which takes its arguments and gives what it prints."""
-    directory.mkdir()
-    settings, socket = directory / "settings.toml", f"--address={directory / 'sock'}"
-    settings.write_text(
-        'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri", "io.containerd.internal.v1.opt"]'
-    )
-    places = [f"--config={settings}", f"--root={directory / 'root'}", f"--state={directory / 'state'}", socket]
-    with (directory / "log").open("ab") as log:
-        process = machine.spawn(["containerd", *places], log, DEFAULT.environment)
-    try:
-        ctr = machine.entering(["ctr", socket, "--connect-timeout=60s", "images"], DEFAULT.environment)
-        yield lambda *words: run([*ctr, *words], timeout_s=120)
-    finally:
-        process.send(signal.SIGKILL)
-        process.wait(STOP_TIMEOUT_S)
 
 
 def oci_layout(name: str, images: Mapping[str, Sequence[bytes]], source: str = "") -> dict[str, bytes]:
@@ -82,7 +59,10 @@ def oci_layout(name: str, images: Mapping[str, Sequence[bytes]], source: str = "
     statement = b'{"predicateType": "provenance"}'
     unknown = configuration_of([statement], "unknown").replace(b"linux", b"unknown")
     manifests.append(manifest(unknown, [blob("application/vnd.in-toto+json", statement)]))
-    notes = {"io.containerd.image.name": name} | ({f"containerd.io/distribution.source.{source}": ""} if source else {})
+    path = f"library/{name.partition(':')[0]}"
+    notes = {"io.containerd.image.name": name} | (
+        {f"containerd.io/distribution.source.{source}": path} if source else {}
+    )
     listed = {**document("index", manifests=manifests), "annotations": notes}
     return {**files, "index.json": json.dumps({"schemaVersion": 2, "manifests": [listed]}).encode()}
 

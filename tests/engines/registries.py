@@ -4,17 +4,26 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import http.client
 import json
 import signal
 import socket
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from tests.engines.engines import IMAGE, START_TIMEOUT_S, STOP_TIMEOUT_S, Engine, EngineError, UnixConnection
+from tests.engines.engines import (
+    IMAGE,
+    START_TIMEOUT_S,
+    STOP_TIMEOUT_S,
+    Engine,
+    EngineError,
+    UnixConnection,
+)
 from tests.engines.namespaces import Machine, Process, address, run
+from tests.engines.other_engines import oci_layout
 from tests.engines.requirement import require_packages
 
 USER = "operator"
@@ -82,20 +91,57 @@ class Registry:
         assert self._process is not None, "the registry does not run"
         self._process.send(signal.SIGSTOP)
 
+    def publish(self, images: Mapping[str, Sequence[bytes]], name: str) -> str:
+        """Put an image here as buildx does: a list of manifests, with an attestation and compressed layers.
+
+        ``images``: the layers, by architecture. No engine takes part, so none is left with them. Gives the whole name.
+        """
+        repository, _, tag = name.partition(":")
+        with ThreadPoolExecutor(1, initializer=self._machine.enter_network) as inside:
+            inside.submit(self._upload, oci_layout(name, images), repository, tag).result()
+        return f"{self.address}/{name}"
+
+    def _upload(self, layout: dict[str, bytes], repository: str, tag: str) -> None:
+        listed = json.loads(layout["index.json"])["manifests"][0]["digest"]
+        blobs = {path[6:].replace("/", ":"): data for path, data in layout.items() if path.startswith("blobs/")}
+        for digest, data in blobs.items():  # Each comes after those that it names.
+            if data.startswith(b'{"schemaVersion"'):
+                target = f"/v2/{repository}/manifests/{tag if digest == listed else digest}"
+                self._request("PUT", target, data, json.loads(data)["mediaType"])
+            else:
+                place = self._request("POST", f"/v2/{repository}/blobs/uploads/")
+                self._request("PUT", f"{place}&digest={digest}", data)
+
+    def _request(self, method: str, target: str, body: bytes = b"", kind: str = "application/octet-stream") -> str:
+        """Gives the answer's ``Location``."""
+        login = base64.b64encode(f"{USER}:{self._password}".encode()).decode()
+        with contextlib.closing(http.client.HTTPConnection(*self._endpoint, timeout=60)) as connection:
+            connection.request(method, target, body, {"Content-Type": kind, "Authorization": f"Basic {login}"})
+            answer = connection.getresponse()
+            assert answer.status < 300, answer.read()
+            return answer.getheader("Location", "")
+
     def push(self, engine: Engine, name: str, image: str = IMAGE) -> str:
         """Put the engine's ``image`` here as ``name`` (``web:1``). Gives the whole name; the engine forgets that."""
         whole = f"{self.address}/{name}"
         engine.tag_image(whole, image)
         repository, _, tag = whole.rpartition(":")
+        self._order(engine, f"/images/{repository}/push?tag={tag}")
+        engine.remove_tag(whole)
+        return whole
+
+    def pull(self, engine: Engine, name: str) -> None:
+        """As ``docker pull`` does. Takes the whole name."""
+        self._order(engine, f"/images/create?fromImage={name}")
+
+    def _order(self, engine: Engine, target: str) -> None:
         headers = {"X-Registry-Auth": base64.urlsafe_b64encode(json.dumps(self.login).encode())}
         with contextlib.closing(UnixConnection(engine.socket, 120.0)) as connection:
-            connection.request("POST", f"/images/{repository}/push?tag={tag}", headers=headers)
+            connection.request("POST", target, headers=headers)
             answer = connection.getresponse()
             said = answer.read().decode(errors="replace")
         if answer.status >= 400 or '"error"' in said:
-            raise EngineError(f"pushing {whole}: {said[-2000:]}")
-        engine.remove_tag(whole)
-        return whole
+            raise EngineError(f"POST {target}: {said[-2000:]}")
 
 
 @contextlib.contextmanager

@@ -10,16 +10,20 @@ import pytest
 
 from tests.engines.applications import application, slots
 from tests.engines.canaries import canary, files, found, memory, tapped, words_of
-from tests.engines.engines import IMAGE
+from tests.engines.dockers import CLASSIC, INSTALLED
+from tests.engines.engines import ARCHITECTURE, IMAGE
 from tests.engines.hosts import Cluster, Host, power_off
-from tests.engines.images import MB, fresh_image, images_running
+from tests.engines.images import MB, fresh_image, images_running, own_tags
 from tests.engines.networked import Inside
 from tests.engines.registries import PASSWORD, USER, registry
+from tests.engines.releases import released
 
 pytestmark = pytest.mark.engine
 
 PATIENCE_S = 90.0
 NAME = "travelling:1"
+LOGIN = {"password": PASSWORD, "login": base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()}
+GARY_0_2_0 = "66dde0ae36ae94a706fc744c92308d8b2bdf7650"
 
 
 def spread(replicas: int, image: str = NAME, *constraints: str, resilience: int = 3) -> dict:
@@ -49,11 +53,16 @@ def stored(host: Host) -> list[Path]:
     return [path for path in (host.agent.directory / "content").glob("*/**/*") if path.is_file()]
 
 
-def test_what_is_built_on_one_host_runs_on_all_and_heals_from_the_last_that_has_it(hosts: Cluster, tmp_path) -> None:
-    first, second, third = hosts.start_agents(3)
-    word, newcomer = canary("built"), hosts.hosts[3]
-    hosts.deploy(first, built(spread(3), tmp_path, word))
-    assert [word_at(host) for host in (first, second, third)] == [word] * 3
+@pytest.mark.soak
+def test_what_is_built_in_any_store_runs_in_all_and_heals_from_the_last_that_has_it(hosts: Cluster, tmp_path) -> None:
+    hosts.hosts[1].engine.reinstall(CLASSIC)
+    hosts.hosts[2].engine.reinstall(INSTALLED)
+    first, second, third = everyone = hosts.start_agents(3)
+    newcomer = hosts.hosts[3]
+    for builder in everyone:
+        word = canary("built")
+        hosts.deploy(builder, built(spread(3), tmp_path, word))
+        assert [word_at(host) for host in everyone] == [word] * 3
 
     let_in(newcomer, third)
     power_off([first, second])
@@ -61,14 +70,28 @@ def test_what_is_built_on_one_host_runs_on_all_and_heals_from_the_last_that_has_
     assert word_at(newcomer) == word
 
 
-@pytest.mark.parametrize("password", [PASSWORD, ""], ids=["private", "public"])
+@pytest.mark.soak
+def test_images_travel_to_and_from_gary_0_2_0(hosts: Cluster, tmp_path) -> None:
+    both = hosts.start_agents(2, release=released(GARY_0_2_0))
+    both[0].agent.stop()
+    both[0].agent.start()
+    hosts.eventually(lambda: all(hosts.sees(host, both) for host in both), PATIENCE_S, "both see both alive")
+    for builder in both:
+        word = canary("built")
+        hosts.deploy(builder, built(spread(2, resilience=2), tmp_path, word))
+        assert [word_at(host) for host in both] == [word] * 2
+        assert all(host.agent.gary("status", "shop")["images"][0]["held_by"] == ["h1", "h2"] for host in both)
+
+
+@pytest.mark.parametrize("password", [PASSWORD, pytest.param("", marks=pytest.mark.soak)], ids=["private", "public"])
 def test_a_registry_is_needed_for_the_first_pull_only(hosts: Cluster, password: str) -> None:
-    first, second, third = everyone = hosts.start_agents(3)
-    newcomer, publisher = hosts.hosts[3], hosts.hosts[-1]
-    image = fresh_image(MB)
-    image.give_to(publisher, NAME)
+    first, second = both = hosts.start_agents(2)
+    newcomer, publisher = hosts.hosts[2], hosts.hosts[-1]
+    base = fresh_image(MB)
+    older, image = fresh_image(1000, on=base.layers), fresh_image(1000, on=base.layers)
     with registry(publisher.machine, publisher.number, password=password) as there:
-        file = spread(3, there.push(publisher.engine, "web:1", NAME))
+        names = [there.publish({ARCHITECTURE: one.layers}, f"web:{tag}") for tag, one in enumerate((older, image), 1)]
+        file = spread(2, names[0], resilience=2)
         if password:
             config = Path(first.agent.docker_environment["DOCKER_CONFIG"], "config.json")
             config.parent.mkdir(exist_ok=True)
@@ -78,35 +101,51 @@ def test_a_registry_is_needed_for_the_first_pull_only(hosts: Cluster, password: 
             assert refused.exit_code
             assert "docker login" in refused.talk
             assert first.agent.gary("ps")["deployments"] == []
-            first.docker("login", "--username", USER, "--password-stdin", there.address, stdin=password)
+            for host in both:
+                host.docker("login", "--username", USER, "--password-stdin", there.address, stdin=password)
         hosts.deploy(first, file)
-    assert images_running(everyone) == [image.id] * 3
-    login = {"password": PASSWORD, "login": base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()}
-    for host in everyone:
-        assert found(login, files(host.agent.directory) + words_of(host.agent) + host.engine.log.read_bytes()) == []
-    assert found(login, memory(second.agent.pid)) == []
+        assert images_running(both) == [older.top] * 2
+        assert found(LOGIN, memory(second.agent.pid)) == []
+        # The second host has the base layers from the first, so its engine does not download them (moby#49473).
+        file = spread(2, names[1], resilience=2)
+        hosts.deploy(second, file)
+    assert images_running(both) == [image.top] * 2
+    for host in both:
+        assert found(LOGIN, files(host.agent.directory) + words_of(host.agent) + host.engine.log.read_bytes()) == []
 
     before = hosts.placed()
     assert "registry" in " ".join(hosts.deploy(first, file)["notes"])
     assert hosts.placed() == before
 
-    let_in(newcomer, third)
-    power_off([first, second])
-    hosts.eventually(lambda: images_running([newcomer]) == [image.id], PATIENCE_S, "the volunteer runs it")
+    let_in(newcomer, second)
+    first.power_off()
+    hosts.eventually(lambda: images_running([newcomer]) == [image.top], PATIENCE_S, "the volunteer runs it")
 
 
-def test_a_tag_with_two_meanings_runs_as_one_and_only_what_gary_brought_is_removed(hosts: Cluster) -> None:
+@pytest.mark.old_docker
+def test_a_tag_with_two_meanings_runs_as_one_despite_damage_and_only_what_gary_brought_is_removed(
+    hosts: Cluster,
+) -> None:
     first, second = both = hosts.start_agents(2)
-    mine, theirs = fresh_image(MB), fresh_image(MB)
+    newcomer, mine, theirs = hosts.hosts[2], fresh_image(5 * MB), fresh_image(MB)
     mine.give_to(first, NAME)
     theirs.give_to(second, NAME)
-    hosts.deploy(first, spread(2))
-    assert images_running(both) == [mine.id] * 2
-    assert mine.id.partition(":")[2][:12] in second.agent.run("status", "shop").output
+    hosts.deploy(first, spread(2, resilience=2))
+    assert images_running(both) == [mine.top] * 2
+
+    for host in both:  # Whichever is asked first: only their engines have it whole.
+        with max(stored(host), key=lambda path: path.stat().st_size).open("r+b") as layer:
+            layer.seek(MB)
+            layer.write(b"damage")
+    let_in(newcomer, first)
+    first.agent.gary("scale", "shop", "web=3", "--detach")
+    hosts.eventually(lambda: images_running([newcomer]) == [mine.top], PATIENCE_S, "the newcomer runs it")
 
     first.agent.gary("remove", "shop")
-    hosts.eventually(lambda: not (mine.is_at(second) or any(map(stored, both))), PATIENCE_S, "what was brought goes")
-    assert [host.engine.ask("GET", f"/images/{NAME}/json")["Id"] for host in both] == [mine.id, theirs.id]
+    hosts.eventually(lambda: not any(stored(host) or own_tags(host) for host in both), PATIENCE_S, "all of Gary's goes")
+    assert not mine.is_at(second)
+    tagged = [host.engine.ask("GET", f"/images/{NAME}/json")["RootFS"]["Layers"][-1] for host in both]
+    assert tagged == [mine.top, theirs.top]
 
 
 def test_an_agent_that_is_no_member_passes_on_what_was_built_and_sees_nothing(hosts: Cluster, tmp_path) -> None:
@@ -140,7 +179,7 @@ def test_a_transfer_goes_on_where_it_broke_off_and_no_layer_is_sent_twice(hosts:
     changed, began = fresh_image(1000, on=image.layers), second.bytes_carried()
     changed.give_to(first, NAME)
     hosts.deploy(first, file)
-    assert images_running(both) == [changed.id] * 2
+    assert images_running(both) == [changed.top] * 2
     assert second.bytes_carried() - began < MB
 
 
@@ -157,17 +196,3 @@ def test_a_full_disk_at_the_receiver_is_named_and_nothing_is_half_loaded(hosts: 
         assert not image.is_at(second)
         second.machine.run(["mount", "-o", "remount,size=8g", str(second.agent.directory)])
         hosts.eventually_each_once(slots(2), PATIENCE_S, "with room it goes on")
-
-
-def test_a_damaged_layer_is_not_loaded_and_a_whole_one_is_found(hosts: Cluster) -> None:
-    first, second = hosts.start_agents(2)
-    newcomer, image = hosts.hosts[2], fresh_image(5 * MB)
-    image.give_to(first, NAME)
-    hosts.deploy(first, spread(2, resilience=2))
-    for host in (first, second):  # Whichever is asked first: only their engines have it whole.
-        with max(stored(host), key=lambda path: path.stat().st_size).open("r+b") as layer:
-            layer.seek(MB)
-            layer.write(b"damage")
-    let_in(newcomer, first)
-    first.agent.gary("scale", "shop", "web=3", "--detach")
-    hosts.eventually(lambda: images_running([newcomer]) == [image.id], PATIENCE_S, "the newcomer runs it")

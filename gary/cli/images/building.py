@@ -34,8 +34,8 @@ _LINE: Final = re.compile(r"^ *(\d+) \| >>> |parse error (?:on )?line (\d+)", re
 _QUOTED: Final = re.compile(r"^ > \[[^]]*\] (.*):$", re.MULTILINE)
 _VARIABLE: Final = re.compile(r"\$\{[^}]*\}|\$\w+")
 
-Built = dict[str, dict[Variant, str]]
-"""For each image its variants, and what the engine calls each."""
+Built = dict[str, list[Variant]]
+"""For each image its variants."""
 
 
 def check_tool(builds: Sequence[Build], docker: Docker) -> None:
@@ -60,13 +60,17 @@ def build_all(wanted: Mapping[Build, Sequence[str]], spec: Spec, docker: Docker)
         platforms[build.image].update(wanted[build] or [docker.platform])
         for base in build.bases:
             platforms[images[base]] |= platforms[build.image]
-    built: Built = {build.image: {} for build in wanted}
+    built: Built = {build.image: [] for build in wanted}
     for platform in sorted(set().union(*platforms.values()), key=lambda one: (one == docker.platform, one)):
         for build in {one.image: one for one in wanted if platform in platforms[one.image]}.values():
             name = _name_for(build.image, platform) if len(platforms[build.image]) > 1 else build.image
             say(f"building {build.image} for {platform}")
-            _run(build, command(build, platform, name, images, has_buildx=docker.has_buildx), platform, docker)
-            built[build.image][_made(name, platform, docker)] = name
+            with tempfile.TemporaryDirectory() as directory:
+                id_file = Path(directory, "id")
+                *words, context = command(build, platform, name, images, has_buildx=docker.has_buildx)
+                _run(build, [*words, f"--iidfile={id_file}", context], platform, docker)
+                id = id_file.read_text().strip() if id_file.exists() else ""
+            built[build.image].append(_made(name, id, platform, docker))
     return built
 
 
@@ -155,12 +159,17 @@ def _where(build: Build, step: int, output: Iterable[str]) -> str:
     return f" at {file}:{line}" if file else f" at line {line} of its Dockerfile"
 
 
-def _made(name: str, platform: str, docker: Docker) -> Variant:
+def _made(name: str, id: str, platform: str, docker: Docker) -> Variant:
+    """``id``: what the tool calls its result; empty if it does not say."""
     pin = docker.look(name)
     if pin is None:
         message = f"{name} was built, and is not in the engine; nothing was deployed"
         raise CommandError(ErrorCode.UNAVAILABLE, message, "'docker buildx ls' shows where builds go")
     variant = pin.variants[0]
+    if id and not docker.is_known_as(variant, id):
+        message = f"{name} is not the image that was just built, {id[:19]}; nothing was deployed"
+        hint = "another build may have taken the name: deploy again. 'docker buildx ls' shows where builds go"
+        raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
     if not Abilities(platform).runs(variant.platform):
         message = f"{name} was to be built for {platform}, and is for {variant.platform}; nothing was deployed"
         hint = f"install docker buildx, and use a base image that there is for {platform}; or set build.platforms"

@@ -40,9 +40,7 @@ def prepared(
     for image, variants in built.items():
         at_hand[image] = Pin(Origin.LOCAL, tuple(sorted(variants, key=lambda variant: variant.platform)))
     own = frozenset(one.image for one in due)
-    return Cargo(
-        partial(send, agent.socket_path, docker, built, parcels), say, logins(names - own), at_hand, own, blobs
-    )
+    return Cargo(partial(send, agent.socket_path, docker, parcels), say, logins(names - own), at_hand, own, blobs)
 
 
 def _built(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, dry_run: bool) -> building.Built:

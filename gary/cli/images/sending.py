@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import IO, Final
 
 from gary.cli.files.parcels import Parcels
-from gary.cli.images.building import Built
 from gary.cli.images.docker import Docker
 from gary.cli.render import size
 from gary.cli.terminal import is_watched, say, talk_console
 from gary.content.base import Content, Image, Ticket
+from gary.content.identity import variant_of
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 
@@ -22,19 +22,16 @@ LINE_INTERVAL_S: Final = 5.0
 """Between two lines of progress in a log or a pipe."""
 
 
-def send(
-    socket_path: Path, docker: Docker, built: Built, parcels: Parcels, node: NodeId, ticket: Ticket, content: Content
-) -> None:
+def send(socket_path: Path, docker: Docker, parcels: Parcels, node: NodeId, ticket: Ticket, content: Content) -> None:
     """Returns when that node has all of it. Raises ``CommandError``."""
     from gary.content.errors import TransferFailed
     from gary.content.upload import open_tunnel, upload
 
     opened: contextlib.AbstractContextManager[IO[bytes]]
     if isinstance(content, Image):
-        names = {variant.platform: name for variant, name in built.get(content.name, {}).items()}
         name, what = content.name, f"{content.name} for {content.platform}"
-        whole_bytes = sum(one.size_bytes for one in content.pin.variants if one.platform == content.platform)
-        opened = docker.saved(names.get(content.platform, content.name))
+        variant = variant_of(content)
+        whole_bytes, opened = variant.size_bytes, docker.saved(variant)
     else:
         name, file = parcels.opened(content.digest)
         what, whole_bytes, opened = name, content.size_bytes, contextlib.nullcontext(file)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from functools import partial
 
-from gary.content.base import Ticket
+from gary.content.base import Image, Ticket
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node import CommandedNode
 from gary.core.content.fellows import HOLDINGS, TICKET, Holding
@@ -71,6 +71,8 @@ def report(stock: Stock) -> Json:
     for key, item in stock.items.items():
         stored_bytes = 0 if item.presence is None else item.presence.stored_bytes
         said[key] = {"held": item.is_held, "stored_bytes": stored_bytes, "reason": item.trouble}
+        if item.presence is not None and item.presence.engine_id:
+            said[key]["engine_id"] = item.presence.engine_id
         if item.holding is Holding.COMING:
             item.look()
     return {"content": said} if said else {}
@@ -98,6 +100,7 @@ def _copies(
         counts = any if is_public else all
         said = {node: [one.get("content", {}).get(key, {}) for key in parcel.keys] for node, one in reports.items()}
         reasons = {f"{names(node)}: {one['reason']}" for node in said for one in said[node] if one.get("reason")}
+        ids = {names(node): _engine_ids(parcel, said[node]) for node in said}
         return {
             "name": parcel.name,
             "origin": parcel.origin.value,
@@ -105,6 +108,12 @@ def _copies(
             "wanted": 0 if is_public else resilience(state, view),
             "reason": min(reasons, default=""),
             "stored_bytes": sum(one.get("stored_bytes", 0) for node in said for one in said[node]),
-        }
+        } | ({"engine_ids": {name: ids[name] for name in sorted(ids) if ids[name]}} if of_images else {})
 
     return [] if state.spec is None else [row(one) for one in parcels_of(state.spec) if one.is_image is of_images]
+
+
+def _engine_ids(parcel: Parcel, said: list[Json]) -> dict[str, str]:
+    """By platform, the ids that one member's engine has for an image. ``said``: its report of each variant."""
+    variants = zip(parcel.contents, said, strict=True)
+    return {image.platform: id for image, one in variants if isinstance(image, Image) and (id := one.get("engine_id"))}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import io
+import json
 import random
 import re
 import subprocess
@@ -16,7 +17,7 @@ from hypothesis import strategies as st
 
 from gary.content.archives import CHUNK_BYTES, ArchiveError, archive, layers_of, pieces, survey
 from gary.content.base import Image
-from gary.content.identity import own_name
+from gary.content.identity import own_name, source_of
 from gary.spec import Origin, Pin, Variant
 from tests.engines.engines import configuration_of, digest_of, tar_of
 from tests.engines.other_engines import layers_saying, oci_layout
@@ -83,6 +84,34 @@ def test_attestations_and_platforms_without_their_layers_are_no_images() -> None
 def test_a_layer_of_another_size_than_announced_ends_the_archive(size: int) -> None:
     with pytest.raises(ArchiveError, match="announced"):
         list(archive("web:1", configuration_of([b"layer"]), lambda _: (size, [b"layer"])))
+
+
+def test_only_the_image_that_was_asked_for_counts_in_an_archive_of_several() -> None:
+    layouts = {word: oci_layout("web", {"amd64": layers_saying(word)}) for word in ("one", "two")}
+    roots = {word: json.loads(files["index.json"])["manifests"][0] for word, files in layouts.items()}
+    both = tar_of(
+        layouts["one"] | layouts["two"] | {"index.json": json.dumps({"manifests": [*roots.values()]}).encode()}
+    )
+    for word, root in roots.items():
+        wanted = digest_of(configuration_of(layers_saying(word), "amd64"))
+        assert survey(io.BytesIO(both), root["digest"]).ids == {"linux/amd64": wanted}
+    with pytest.raises(ArchiveError, match="another image"):
+        survey(io.BytesIO(both))
+
+
+@pytest.mark.parametrize(
+    ("name", "source"),
+    [
+        ("nginx:1", "docker.io/library/nginx"),
+        ("index.docker.io/nginx", "docker.io/library/nginx"),
+        ("me/web@sha256:00", "docker.io/me/web"),
+        ("localhost/web", "localhost/web"),
+        ("registry.example:5000/a/b:1", "registry.example/a/b"),
+        ("[::1]:5000/web", "::1/web"),
+    ],
+)
+def test_a_repository_is_written_as_containerd_notes_it(name: str, source: str) -> None:
+    assert source_of(name) == source
 
 
 @given(st.text("aZ0._-/:@ é", max_size=300))

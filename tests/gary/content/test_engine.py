@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from gary.content.api_versions import NEWEST_TESTED, negotiate
 from gary.content.base import Image, Login
 from gary.content.engine import Engine, EngineError
 from gary.content.identity import own_name
@@ -25,7 +26,7 @@ from tests.engines.other_engines import layers_saying, oci_layout
 
 LAYERS = {"amd64": layers_saying("here"), "arm64": layers_saying("there")}
 VARIANTS = tuple(Variant(f"linux/{key}", digest_of(configuration_of(LAYERS[key], key)), 7) for key in LAYERS)
-ID = digest_of(b"the list of manifests")
+ID = json.loads(oci_layout("web:1", LAYERS)["index.json"])["manifests"][0]["digest"]
 IMAGE = Image("web:1", Pin(Origin.LOCAL, VARIANTS), "linux/arm64")
 INSPECTED = {
     "Id": ID,
@@ -37,15 +38,17 @@ INSPECTED = {
     "RootFS": {"Layers": [digest_of(LAYERS["amd64"][0])]},
 }
 SAVE = f"/images/{ID}/get"
+API = f"/v{NEWEST_TESTED}"
 
 
 @dataclass
 class Imitation:
-    """``answers``: by path. One with a message is an error."""
+    """``answers``: by path. One with a message is an error. ``api``: the only version that it answers."""
 
     answers: dict[str, object]
     asked: list[str] = field(default_factory=list)
     url: str = ""
+    api: str = API
     reads_bodies: bool = True
 
 
@@ -53,7 +56,7 @@ class Imitation:
 def docker() -> Iterator[Imitation]:
     docker = Imitation(
         {
-            "/version": {"ApiVersion": "1.52"},
+            "/version": {"ApiVersion": "1.52", "MinAPIVersion": "1.44"},
             "/info": {"DriverStatus": [["driver-type", "io.containerd.snapshotter.v1"]]},
             "/images/json": [{"Id": ID}],
             "/images/web:1/json": INSPECTED,
@@ -68,9 +71,11 @@ def docker() -> Iterator[Imitation]:
             is_reading = docker.reads_bodies and "Transfer-Encoding" in self.headers
             while is_reading:
                 is_reading = len(self.rfile.read(int(self.rfile.readline(), 16) + 2)) > 2
-            answer = docker.answers.get(self.path.removeprefix("/v1.52").partition("?")[0])
+            prefix = "" if self.path == "/version" else docker.api
+            answer = docker.answers.get(self.path.removeprefix(prefix).partition("?")[0])
             body = answer if isinstance(answer, bytes) else json.dumps(answer or {"message": "none"}).encode()
             status = 404 if answer is None else 500 if body.startswith(b'{"message') else 200
+            status = status if self.path.startswith(prefix) else 400
             head = b"HTTP/1.0 %d -\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n"
             self.wfile.write(head % (status, len(body)) + body)
 
@@ -88,16 +93,44 @@ def test_a_built_image_is_local_and_known_by_its_configurations_after_one_export
     assert engine.look("web:1") == IMAGE.pin
     assert engine.has(IMAGE)
     assert not engine.has(Image("web:1", Pin(Origin.LOCAL, (Variant("linux/amd64", digest_of(b"")),)), "linux/amd64"))
-    assert docker.asked.count(f"GET {SAVE}") == 1
+    assert docker.asked.count(f"GET {API}{SAVE}") == 1
     assert engine.layers(IMAGE) == (digest_of(LAYERS["arm64"][0]),)
     assert engine.present_layers([digest_of(LAYERS["amd64"][0])]) == 0
 
 
 def test_a_pulled_image_has_its_registrys_digest(docker: Imitation) -> None:
-    docker.answers[SAVE] = tar_of(oci_layout("web:1", LAYERS, source="registry.example"))
+    docker.answers[SAVE] = tar_of(oci_layout("web:1", LAYERS, source="docker.io"))
     assert Engine(docker.url).look("web:1") == Pin(Origin.PRIVATE, VARIANTS, ID)
     public = Image("web:1", Pin(Origin.PUBLIC, (Variant("linux/amd64"),), ID), "linux/amd64")
     assert Engine(docker.url).id_of(public) == VARIANTS[0].id
+
+
+def test_an_image_that_was_pulled_under_another_name_is_local(docker: Imitation) -> None:
+    """Otherwise a deploy would ask for ``web:1`` at Docker Hub, and run what is there."""
+    docker.answers[SAVE] = tar_of(oci_layout("web:1", LAYERS, source="registry.example"))
+    assert Engine(docker.url).look("web:1") == IMAGE.pin
+
+
+def test_an_archive_of_another_image_is_refused(docker: Imitation) -> None:
+    docker.answers[SAVE] = tar_of(oci_layout("web:1", {"amd64": layers_saying("other")}))
+    with pytest.raises(EngineError, match="exported another image"):
+        Engine(docker.url).look("web:1")
+
+
+@pytest.mark.parametrize(
+    ("oldest", "newest", "spoken"),
+    [("1.12", "1.41", "1.41"), (None, "1.9", "1.9"), ("1.44", "1.52", NEWEST_TESTED), ("1.100", "1.120", "1.100")],
+)
+def test_the_api_is_the_newest_tested_one_that_the_engine_speaks(oldest: str | None, newest: str, spoken: str) -> None:
+    assert negotiate({"ApiVersion": newest, "MinAPIVersion": oldest}) == spoken
+
+
+def test_an_image_is_still_found_after_an_upgrade_that_drops_the_api_in_use(docker: Imitation) -> None:
+    engine, upgraded = Engine(docker.url), docker.answers["/version"]
+    docker.answers["/version"], docker.api = {"ApiVersion": "1.41"}, "/v1.41"
+    assert engine.has(IMAGE)
+    docker.answers["/version"], docker.api = upgraded, API
+    assert engine.inspect("web:1") == INSPECTED
 
 
 def test_an_image_that_has_lost_its_name_is_found_by_its_size_or_from_memory(docker: Imitation) -> None:
@@ -113,7 +146,7 @@ def test_an_image_that_could_not_be_unpacked_does_not_stay(docker: Imitation) ->
     docker.answers[f"/images/{own_name(IMAGE)}"] = [{"Deleted": ID}]
     with pytest.raises(EngineError, match="no space left"):
         Engine(docker.url).load(IMAGE, configuration_of(LAYERS["arm64"], "arm64"), lambda _: (1, [b"x"]))
-    assert docker.asked[-1] == f"DELETE /images/{own_name(IMAGE)}"
+    assert docker.asked[-1] == f"DELETE {API}/images/{own_name(IMAGE)}"
 
 
 def test_an_engine_that_stops_reading_is_heard(docker: Imitation) -> None:
@@ -141,7 +174,7 @@ def test_an_engine_behind_ssh_is_dialled_as_docker_does_it(tmp_path: Path, monke
     ssh = tmp_path / "ssh"
     ssh.write_text(
         f"#!{sys.executable}\nimport json, sys\nsys.stdin.readline()\n"
-        "print('HTTP/1.0 200 OK\\n\\n' + json.dumps({'said': ' '.join(sys.argv)}))"
+        "print('HTTP/1.0 200 OK\\n\\n' + json.dumps({'ApiVersion': '1.41', 'said': ' '.join(sys.argv)}))"
     )
     ssh.chmod(0o755)
     monkeypatch.setenv("PATH", os.fspath(tmp_path))

@@ -1,14 +1,15 @@
-"""An image is the same in Docker, containerd and Podman, and Gary touches no name but its own: on real ones."""
+"""An image is the same in Docker and Podman, and Gary touches no name but its own: on real ones."""
 
 from __future__ import annotations
 
-import io
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+import contextlib
+import itertools
+from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
+from gary.cli.images.docker import Docker
 from gary.content import archives
 from gary.content.base import Image, Login
 from gary.content.engine import Engine as Client
@@ -17,10 +18,10 @@ from gary.content.identity import own_name
 from gary.runtime.base import Labels, StartRequest
 from gary.runtime.docker import DockerRuntime
 from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
-from gary.runtime.images import ImageRuntime
+from gary.runtime.images import ImageHolder, ImageRuntime
 from gary.spec import Origin, Pin, PullPolicy, Service, Variant
-from tests.engines.engines import ARCHITECTURE, Engine, configuration_of, digest_of, tar_of
-from tests.engines.other_engines import Podman, containerd, layers_saying, oci_layout
+from tests.engines.engines import ARCHITECTURE, Engine, configuration_of, digest_of
+from tests.engines.other_engines import Podman, layers_saying
 from tests.engines.registries import PASSWORD, Registry, registry
 from tests.engines.requirement import require_programs
 
@@ -28,7 +29,6 @@ pytestmark = pytest.mark.engine
 
 PLATFORM = f"linux/{ARCHITECTURE}"
 LISTED = {ARCHITECTURE: layers_saying("listed", "here"), "s390x": layers_saying("listed", "there")}
-Ctr = Callable[..., str]
 
 
 @pytest.fixture(scope="module")
@@ -40,21 +40,11 @@ def podman(engine: Engine) -> Iterator[Engine]:
     podman.stop()
 
 
-@pytest.fixture(scope="module")
-def ctr(engine: Engine) -> Iterator[Ctr]:
-    with containerd(engine.machine, engine.socket.parent / "bare") as ctr:
-        yield ctr
-
-
-@pytest.fixture(scope="module")
-def listed(engine: Engine, ctr: Ctr) -> Iterator[str]:
+@pytest.fixture
+def listed(engine: Engine) -> Iterator[str]:
     """The name of a public image for two platforms."""
     with registry(engine.machine, 1) as public:
-        name, path = f"{public.address}/listed:1", engine.socket.parent / "listed.tar"
-        path.write_bytes(tar_of(oci_layout(name, LISTED)))
-        ctr("import", "--all-platforms", "--no-unpack", str(path))
-        ctr("push", "--plain-http", name)
-        yield name
+        yield public.publish(LISTED, "listed:1")
 
 
 @pytest.fixture
@@ -118,26 +108,13 @@ async def test_what_is_loaded_comes_out_the_same_and_goes_when_nobody_needs_it(
     assert either.image_names() == before
 
 
-def test_containerd_keeps_an_images_identity_and_its_archives_are_read(ctr: Ctr, listed: str, tmp_path: Path) -> None:
-    layers, path = layers_saying("twice", "once", "twice"), tmp_path / "image.tar"
-    name = own_name(local("web", layers))
-    path.write_bytes(b"".join(archives.archive(name, configuration_of(layers), opener(layers))))
-    ctr("import", "--snapshotter=native", str(path))
-    ctr("export", str(path), name)
-    assert has_all(io.BytesIO(path.read_bytes()), layers)
-    ctr("export", "--all-platforms", str(path), listed)
-    assert has_all(io.BytesIO(path.read_bytes()), LISTED["s390x"], "s390x")
-    ids = {f"linux/{key}": digest_of(configuration_of(layers, key)) for key, layers in LISTED.items()}
-    assert archives.survey(io.BytesIO(path.read_bytes())).ids == ids
-
-
 async def test_layers_that_docker_has_are_left_out_if_they_lie_on_the_same_ones(
     either: Engine, runtime: DockerRuntime
 ) -> None:
     load(either, "web", layers_saying("base", "old", "top"))
     client, layers = Client(either.url), layers_saying("base", "new", "top")
     present = client.present_layers([digest_of(layer) for layer in layers])
-    assert present == (0 if isinstance(either, Podman) else 1)
+    assert present == (0 if isinstance(either, Podman) or either.docker.has_containerd_store else 1)
     client.load(local("web", layers), configuration_of(layers), opener(layers[present:]), present)
     with client.export(local("web", layers)) as stream:
         assert has_all(stream, layers)
@@ -174,6 +151,82 @@ async def test_a_container_has_the_pinned_image_whatever_the_tag_means_here(
     assert await runtime.look_at_image("mine:1") == pin
 
 
+@pytest.mark.old_docker
+async def test_a_held_image_outlives_its_tag_until_its_holder_releases_it(
+    either: Engine, runtime: DockerRuntime
+) -> None:
+    assert isinstance(runtime, ImageHolder)
+    holder, other, before = "0" * 8, "1" * 8, either.image_names()
+    image, absent = local("held:1", layers_saying("held")), local("held:1", layers_saying("absent"))
+    either.import_image(layers_saying("held")[0], "held:1")
+    id = either.ask("GET", "/images/held:1/json")["Id"]
+    assert [await runtime.hold_image(one, holder) for one in (image, absent)] == [id, ""]
+    either.remove_tag("held:1")
+    await runtime.keep_images([])
+    await runtime.release_images([], other)
+    await runtime.release_images([image], holder)
+    with Client(either.url).export(image) as stream:
+        assert has_all(stream, layers_saying("held"))
+    await runtime.release_images([], holder)
+    assert either.image_names() == before
+
+
+@pytest.mark.old_docker
+def test_a_name_means_neither_another_tag_nor_the_beginning_of_an_id(
+    engine: Engine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for key, value in {**engine.docker.environment, "DOCKER_HOST": engine.url}.items():
+        monkeypatch.setenv(key, value)
+    for latest, tagged in itertools.permutations(layers_saying("one", "two")):
+        engine.import_image(latest, "tagged:latest")
+        engine.import_image(tagged, "tagged:v1")
+        docker = Docker()
+        pin = docker.look("tagged")
+        assert pin is not None
+        assert [variant.id for variant in pin.variants] == [digest_of(configuration_of([latest]))]
+        with docker.saved(pin.variants[0]) as stream:
+            assert {latest, tagged} & {b"".join(piece.chunks) for piece in archives.pieces(stream)} == {latest}
+    id = engine.ask("GET", "/images/tagged:latest/json")["Id"].removeprefix("sha256:")
+    for look in (Docker().look, Client(engine.url).look):
+        assert (look(id[:4]), look(id[:12])) == (None, pin)
+    for name in ("tagged:latest", "tagged:v1"):
+        engine.remove_tag(name)
+
+
+@pytest.mark.parametrize("by_hand", [False, True], ids=["by gary", "by hand"])
+async def test_an_image_pulled_onto_layers_that_were_loaded_can_be_passed_on(
+    engine: Engine, private: Registry, by_hand: bool
+) -> None:
+    """The containerd store does not download those layers, and then cannot export the image (moby#49473)."""
+    async with contextlib.AsyncExitStack() as stack:
+        runtime = DockerRuntime(engine.url, registry_s_max=100)
+        stack.push_async_callback(runtime.close)
+        before, login = engine.image_names(), Login(private.login)
+        load(engine, "web:1", layers_saying("shared", "also shared", "1"))
+        for version in ("2", "3"):
+            layers = layers_saying("shared", "also shared", version)
+            name = private.publish({ARCHITECTURE: layers}, f"web:{version}")
+            if by_hand:
+                private.pull(engine, name)
+                pin = await runtime.look_at_image(name)
+            else:
+                pin = await runtime.pull(Image(name, await runtime.ask_registry(name, login), PLATFORM), login)
+            assert pin is not None
+            assert (pin.origin, pin.variants[0].id) == (Origin.PRIVATE, digest_of(configuration_of(layers)))
+            image = Image(name, pin, PLATFORM)
+            assert await runtime.hold_image(image, "0" * 8)
+            await runtime.keep_images([image])  # The image that it has the layers from goes.
+            await runtime.release_images([image], "0" * 8)
+            with Client(engine.url).export(image) as stream:
+                assert has_all(stream, layers)
+            await runtime.stop((await runtime.create(request_for(image))).id, 0)
+            if by_hand:
+                engine.remove_tag(name)
+        await runtime.keep_images([])
+        await runtime.release_images([], "0" * 8)
+        assert engine.image_names() == before
+
+
 async def test_each_platform_of_a_public_list_is_pulled_by_digest_and_can_be_passed_on(
     either: Engine, runtime: DockerRuntime, listed: str
 ) -> None:
@@ -190,9 +243,9 @@ async def test_each_platform_of_a_public_list_is_pulled_by_digest_and_can_be_pas
     with pytest.raises(RegistryFailure, match=RegistryTrouble.NO_PLATFORM):
         await runtime.pull(Image(listed, pin, "linux/riscv64"), None)
     container = await runtime.create(request_for(Image(listed, pin, PLATFORM)))
-    assert either.ask("GET", f"/containers/{container.id}/json")["Image"] == digest_of(
-        configuration_of(LISTED[ARCHITECTURE])
-    )
+    id = either.ask("GET", f"/containers/{container.id}/json")["Image"]
+    used = either.ask("GET", f"/images/{id}/json")
+    assert used["RootFS"]["Layers"] == [digest_of(layer) for layer in LISTED[ARCHITECTURE]]
     await runtime.stop(container.id, 0)
     await runtime.keep_images([])
     assert either.image_names() == before
