@@ -202,7 +202,7 @@ def _service_labels(answer: Answer) -> list[str]:
 
 
 def images(answer: Answer) -> RenderableType:
-    """What each name stands for, and who has it."""
+    """What each name stands for, and who has it. Engines may give one image different ids; each id has a row."""
     table = TextTable(
         *("IMAGE", "ID", "PLATFORM", "ORIGIN", "HELD BY"), prose=("IMAGE", "HELD BY"), spare=("ORIGIN", "PLATFORM")
     )
@@ -211,13 +211,15 @@ def images(answer: Answer) -> RenderableType:
         pin = pins.get(_cell(row.get("name")), {})
         ids = [pin["digest"]] if pin.get("digest") else [one.get("id") for one in _rows(pin, "variants")]
         platforms = [_cell(one.get("platform")) for one in _rows(pin, "variants")]
-        table.add(
-            _cell(row.get("name")),
-            "\n".join(_cell(id).removeprefix("sha256:")[:12] for id in ids),
-            f"{len(platforms)} platforms" if len(platforms) > max(1, len(ids)) else "\n".join(platforms),
-            _cell(row.get("origin")),
-            ", ".join(_list(row.get("held_by"))) or "-",
-        )
+        pinned = ids, [f"{len(platforms)} platforms"] if len(platforms) > max(1, len(ids)) else platforms
+        holders: dict[tuple[str, str], list[str]] = {}
+        for name in list(_list(row.get("held_by"))) or ["-"]:
+            own = _mapping(_mapping(row.get("engine_ids")).get(name))
+            shown_ids, shown_platforms = (list(own.values()), list(own)) if own else pinned
+            short = "\n".join(_cell(id).removeprefix("sha256:")[:12] for id in shown_ids)
+            holders.setdefault((short, "\n".join(map(_cell, shown_platforms))), []).append(name)
+        for cells, names in holders.items():
+            table.add(_cell(row.get("name")), *cells, _cell(row.get("origin")), ", ".join(names))
     return table
 
 

@@ -530,6 +530,14 @@ class DockerRuntime:
         with self._connection.translated():
             await self._images.keep(needed)
 
+    async def hold_image(self, image: Image, holder: str) -> str:
+        with self._connection.translated():
+            return await self._images.hold(image, holder)
+
+    async def release_images(self, needed: Collection[Image], holder: str) -> None:
+        with self._connection.translated():
+            await self._images.release(needed, holder)
+
     async def _ask_of_images(self, method: str, target: str, headers: Mapping[str, str]) -> Any:
         """A target that begins with a slash names its own version of the API."""
         path, _, query = target.removeprefix("/").partition("?")

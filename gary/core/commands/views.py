@@ -134,7 +134,7 @@ _REPORT: Json = {
     "address": str,
     "trouble": str,
     "sizes": {...: int},
-    "content": {...: {"held": bool, "stored_bytes": int, "reason": str}},
+    "content": {...: {"held": bool, "stored_bytes": int, "reason": str, "engine_id": str}},
 }
 """The fields of a report that are read, with their types. ``...`` stands for any key."""
 
