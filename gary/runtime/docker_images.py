@@ -26,7 +26,7 @@ REGISTRY_S_MAX: Final = 8.0
 """For a question, which is four or five requests to a registry. An engine by itself would wait for half a minute."""
 THREADS_MAX: Final = 4
 _INCOMPLETE: Final = (
-    "the engine has pulled it without some layers, so it cannot pass it on; to download them, run there: "
+    "the engine has pulled it without some layers and cannot export it; to download them, log in on that host and run: "
     "echo FROM {source} | docker buildx build --load -"
 )
 

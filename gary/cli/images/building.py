@@ -65,11 +65,7 @@ def build_all(wanted: Mapping[Build, Sequence[str]], spec: Spec, docker: Docker)
         for build in {one.image: one for one in wanted if platform in platforms[one.image]}.values():
             name = _name_for(build.image, platform) if len(platforms[build.image]) > 1 else build.image
             say(f"building {build.image} for {platform}")
-            with tempfile.TemporaryDirectory() as directory:
-                id_file = Path(directory, "id")
-                *words, context = command(build, platform, name, images, has_buildx=docker.has_buildx)
-                _run(build, [*words, f"--iidfile={id_file}", context], platform, docker)
-                id = id_file.read_text().strip() if id_file.exists() else ""
+            id = _build(build, command(build, platform, name, images, has_buildx=docker.has_buildx), platform, docker)
             built[build.image].append(_made(name, id, platform, docker))
     return built
 
@@ -123,6 +119,17 @@ def _name_for(image: str, platform: str) -> str:
     return f"{image}{'-' if ':' in image.rpartition('/')[2] else ':'}{platform.replace('/', '-')}"
 
 
+def _build(build: Build, words: Sequence[str], platform: str, docker: Docker) -> str:
+    """Gives the id of the result as the tool reports it; empty if it does not."""
+    # Not in a directory of its own: Docker from a snap has a private /tmp, and would fail for lack of it.
+    id_file = Path(tempfile.gettempdir(), f"gary-build-{os.urandom(8).hex()}")
+    try:
+        _run(build, [*words[:-1], f"--iidfile={id_file}", words[-1]], platform, docker)
+        return id_file.read_text().strip() if id_file.exists() else ""
+    finally:
+        id_file.unlink(missing_ok=True)
+
+
 def _run(build: Build, words: Sequence[str], platform: str, docker: Docker) -> None:
     last, step = deque[str](maxlen=_LINES_KEPT), 0
     # At a terminal buildx draws its own progress, and shows the step that has failed.
@@ -160,7 +167,6 @@ def _where(build: Build, step: int, output: Iterable[str]) -> str:
 
 
 def _made(name: str, id: str, platform: str, docker: Docker) -> Variant:
-    """``id``: what the tool calls its result; empty if it does not say."""
     pin = docker.look(name)
     if pin is None:
         message = f"{name} was built, and is not in the engine; nothing was deployed"

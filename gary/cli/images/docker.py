@@ -93,7 +93,7 @@ class Docker:
 
     def is_known_as(self, variant: Variant, id: str) -> bool:
         """Whether ``id`` is the digest of the configuration of a variant that ``look`` found, or the engine's id."""
-        return id in (variant.id, self._engine_ids[variant.id])
+        return f"sha256:{id.removeprefix('sha256:')}" in (variant.id, self._engine_ids[variant.id])
 
     def saved(self, variant: Variant) -> contextlib.AbstractContextManager[IO[bytes]]:
         """The archive of a variant that ``look`` has found, whatever has become of its name since.

@@ -16,6 +16,7 @@ from gary.cli.images.copies import wait_for_copies
 from gary.cli.images.docker import Docker
 from gary.cli.images.logins import DEFAULT_REGISTRY, logins
 from gary.cli.progress import Progress, Watch
+from gary.content.api_versions import NEWEST_TESTED
 from gary.errors import CommandError
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
@@ -112,6 +113,22 @@ def test_a_tool_that_builds_for_another_platform_is_found_out(home: Path) -> Non
         building.build_all({found.builds[0]: ["linux/arm64"]}, found.spec, Docker())
 
 
+def test_a_build_whose_name_another_has_taken_is_not_deployed(home: Path) -> None:
+    inspected = json.dumps([{"Id": "0" * 64, "Os": "linux", "Architecture": "amd64"}])
+    builds = 'for word; do case $word in --iidfile=*) echo sha256:1 > "${word#*=}";; esac; done'
+    program(home / "docker", f"case $1 in version) echo linux/amd64;; image) echo '{inspected}';; *) {builds};; esac")
+    found = application("web: {build: .}", home)
+    with pytest.raises(CommandError, match="is not the image that was just built"):
+        building.build_all({found.builds[0]: []}, found.spec, Docker())
+
+
+def test_a_newer_docker_is_read_in_the_newest_tested_api(home: Path) -> None:
+    inspected = json.dumps([{"Id": "0" * 64, "Os": "linux", "Architecture": "amd64"}])
+    answer = f"[ $DOCKER_API_VERSION = {NEWEST_TESTED} ] && echo '{inspected}'"
+    program(home / "docker", f"case $1 in version) echo 1.99 1.44;; image) {answer};; esac")
+    assert Docker().look("web")
+
+
 def test_each_image_gets_the_login_of_its_own_registry(home: Path) -> None:
     auth = {"auth": base64.b64encode(b"me:a:b").decode()}
     auths = {DEFAULT_REGISTRY: auth, "https://a.test:5000/v2/": {"identitytoken": "t"}, "unused.test": auth}
@@ -144,6 +161,15 @@ def test_a_login_that_cannot_be_had_is_a_warning(home: Path, capsys: pytest.Capt
 
 def held_by(*names: str, reason: str = "") -> dict[str, object]:
     return WHOLE | {"images": [{"name": "nginx", "origin": "local", "held_by": names, "wanted": 2, "reason": reason}]}
+
+
+def test_status_shows_the_id_that_each_members_engine_has(agent: AgentDouble, commands: PreparedCommands) -> None:
+    pin = {"variants": [{"platform": "linux/amd64", "id": "sha256:" + "0" * 64}]}
+    ids = {name: {"linux/amd64": "sha256:" + digit * 64} for name, digit in {"a": "1", "b": "2", "c": "2"}.items()}
+    image = {"name": "nginx", "origin": "local", "held_by": ["a", "b", "c", "older"], "engine_ids": ids}
+    commands.answers = {"status": WHOLE | {"services": [{"image": "nginx", "pin": pin}], "images": [image]}}
+    rows = [line.split() for line in gary(agent, "status", "shop").stdout.splitlines() if line.startswith("nginx")]
+    assert [(row[1], row[4:]) for row in rows] == [("1" * 12, ["a"]), ("2" * 12, ["b,", "c"]), ("0" * 12, ["older"])]
 
 
 def test_copies_are_waited_for_while_they_travel_and_not_when_they_cannot(

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import itertools
+import json
+import os
+import subprocess
 from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -20,7 +25,8 @@ from gary.runtime.docker import DockerRuntime
 from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
 from gary.runtime.images import ImageHolder, ImageRuntime
 from gary.spec import Origin, Pin, PullPolicy, Service, Variant
-from tests.engines.engines import ARCHITECTURE, Engine, configuration_of, digest_of
+from tests.engines.dockers import CURRENT, buildx
+from tests.engines.engines import ARCHITECTURE, Engine, configuration_of, digest_of, single_engine
 from tests.engines.other_engines import Podman, layers_saying
 from tests.engines.registries import PASSWORD, Registry, registry
 from tests.engines.requirement import require_programs
@@ -225,6 +231,33 @@ async def test_an_image_pulled_onto_layers_that_were_loaded_can_be_passed_on(
         await runtime.keep_images([])
         await runtime.release_images([], "0" * 8)
         assert engine.image_names() == before
+
+
+@pytest.mark.soak
+async def test_layers_that_no_image_has_are_downloaded_by_following_the_advice(tmp_path: Path) -> None:
+    with single_engine(CURRENT) as engine, registry(engine.machine, 1, password=PASSWORD) as private:
+        runtime, login, layers = (
+            DockerRuntime(engine.url, registry_s_max=100),
+            Login(private.login),
+            layers_saying("a", "b"),
+        )
+        engine.import_image(layers[0], "base:1")
+        name = private.publish({ARCHITECTURE: layers}, "web:1")
+        private.pull(engine, name)
+        engine.remove_tag("base:1")
+        image = Image(name, await runtime.ask_registry(name, login), PLATFORM)
+        with pytest.raises(ImageMissing, match="cannot export it") as raised:
+            await runtime.pull(image, login)
+        settings = {**private.docker_config, "cliPluginsExtraDirs": [str(buildx().parent)]}
+        (tmp_path / "config.json").write_text(json.dumps(settings))
+        environment = {**os.environ, **CURRENT.environment, "DOCKER_HOST": engine.url, "DOCKER_CONFIG": str(tmp_path)}
+        advice = ["sh", "-c", raised.value.detail.rpartition("run: ")[2]]
+        await asyncio.to_thread(subprocess.run, advice, env=environment, check=True)
+        await runtime.pull(image, login)
+        await runtime.close()
+        with Client(engine.url).export(image) as stream:
+            assert has_all(stream, layers)
+        engine.stop()
 
 
 async def test_each_platform_of_a_public_list_is_pulled_by_digest_and_can_be_passed_on(
