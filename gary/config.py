@@ -20,6 +20,8 @@ from pathlib import Path
 from typing import Any, Generic, TypeVar, cast
 
 from gary.errors import ConfigError, ConfigProblem
+from gary.filesystem import exists
+from gary.text_files import TextFileError, is_missing, read_text
 
 DEFAULT_PORT = 7946
 DEFAULT_NETWORK_PORT = 51820
@@ -281,7 +283,7 @@ def _path(given: object) -> Path:
 def _directory(given: object) -> Path:
     path = _path(given)
     try:
-        is_other = path.exists() and not path.is_dir()
+        is_other = exists(path) and not path.is_dir()
     except OSError as error:
         raise ValueError(f"{path}: {error.strerror}") from error
     if is_other:
@@ -545,10 +547,9 @@ def _read_file(
     flags: Mapping[str, object], environment: Mapping[str, str], problems: list[ConfigProblem]
 ) -> tuple[str, Mapping[str, object]]:
     asked = flags.get("config") or environment.get("GARY_CONFIG")
-    if not asked and not DEFAULT_FILE.exists():
+    if not asked and is_missing(DEFAULT_FILE):
         return "gary.toml", {}
     # Here, because the agent itself is given its settings and reads no file.
-    from gary.text_files import TextFileError, read_text
     from gary.toml_files import parse_toml
 
     path = Path(str(asked or DEFAULT_FILE))

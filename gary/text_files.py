@@ -7,6 +7,8 @@ import re
 from pathlib import Path
 from typing import Final
 
+from gary.filesystem import exists
+
 SIZE_BYTES_MAX: Final = 1 << 20
 
 _MARKS: Final = (
@@ -29,6 +31,14 @@ class TextFileError(ValueError):
         self.hint = hint
         self.line = line
         self.column = column
+
+
+def is_missing(path: Path) -> bool:
+    """Whether an optional file is known to be absent. If that cannot be found out, reading it reports the cause."""
+    try:
+        return not exists(path)
+    except OSError:
+        return False
 
 
 def read_text(path: Path, size_bytes_max: int = SIZE_BYTES_MAX) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
 import socket
 import stat
 from pathlib import Path
@@ -60,7 +61,7 @@ def _make_directory(control: ControlSocket) -> None:
         raise SocketUnusable(f"{directory}, for the agent's socket: {error.strerror}") from error
     if mode & stat.S_IWOTH and not mode & stat.S_ISVTX:
         reason = f"anybody may write to {directory}, and so put another socket in the place of {control.path.name}"
-        raise SocketUnusable(f"{reason}; forbid it: chmod o-w {directory}")
+        raise SocketUnusable(f"{reason}; forbid it: chmod o-w {shlex.quote(str(directory))}")
 
 
 def _bind(control: ControlSocket, listener: socket.socket) -> None:

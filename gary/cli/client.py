@@ -7,6 +7,7 @@ import http.client
 import json
 import os
 import re
+import shlex
 import socket
 import stat
 import time
@@ -19,7 +20,7 @@ from urllib.parse import quote, urlencode
 from gary.api.routes import ROUTES
 from gary.cli.exits import AgentUnreachable
 from gary.cli.key_file import load_key
-from gary.config import SHARED_SOCKET
+from gary.config import SHARED_SOCKET, SOCKET_NAME
 from gary.core.trust.operator import Operator
 from gary.errors import CommandError, ErrorCode, error_in
 
@@ -148,7 +149,10 @@ class UnixConnection(http.client.HTTPConnection):
 
 
 def _unreachable(path: Path, error: OSError) -> AgentUnreachable:
-    start = f"start one with: gary agent --state-dir {path.parent}  (or say where it is with --socket)"
+    start = "start the agent that has this path as its setting socket, or name another socket with --socket"
+    if path.name == SOCKET_NAME:  # Any other name is not that of a socket in a state directory.
+        directory = shlex.quote(str(path.absolute().parent))
+        start = f"start one with: gary agent --state-dir {directory}  (or say where it is with --socket)"
     if path == SHARED_SOCKET:
         start = "if it is a service of this host: sudo systemctl start gary"
     elif os.access(SHARED_SOCKET, os.F_OK):
@@ -173,7 +177,8 @@ def _closed(path: Path) -> AgentUnreachable:
     way = "have the agent let you in with its settings socket and socket_group"
     if facts.st_gid and facts.st_mode & (stat.S_IWGRP if seen == path else stat.S_IXGRP):
         way = f"join its group and log in again: sudo usermod -aG {group} $USER"
-    return AgentUnreachable(f"you may not use the agent's socket {path}: it belongs to {owner}", f"use sudo, or {way}")
+    hint = f"use sudo, or {way} (access to the socket gives all rights of the agent, which may be root)"
+    return AgentUnreachable(f"you may not use the agent's socket {path}: it belongs to {owner}", hint)
 
 
 def _lines(response: http.client.HTTPResponse) -> Iterator[bytes]:

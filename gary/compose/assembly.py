@@ -178,7 +178,8 @@ class Assembly:
                 new[name] = entry
             elif self._meaning(entry.value) != self._meaning(known[name].value):
                 reason = f"differs from the one that is included from {entry.place.file}:{entry.place.line}"
-                self.problems.add(known[name].place, reason, "Rename one, or change it in an override file")
+                empty = " (a renamed volume starts empty)" if kind == "volumes" else ""
+                self.problems.add(known[name].place, reason, f"Change it in an override file, or rename one{empty}")
         return Entry(included.place, Table(included.value.place, new))
 
     def _meaning(self, node: Node, key: str = "") -> object:

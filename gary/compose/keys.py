@@ -314,7 +314,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "pull_refresh_after": Honoured("No effect: `pull_policy: refresh` counts as `always`."),
         "secrets": Honoured("Short and long syntax. A changed value replaces the containers, as any update does."),
         "use_api_socket": Refused(
-            "would hand out the credentials of one machine", "Mount /var/run/docker.sock with volumes"
+            "would hand out the credentials of one machine",
+            "Mount /var/run/docker.sock with volumes; that gives the container root access to its host",
         ),
         "userns_mode": Honoured(""),
         "uts": Honoured("`host`."),

@@ -57,6 +57,12 @@ _OPTIONS: Final[Mapping[str, str]] = {
 
 Another value would shut something off, so a warning is not enough.
 """
+_INSTEAD: Final = {
+    "com.docker.network.bridge.enable_icc": "Put services that must not reach each other into separate networks",
+    "com.docker.network.bridge.enable_ip_masquerade": "Write internal: true to keep the network from the outside",
+    "com.docker.network.bridge.host_binding_ipv4": "Put the address into each published port: ADDRESS:8080:80",
+}
+"""What restricts as much as these options do. Removing one without that would open what it kept closed."""
 _HOSTS_OWN: Final = re.compile(r"(?i)localhost|(?:host|gateway)\.(?:docker|containers)\.internal|\d+(?:\.\d+){3}")
 _OF_THE_OWNER: Final = (
     "ports",
@@ -169,7 +175,7 @@ def _check_driver(entries: Entries, problems: Problems, warn: Tell) -> None:
         if wanted is None:
             warn(place, f"has no effect: Gary makes the network itself, and has no option {name[:64]!r}")
         elif wanted and value != wanted:
-            problems.add(place, f"is {(value or '')[:64]!r}; private networks have {wanted}", "Remove it")
+            problems.add(place, f"is {(value or '')[:64]!r}; private networks have {wanted}", _INSTEAD[name])
 
 
 def _driver(node: Node) -> str:

@@ -55,14 +55,15 @@ def check_runtime(service: Service, place: Place, entries: Mapping[str, Entry], 
     if service.runtime is not RuntimeName.PROCESS and imageless:
         # With x-gary, a wrong runtime may be the cause.
         add = problems.add_conflict if "x-gary" in entries else problems.add
-        add(place, "has no image to run", "Add image, or x-gary: {runtime: process} and a command")
+        hint = "Add image or build. x-gary: {runtime: process} runs a command on the host, without isolation"
+        add(place, "has no image to run", hint)
     if service.runtime is not RuntimeName.DOCKER:
         _check_process(service, place, entries, problems)
 
 
 def _check_process(service: Service, place: Place, entries: Mapping[str, Entry], problems: Problems) -> None:
     runtime = f"x-gary.runtime: {service.runtime}"
-    hint = "Remove it, or use runtime: docker"
+    hint = "Use x-gary.runtime: docker, or remove it and do without its effect"
     if not service.command and not service.entrypoint and "command" not in entries and "entrypoint" not in entries:
         problems.add(place, f"has no command, which {runtime} needs", "Add command")
     for key, instead in CONTAINER_ONLY.items():
@@ -70,7 +71,11 @@ def _check_process(service: Service, place: Place, entries: Mapping[str, Entry],
             problems.add(entries[key].place, f"does not go with {runtime}: {instead}", hint)
     if "network_mode" in entries and service.network_mode != "host":
         reason = f"does not go with {runtime}: a process is on the host's network"
-        problems.add_conflict(entries["network_mode"].place, reason, "Write host, or leave it out")
+        problems.add_conflict(
+            entries["network_mode"].place,
+            reason,
+            "Use x-gary.runtime: docker, or write host if the program may use that network",
+        )
     if service.device_requests and not {"gpus", "devices"} & entries.keys():
         problems.add(entries["deploy"].place, f"reserves devices, which does not go with {runtime}", hint)
     _check_process_limits(service, entries, runtime, problems)
@@ -92,7 +97,7 @@ def _check_process_limits(service: Service, entries: Mapping[str, Entry], runtim
     if not (limits.limit_cpus or limits.limit_memory_bytes or limits.limit_pids):
         return
     reason = f"does not go with {runtime}: only a container can be limited"
-    hint = "Use deploy.resources.reservations, or runtime: docker"
+    hint = "Use deploy.resources.reservations, which limit nothing, or x-gary.runtime: docker"
     for key in ("cpus", "mem_limit", "pids_limit"):
         if key in entries:
             problems.add(entries[key].place, reason, hint)

@@ -56,6 +56,7 @@ from gary.spec.model import (
     Service,
     Update,
 )
+from gary.text_files import is_missing
 
 Entries = Mapping[str, Entry]
 Reader = Callable[[Node], Any]
@@ -252,7 +253,7 @@ def _env_file(node: Node, around: Surroundings, earlier: Mapping[str, str]) -> d
         is_raw = "format" in entries and one_of("raw")(entries["format"].value) == "raw"
         node = entries["path"].value
     path = Path(host_path(text(node), around.directory, node.place))
-    if not required and not path.exists():
+    if not required and is_missing(path):
         return {}
     if is_raw:
         written = file_text(path, node.place, around.problems)
@@ -330,7 +331,8 @@ def _port(node: Node, problems: Problems) -> tuple[Port, ...]:
         if "published" not in entries:
             raise Wrong(node.place, "has no published port, at which every node could answer", "Add published")
         if "host_ip" in entries:
-            raise Wrong(entries["host_ip"].place, "does not go with mode: ingress: every node answers", "Remove it")
+            hint = "Use mode: host. Without host_ip the port is open on all addresses"
+            raise Wrong(entries["host_ip"].place, "does not go with mode: ingress: every node answers", hint)
     parts = {key: text(entries[key].value) for key in ("target", "published", "host_ip", "protocol") if key in entries}
     try:
         ports = values.published(
@@ -403,7 +405,8 @@ def _on_network(service: Service, entries: Entries, around: Surroundings) -> Ser
         around.warn(place, "are not mapped with network_mode: host: the node answers at the container's own ports")
     if any(port.host_ip not in ("", "0.0.0.0") for port in service.ports):
         reason = "cannot be kept to one address with network_mode: host"
-        around.problems.add(place, reason, "Name the container's ports alone, or use bridge")
+        hint = "Use network_mode: bridge. Without the address, the port is open wherever the program listens"
+        around.problems.add(place, reason, hint)
     return replace(service, ports=tuple(Port(port.container, port.protocol, port.container) for port in service.ports))
 
 

@@ -41,7 +41,7 @@ def _borrowed(node: Node, services: Entries, read: Callable[[Node], Mount | None
         name = _service_of(name, services)
     if name not in services:
         reason = f"is {written[:64]!r}, which is no service of this file and may run on another node"
-        raise Wrong(node.place, reason, "Mount the same named volume in both")
+        raise Wrong(node.place, reason, "Declare its volumes with external: true, and mount them on that node")
     if mode not in ("", "ro", "rw"):
         raise Wrong(node.place, f"has the mode {mode[:64]!r}; it must be ro or rw")
     if name in seen:

@@ -24,6 +24,7 @@ _DEPTH_MAX: Final = 48
 _TAGS: Final = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "int", "float", "bool", "null", "map", "seq"))
 _RESET: Final = "!reset"
 _MERGE_TAGS: Final = (_RESET, "!override")
+_TAG_HINT: Final = "Put a text that begins with ! in quotes; leave a tag out"
 _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _PWD: Final = re.compile(r"\$\{?PWD\b")
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -176,7 +177,7 @@ class _Composer:
             return target
         if event.tag not in (None, "!", *_MERGE_TAGS) and event.tag not in _TAGS:
             reason = f"has the tag {self._shown(event.tag)}, which means nothing here"
-            raise self._wrong(event, reason, "Put the value in quotes" if self.is_content else "Leave the tag out")
+            raise self._wrong(event, reason, "Put the value in quotes" if self.is_content else _TAG_HINT)
         self.is_content = isinstance(event, yaml.ScalarEvent) and event.value == "content"
         raw = _Raw(event.start_mark.line + 1, event.start_mark.column + 1, "", complete=False, tag=event.tag)
         if event.anchor is not None:

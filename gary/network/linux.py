@@ -110,7 +110,7 @@ class LinuxNetwork:
     async def obstacles(self) -> Sequence[str]:
         found = [missing(program) for program in PACKAGES if shutil.which(program) is None]
         if not _may_change_networks():
-            return [*found, "the agent may not change this host's network: run it as root"]
+            return [*found, "the agent may not change this host's network: run it as root, with the same --state-dir"]
         return found if found else await self._tunnel.obstacles()
 
     async def taken(self) -> Sequence[Taken]:

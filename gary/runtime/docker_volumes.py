@@ -91,7 +91,10 @@ def provide(
             missing.append({"Name": name, "Labels": _labels(request, mount), **driver})
             present.add(name)
         elif has_driver and any(one["Name"] == name and not _is_made_as(one, mount) for one in volumes):
-            raise StartRefused(f"the volume {name} is there with another driver or options; remove it, or rename it")
+            raise StartRefused(
+                f"the volume {name} is there with another driver or options; write those in the file, "
+                "or give it a new name there to start with an empty volume"
+            )
         provided.append(replace(mount, external_name=name))
     return Provision(tuple(provided), tuple(missing))
 

@@ -65,7 +65,7 @@ def network_faults(spec: Spec) -> Iterator[NetworkFault]:
             yield NetworkFault(keys, f"names the service {service.network_of!r}, {reason}", "Name another one")
         if service.entries and not service.ingress:
             reason = "has no effect without a port with mode: ingress"
-            yield NetworkFault(("services", service.name, "x-gary", "entries"), reason, "Add such a port")
+            yield NetworkFault(("services", service.name, "x-gary", "entries"), reason, "Remove it, or add such a port")
 
 
 def _subnet_faults(spec: Spec) -> Iterator[NetworkFault]:
@@ -73,7 +73,7 @@ def _subnet_faults(spec: Spec) -> Iterator[NetworkFault]:
     for network in chosen:
         if network.external_name:
             reason = "does not go with a network that applications share: Gary chooses its addresses"
-            yield NetworkFault(("networks", network.name, "ipam", "config"), reason, "Remove it, or the network's name")
+            yield NetworkFault(("networks", network.name, "ipam", "config"), reason, "Remove ipam.config")
     for one, other in combinations(chosen, 2):
         if IPv4Network(one.subnet).overlaps(IPv4Network(other.subnet)):
             reason = f"has {other.subnet}, which overlaps {one.subnet} of the network {one.name}"

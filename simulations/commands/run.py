@@ -98,7 +98,7 @@ def refusal(scenario: Scenario) -> str:
     if there is not None and needed > there:
         return (
             f"{scenario.nodes} nodes would take about {needed / 1e9:.1f} GB of memory, and {there / 1e9:.1f} GB are "
-            f"free here; run fewer nodes (--nodes), or on a larger machine"
+            f"free here; run fewer nodes (--nodes) or deployments (--deployments), or on a larger machine"
         )
     return ""
 

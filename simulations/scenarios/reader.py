@@ -13,6 +13,7 @@ from typing import Annotated, Any, Final, TypeVar, Union, get_args, get_origin, 
 
 from gary.compose import ComposeErrors
 from gary.spec import Origin, Spec
+from gary.spec.limits import NETWORKS_MAX, REPLICAS_MAX
 from gary.spec.platforms import platform
 from gary.text_files import TextFileError
 from gary.toml_files import parse_toml
@@ -42,6 +43,12 @@ _COMPARED_WITH: Final[Mapping[str | int, tuple[str, ...]]] = {
     "times": ("faults",),
 }
 """The sections against which a key is judged. It is not judged if one has errors, since defaults stand in there."""
+_COUNTS_MAX: Final[Mapping[str | int, int]] = {
+    **dict.fromkeys(("replicas", "readers", "up-to"), REPLICAS_MAX),
+    "networks": NETWORKS_MAX,
+    "times": 100_000,
+}
+"""Counts that the estimate of a run's memory does not cover."""
 _SCALARS: Final[Mapping[Any, Callable[[object], Any]]] = {
     str: units.word,
     int: units.whole,
@@ -189,6 +196,9 @@ class _Reader:
             return self._list(given, path, lambda item, where: self.value(arguments[0], item, where))
         if origin is not None and issubclass(origin, Mapping):
             return self._mapping(arguments[1], given, path)
+        if hint is int and isinstance(given, int) and given > _COUNTS_MAX.get(path[-1], given):
+            self.wrong(path, f"{given} is too many; the limit is {_COUNTS_MAX[path[-1]]}")
+            return _WRONG
         if hint in _SCALARS:
             return self._parsed(_SCALARS[hint], given, path)
         return self.table(hint, given, path)

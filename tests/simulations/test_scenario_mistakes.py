@@ -42,3 +42,10 @@ def _errors(scenario: dict[str, object]) -> list[str]:
 def test_one_wrong_value_is_one_error_wherever_it_stands(wrong: object) -> None:
     assert not _errors(INTERLOCKED)
     assert [errors for errors in map(_errors, with_each_value_replaced(INTERLOCKED, wrong)) if len(errors) != 1] == []
+
+
+@pytest.mark.parametrize("key", ["replicas", "readers", "networks", "times"])
+def test_a_count_that_no_run_could_hold_is_refused(key: str) -> None:
+    scenario = {"faults": [{"kind": "power-loss", key: 10**9}]} if key == "times" else {"deployments": [{key: 10**9}]}
+    (error,) = _errors({**scenario})
+    assert f"{key}: 1000000000 is too many" in error

@@ -110,7 +110,10 @@ class ClusterCommands:
         except BadToken as error:
             raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary invite' on a node of the cluster") from error
         if token.issuer == self._node.node:
-            hint = "use it on another host; a cloned machine is the same node until it has an empty state directory"
+            hint = (
+                "use it on another host. If this is a clone of that host, stop the clone's agent and start it with "
+                "an empty state directory; never empty the original's, which holds its identity and deployments"
+            )
             raise CommandError(ErrorCode.REFUSED, "this node has issued that invitation itself", hint)
         return token
 
@@ -275,7 +278,8 @@ class ClusterCommands:
         slots = [promise.slot for promise in self._promises()] or [container.labels.slot for container in containers]
         message = f"not everything was taken over in time ({rest}{': ' + listed(slots) if slots else ''})"
         if containers:
-            self._stay(responder, message, "remove these containers yourself")
+            hint = "if they are no longer needed, remove these containers with 'docker rm --force'; volumes stay"
+            self._stay(responder, message, hint)
             return
         stuck = [held for held in here.deployments.values() if held.state.promises_of(here.node)]
         hint = "'gary status' shows what is where"
@@ -345,6 +349,6 @@ def _why_not_joined(address: str, reason: JoinFailure, detail: str) -> tuple[str
     if reason is JoinFailure.NOT_TRUSTED:
         return (
             f"{address} and this node do not trust each other{because}",
-            "an invitation is needed: 'gary invite' on a node of the cluster, then 'gary join --token' here",
+            "an invitation is needed: 'gary invite' on a node of the cluster, then 'gary join --token-file FILE'",
         )
     return f"{address} did not let this node in{because}", "see the log of the agent there"

@@ -66,7 +66,10 @@ def _has_room(deployment: Deployment, key: bytes) -> None:
     known = {operator for _, operator in state.grants}
     if key not in state.operators and (len(state.operators) >= OPERATORS_MAX or len(known | {key}) > GRANTS_MAX):
         message = f"{deployment.name!r} has {len(state.operators)} operators, and {len(known)} keys ever had a say"
-        hint = f"at most {OPERATORS_MAX} and {GRANTS_MAX} are kept; let several people use one key"
+        hint = (
+            f"at most {OPERATORS_MAX} and {GRANTS_MAX} are kept; several people can share one key, "
+            "which can then be revoked only for all of them"
+        )
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
 

@@ -45,7 +45,7 @@ CLOCK_AGAIN_S = 2.0
 """How often a clock that is behind is looked at."""
 DAY_S = 86_400
 SET_CLOCK = "set it, and the node rejoins by itself: timedatectl set-ntp true"
-REINVITE = "An invitation helps: 'gary invite' on one of them, then 'gary join --token' here."
+REINVITE = "An invitation helps: 'gary invite' on one of them, then 'gary join --token-file FILE' here."
 
 
 class Trust:
@@ -261,7 +261,8 @@ class Trust:
         node, by = expulsion.node, here.cluster.display_name(expulsion.by)
         is_first = len(ledger.expulsions[node]) == 1
         if node == here.node:
-            words = f"{by} expelled this node: it starts nothing any more; 'gary leave' makes it a cluster of its own"
+            words = f"{by} expelled this node: it starts nothing any more; "
+            words += "'gary leave' stops its containers and makes it a cluster of its own"
             here.events.tell("expelled", words)
             return
         for opponent in ledger.opponents(node):

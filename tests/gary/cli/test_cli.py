@@ -274,7 +274,7 @@ def test_without_an_agent_the_command_says_how_to_start_one(tmp_path: Path) -> N
         result = CliRunner().invoke(app, ["--socket", str(path), "nodes"])
         assert result.exit_code == 3
         assert why in result.stderr
-        assert f"gary agent --state-dir {tmp_path}" in result.stderr
+        assert (f"gary agent --state-dir {tmp_path}" if path != stale else "start the agent") in result.stderr
 
 
 @pytest.mark.parametrize("rest", [b"", b"4", b'40\r\n{"at": 1'], ids=["between", "size", "inside"])
