@@ -42,6 +42,7 @@ from simulations.driver import Driver
 from simulations.host import AnyAgent, Host
 from simulations.network import Endpoint, Link, Network
 from simulations.releases.agent import started
+from simulations.releases.release import format_of
 from simulations.timing import Timing
 from simulations.visibility import Sight
 
@@ -186,7 +187,7 @@ class Cluster:
         )
         wall_s = host.wall_offset_s + self.clock.now
         if host.release:
-            return started(
+            agent = started(
                 host.release,
                 host.storage,
                 settings,
@@ -194,7 +195,10 @@ class Cluster:
                 swim_config=self._swim,
                 rng=rng,
                 wall_s=wall_s,
+                agent_wait_s=self._agent_wait_s,
             )
+            self._plug_in(host, agent.public_key)
+            return agent
         entropy = rng.randbytes
         stored = host.storage.load()
         identity, writes = boot(stored, entropy)
@@ -207,8 +211,7 @@ class Cluster:
             host.storage.write(writes)
         except StorageFailed as error:
             identity = refused(identity, writes, error)
-        if self.wire is not None and host.private_network is None:
-            host.private_network = MemoryNetwork(wireguard_public(identity.key.public), self.wire)
+        self._plug_in(host, identity.key.public)
         return Agent(
             settings=settings,
             boot=identity,
@@ -220,6 +223,11 @@ class Cluster:
             entropy=entropy,
             agent_wait_s=self._agent_wait_s,
         )
+
+    def _plug_in(self, host: Host, public_key: bytes) -> None:
+        """Give the host its private network, if the cluster has any."""
+        if self.wire is not None and host.private_network is None:
+            host.private_network = MemoryNetwork(wireguard_public(public_key), self.wire)
 
     def form(self, hosts: Sequence[Host] | None = None) -> None:
         """Start ``hosts`` (None: all) as members of one cluster, who have known each other for long."""
@@ -233,7 +241,7 @@ class Cluster:
         seed, cluster, secret = (
             rng.randbytes(size) for size in (SEED_SIZE_BYTES, CLUSTER_ID_SIZE_BYTES, SECRET_SIZE_BYTES)
         )
-        settled = formats.FIRST if any(host.release for host in hosts) else formats.READS
+        settled = min((format_of(host.release) for host in hosts), default=formats.READS)
         for host in hosts:
             key = rng.randbytes(SEED_SIZE_BYTES)
             founded = notary.answer(found(seed, node_id_of(KeyPair(key).public)), rng)
@@ -457,8 +465,7 @@ class Cluster:
 
 
 def _pause(agent: AnyAgent, now: float) -> list[Effect]:
-    """Gary 0.1 says nothing."""
-    return agent.pause(now) if isinstance(agent, Agent) else []
+    return agent.pause(now)
 
 
 def said_in(replies: Sequence[Reply]) -> Iterator[Mapping[str, Any]]:

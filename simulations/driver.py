@@ -13,7 +13,6 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from gary.core.agent import Agent
 from gary.core.commands.diagnosis import FREE_BYTES_LOW
 from gary.core.effects import (
     Alarm,
@@ -192,10 +191,10 @@ class Driver:
             self._perform(host, life, effects)
 
     def farewell(self, host: Host, life: int, node: NodeId) -> bytes:
-        """What the agent tells ``node``, which it has expelled and which comes back; of a released version, nothing."""
+        """What the agent tells ``node``, which it has expelled and which comes back."""
         agent = host.agent
         is_there = host.life == life and not host.stands_still
-        return agent.farewell(node) if is_there and isinstance(agent, Agent) else b""
+        return agent.farewell(node) if is_there and agent is not None else b""
 
     def _later(self, host: Host, life: int, delay_s: float, call: Input) -> None:
         self._clock.after(delay_s, self.input, host, life, call)
@@ -548,7 +547,7 @@ class Driver:
             host.look_at = None
             self._later(host, life, LOOK_S, lambda a, at: a.observed("docker", None, None, at, reason))
             self._look_soon(host, life, ENGINE_RETRY_S)
-            if host.unseen_since is None and host.sees_programs and isinstance(host.agent, Agent):
+            if host.unseen_since is None and host.sees_programs:
                 host.unseen_since = self._clock.now
                 self._look_at_programs(host, life, host.unseen_since)
 
@@ -583,7 +582,6 @@ def _alarm(agent: AnyAgent, alarm: Alarm, now: float) -> list[Effect]:
 
 
 def _see_programs(living: Collection[str], agent: AnyAgent, now: float) -> list[Effect]:
-    assert isinstance(agent, Agent)  # No released version looks at programs.
     return agent.programs_seen("docker", living, now)
 
 

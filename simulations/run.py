@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from gary import __version__
-from gary.core.agent import Agent
 from gary.identity import Slot
 from gary.spec import Mount, MountType, Partition, Service, Spec, to_json
 from gary.spec.external import external_files
@@ -36,6 +35,7 @@ from simulations.host import Host
 from simulations.joins import Joins
 from simulations.observer import Observer
 from simulations.orders import Orders
+from simulations.releases.agent import FirstAgent
 from simulations.result import Check, Finding, Result
 from simulations.scenarios.model import Deployments, Scenario
 
@@ -242,7 +242,7 @@ class Run:
         return {
             (deployment.name, slot): None
             for host in hosts
-            if isinstance(host.agent, Agent)
+            if host.agent is not None and not isinstance(host.agent, FirstAgent)  # 0.1 knows no homes.
             for deployment in host.agent.deployments.values()
             for slot, keeping in deployment.situation().items()
             if keeping.held and there.isdisjoint(keeping.places)

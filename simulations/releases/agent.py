@@ -7,20 +7,23 @@ documents as the present version does: what the released one makes of them is it
 from __future__ import annotations
 
 import random
-from dataclasses import replace
+from collections.abc import Collection
+from dataclasses import fields, replace
 from functools import lru_cache
 from typing import Any
 
 from crdt import Replica
 from gary import formats
-from gary.core.advertisements import Profile
-from gary.core.agent import Settings
+from gary.core.advertisements import Profile, decode_profile
+from gary.core.agent import Agent, Settings
+from gary.core.boot import boot, refused
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Document
 from gary.core.deployments.facts import MAPS
 from gary.core.deployments.permission import permit
 from gary.core.deployments.state import State
 from gary.core.questions import DiskFacts, Unanswered
+from gary.core.trust import standing
 from gary.core.trust.keys import SEED_SIZE_BYTES
 from gary.errors import StorageFailed
 from gary.identity import DeploymentId, NodeId
@@ -30,6 +33,7 @@ from simulations import notary
 from simulations.releases.release import Release, Seen, release_of
 
 _READER = b"\xfd" * 24
+_OF_A_VIEW = frozenset(field.name for field in fields(ClusterView)) - {"alive"}
 
 
 class ReleasedDeployment(Seen):
@@ -58,8 +62,9 @@ class ReleasedDeployment(Seen):
 class ReleasedAgent(Seen):
     """Has all that ``gary.core.agent.Agent`` has for drivers and observers."""
 
-    def __init__(self, it: Any, release: Release) -> None:
+    def __init__(self, it: Any, release: Release, public_key: bytes) -> None:
         super().__init__(it, release)
+        self.public_key = public_key
         self._deployments: dict[DeploymentId, ReleasedDeployment] = {}
         self._states: dict[str, tuple[State, Any]] = {}
 
@@ -72,19 +77,7 @@ class ReleasedAgent(Seen):
         older: frozenset[NodeId],
     ) -> None:
         known, read = _as_known_to(self.release, roll)
-        self.it.adopt(known, epochs, read, now)
-
-    def answered(self, number: int, answer: object, now: float) -> Any:
-        """The released version has an input for each kind of question."""
-        if isinstance(answer, Unanswered):  # Of all that it asks, only a guest's knocking can fail here.
-            return self.knocked(number, None, answer.reason, now)
-        if isinstance(answer, bytes):
-            return self.knocked(number, answer, "", now)
-        if isinstance(answer, DiskFacts):
-            return self.inspected(number, answer, now)
-        if isinstance(answer, list):
-            return self.dialled(number, answer, now)
-        return self.renewed(number, "", now) if answer is None else self.consulted(number, answer, "", now)
+        self.it.adopt(known, epochs, read, now, older)
 
     @property
     def deployments(self) -> Any:
@@ -106,7 +99,44 @@ class ReleasedAgent(Seen):
         if known is None or known[0] is not state:
             known = self._states[state.name] = state, self.release.to_released(state)
         view = Seen(self.it.view(known[1]), self.release)
-        return ClusterView(view.node, self.alive, view.left, view.eligible, view.draining)
+        named = (field.name for field in fields(view.it) if field.name in _OF_A_VIEW)
+        return ClusterView(alive=self.alive, **{name: getattr(view, name) for name in named})
+
+
+class FirstAgent(ReleasedAgent):
+    """An agent of 0.1, which lacks some inputs and has another form of others."""
+
+    def adopt(
+        self,
+        roll: Roll,
+        epochs: dict[NodeId, int],
+        profiles: dict[NodeId, Profile],
+        now: float,
+        older: frozenset[NodeId],
+    ) -> None:
+        known, read = _as_known_to(self.release, roll)
+        self.it.adopt(known, epochs, read, now)
+
+    def answered(self, number: int, answer: object, now: float) -> Any:
+        """It has an input for each kind of question."""
+        if isinstance(answer, Unanswered):  # Of all that it asks, only a guest's knocking can fail here.
+            return self.knocked(number, None, answer.reason, now)
+        if isinstance(answer, bytes):
+            return self.knocked(number, answer, "", now)
+        if isinstance(answer, DiskFacts):
+            return self.inspected(number, answer, now)
+        if isinstance(answer, list):
+            return self.dialled(number, answer, now)
+        return self.renewed(number, "", now) if answer is None else self.consulted(number, answer, "", now)
+
+    def pause(self, now: float) -> Any:
+        return []
+
+    def farewell(self, node: NodeId) -> Any:
+        return b""
+
+    def programs_seen(self, runtime: str, living: Collection[str], now: float) -> Any:
+        return []
 
 
 def started(
@@ -118,26 +148,32 @@ def started(
     swim_config: SwimConfig,
     rng: random.Random,
     wall_s: float,
+    agent_wait_s: float,
 ) -> ReleasedAgent:
     """An agent of the release ``version`` on the disk as it is: it becomes what its daemon would make of that.
 
     Raises ``StorageFailed``.
     """
     release = release_of(version)
-    boot, standing, agent = (release.module(f"gary.{name}") for name in ("boot", "trust.standing", "agent"))
     found = storage.load()
-    if found.needed > _reads(release):
+    if found.needed > release.reads:
         raise StorageFailed(f"a later version of Gary has written here what {version} cannot read")
-    identity, writes = boot.boot(release.to_released(found), rng.randbytes)
+    identity, writes = release.own(boot)(release.to_released(found), rng.randbytes)
     if not identity.is_founded:
         seed = rng.randbytes(SEED_SIZE_BYTES)
-        founded = notary.answer(release.to_present(standing.found(seed, identity.node)), rng)
-        writes += standing.founding_writes(seed, release.to_released(founded), wall_s)
-    storage.write(release.to_present(writes))
+        founded = notary.answer(release.to_present(release.own(standing.found)(seed, identity.node)), rng)
+        writes += release.own(standing.founding_writes)(seed, release.to_released(founded), wall_s)
+    is_first = release.reads == formats.FIRST
+    try:
+        storage.write(release.to_present(writes))
+    except StorageFailed as error:
+        if is_first or not identity.is_founded:
+            raise
+        identity = release.own(refused)(identity, writes, error)
     durable = replace(storage.load(), set_aside=found.set_aside)
     own = release.module("gossip").VERSIONS
     speaks = VersionRange(own.lowest, min(own.highest, settings.speaks.highest))
-    begun = agent.Agent(
+    begun = release.own(Agent)(
         settings=release.to_released(replace(settings, version=version, speaks=speaks)),
         boot=identity,
         stored=release.to_released(durable),
@@ -146,16 +182,10 @@ def started(
         swim_config=release.to_released(swim_config),
         rng=rng,
         entropy=rng.randbytes,
+        **({} if is_first else {"agent_wait_s": agent_wait_s}),
     )
-    return ReleasedAgent(begun, release)
-
-
-def _reads(release: Release) -> int:
-    """The latest format that it reads; 0.1 knows nothing of formats."""
-    try:
-        return int(release.module("gary.formats").READS)
-    except ModuleNotFoundError:
-        return formats.FIRST
+    key = identity.key.public
+    return FirstAgent(begun, release, key) if is_first else ReleasedAgent(begun, release, key)
 
 
 @lru_cache(4)
@@ -163,7 +193,7 @@ def _as_known_to(release: Release, roll: Roll) -> tuple[Any, dict[NodeId, Any]]:
     """``roll`` in the classes of ``release``, and what the nodes publish of themselves, as that reads it."""
     published = [publication for node in roll.nodes if (publication := roll.directory.publication(node)) is not None]
     members = release.to_released((tuple(roll.members.values()), published))
-    decode = release.module("gary.advertisements").decode_profile
+    decode = release.own(decode_profile)
     profiles = {publication.node: decode(publication.advertisement.body) for publication in published}
     known = {node: profile for node, profile in profiles.items() if profile is not None}
     return release.module("gossip").Roll(*members), known

@@ -33,7 +33,12 @@ def releases() -> tuple[str, ...]:
     """The versions that are there, in order."""
     names = (entry.name for entry in files(__package__).iterdir())
     found = [name.removesuffix(SUFFIX) for name in names if name.endswith(SUFFIX)]
-    return tuple(sorted(found, key=lambda version: [int(part) for part in version.split(".")]))
+    return tuple(sorted(found, key=in_order))
+
+
+def in_order(version: str) -> list[int]:
+    """A key that sorts versions such as ``0.2`` and ``0.10.1``."""
+    return [int(part) for part in version.split(".")]
 
 
 def read(version: str) -> tuple[str, Sources]:

@@ -7,9 +7,10 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
+from gary import formats
 from gary.core.questions import Ask, Question
 from simulations.releases import names
-from simulations.releases.archive import PACKAGES
+from simulations.releases.archive import PACKAGES, in_order
 from simulations.releases.modules import package_of
 from simulations.releases.translation import Translation
 
@@ -17,10 +18,12 @@ from simulations.releases.translation import Translation
 class Release:
     """``to_present(value)``: what the released version has made, in classes of the present one; objects that are no
     data are ``Seen``. ``to_released(value)``: the other way round, without what the released version does not know.
+    ``reads``: the latest format that it reads.
     """
 
     def __init__(self, version: str) -> None:
         self.version = version
+        self.reads = format_of(version)
         self._package = package_of(version)
         self.to_present = _Effects(self._present, leaves_out=False, see=lambda it: Seen(it, self))
         self.to_released = Translation(self._released, leaves_out=True)
@@ -29,17 +32,22 @@ class Release:
         """Its ``gary.agent``, for instance."""
         return import_module(f"{self._package}.{name}")
 
+    def own(self, present: Any) -> Any:
+        """The release's own version of a present class or function."""
+        module, name = names.released(self.version, (present.__module__, present.__qualname__))
+        return getattr(self.module(module), name)
+
     def _present(self, kind: type) -> type | None:
         package, _, module = kind.__module__.partition(".")
         if package != self._package:
             return kind
-        return _class_in(import_module, *names.present(module, kind.__qualname__))
+        return _class_in(import_module, *names.present(self.version, (module, kind.__qualname__)))
 
     def _released(self, kind: type) -> type | None:
         module = kind.__module__
         if module.partition(".")[0] not in PACKAGES:
             return kind
-        return _class_in(self.module, *names.released(module, kind.__qualname__))
+        return _class_in(self.module, *names.released(self.version, (module, kind.__qualname__)))
 
 
 class _Effects(Translation):
@@ -75,6 +83,13 @@ class Seen:
 
 release_of = cache(Release)
 """The one with that version's number; made once."""
+
+
+def format_of(version: str) -> int:
+    """The latest format that the release ``version`` reads; for an empty one, that of the present version."""
+    if not version:
+        return formats.READS
+    return max(format for format, since in formats.INTRODUCED_IN.items() if in_order(since) <= in_order(version))
 
 
 def _class_in(load: Callable[[str], Any], module: str, name: str) -> type | None:
