@@ -123,7 +123,7 @@ class TransportContract(ABC):
     bind = "127.0.0.1:0"
     timeout_s = 10.0
     bids_farewell = False
-    """Whether it says ``TransportConfig.farewell``, which a transport may leave out."""
+    """True requires that it sends ``TransportConfig.farewell``. Otherwise it may send that or leave it out."""
 
     @abstractmethod
     def create(self, config: TransportConfig) -> Transport:
@@ -374,13 +374,14 @@ class TransportContract(ABC):
             alice.transport.expel(eve.id)
             for lane in Lane:
                 eve.tell(alice, b"I am back", lane)
+            farewell = b"farewell, " + eve.id.encode()
             if self.bids_farewell:
-                await eve.heard.frame(b"farewell, " + eve.id.encode())
+                await eve.heard.frame(farewell)
             for lane in Lane:
                 alice.tell(eve, b"a secret", lane)
             await self.fails(eve, alice.peer)
             assert alice.heard.frames == []
-            assert [received.sender for received in eve.heard.frames] == [alice.id] * self.bids_farewell
+            assert [(one.sender, one.frame) for one in eve.heard.frames] in ([], [(alice.id, farewell)])
             assert alice.transport.counters()["dropped_expelled"] >= 1 + len(Lane)
 
     # -- guests

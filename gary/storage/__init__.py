@@ -1,5 +1,6 @@
 """What a node keeps on its disk: the interface (``base``), the real storage, and the one of simulations."""
 
+from gary.errors import StorageFailed
 from gary.storage.base import (
     AppendChanges,
     DeleteRecord,
@@ -28,6 +29,7 @@ __all__ = [
     "PutSnapshot",
     "SqliteStorage",
     "Storage",
+    "StorageFailed",
     "Stored",
     "StoredDocument",
     "Table",

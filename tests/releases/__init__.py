@@ -1,0 +1,1 @@
+"""Code that was written against a released version keeps working."""

@@ -1,0 +1,35 @@
+"""Reads what ``recording`` has kept of each release."""
+
+from __future__ import annotations
+
+import json
+import lzma
+import sys
+from functools import cache
+from pathlib import Path
+from types import ModuleType
+
+from simulations.releases.archive import Sources, unpack
+from tests.releases.surface import Description
+
+HERE = Path(__file__).parent
+
+
+def api(version: str) -> list[tuple[str, str, Description]]:
+    """The module, the name and the description of everything that was public."""
+    return [tuple(json.loads(line)) for line in (HERE / version / "api.jsonl").read_text().splitlines()]
+
+
+@cache
+def examples(version: str) -> Sources:
+    """Its pages on extending and its example extensions, by their paths."""
+    return unpack(lzma.decompress((HERE / version / "examples.tar.xz").read_bytes()))[1]
+
+
+@cache
+def extension(version: str, path: str) -> ModuleType:
+    """An example as somebody's own module: it is unchanged, and what it imports is of the present version."""
+    module = ModuleType(f"extension_{version}_{path}".replace(".", "_").replace("/", "_"))
+    sys.modules[module.__name__] = module  # Dataclasses look up their annotations there.
+    exec(compile(examples(version)[path], f"{version}:{path}", "exec", dont_inherit=True), vars(module))
+    return module

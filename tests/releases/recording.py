@@ -1,0 +1,109 @@
+"""Records what a release has promised to extensions: ``python -m tests.releases.recording COMMIT``.
+
+It writes two files into the folder with the release's version, so that the tests need no history. ``api.jsonl`` has a
+line for each public name. ``examples.tar.xz`` has the release's pages on extending and its example extensions.
+
+A name is public if it is in the ``__all__`` of a package, in ``gary.errors``, or in a module that those pages link
+to, name or import.
+"""
+
+from __future__ import annotations
+
+import ast
+import io
+import json
+import lzma
+import re
+import subprocess
+import sys
+import tarfile
+import tempfile
+from collections.abc import Iterator
+
+from simulations.releases.archive import PACKAGES, Sources, path_of, unpack
+from tests.releases import surface
+from tests.releases.recorded import HERE
+
+REPOSITORY = HERE.parents[1]
+PAGES = "docs/extending"
+EXAMPLES = ("gary/network/memory.py", "gary/runtime/memory.py", "gossip/memory.py")
+"""The smallest implementation of each interface, which authors of extensions copy."""
+INTERNAL = ("gary.commands", "gary.core", "gary.daemon", "gossip.admission", "gossip.doorkeeper")
+"""Parts of the agent that no extension can use. The pages point to some of them to explain how Gary works."""
+
+_PACKAGE = "|".join(PACKAGES)
+_PATH = re.compile(rf"(?:\(\.\./\.\./|`)((?:{_PACKAGE})/[\w/]*?)(?:\.py|/)[)`]")
+_IMPORT = re.compile(rf"^from ((?:{_PACKAGE})(?:\.\w+)*) import", re.MULTILINE)
+
+
+def public_names(sources: Sources) -> dict[str, list[str]]:
+    """By module. ``sources`` has the packages and the pages."""
+    names = {"gary.errors": set(_defined(ast.parse(sources["gary/errors.py"])))}
+    for path, text in sources.items():
+        if path.endswith("/__init__.py"):
+            names[path.removesuffix("/__init__.py").replace("/", ".")] = set(_exported(ast.parse(text)))
+    for page in (text for path, text in sources.items() if path.startswith(PAGES) and path.endswith(".md")):
+        words = set(re.findall(r"`(\w+)", page))
+        for module in {path.replace("/", ".") for path in _PATH.findall(page)} | set(_IMPORT.findall(page)):
+            tree = ast.parse(sources[str(path_of(module, sources))])
+            found = {*(_exported(tree) or _defined(tree)), *(words & set(_imported(tree)))}
+            names.setdefault(module, set()).update(found)
+    return {module: sorted(found) for module, found in sorted(names.items()) if found and not _is_internal(module)}
+
+
+def _is_internal(module: str) -> bool:
+    return any(f"{module}.".startswith(f"{internal}.") for internal in INTERNAL)
+
+
+def _exported(tree: ast.Module) -> list[str]:
+    for statement in tree.body:
+        match statement:
+            case ast.Assign([ast.Name("__all__")], value):
+                return list(ast.literal_eval(value))
+    return []
+
+
+def _defined(tree: ast.Module) -> Iterator[str]:
+    for statement in tree.body:
+        match statement:
+            case (
+                ast.ClassDef(name)
+                | ast.FunctionDef(name)
+                | ast.AsyncFunctionDef(name)
+                | ast.Assign([ast.Name(name)])
+                | ast.AnnAssign(ast.Name(name))
+            ) if not name.startswith("_"):
+                yield name
+
+
+def _imported(tree: ast.Module) -> Iterator[str]:
+    for statement in tree.body:
+        if isinstance(statement, ast.ImportFrom) and str(statement.module).partition(".")[0] in PACKAGES:
+            yield from (name.asname or name.name for name in statement.names)
+
+
+def _archived(commit: str, *paths: str) -> bytes:
+    command = ["git", "archive", "--format=tar", commit, *paths]
+    return subprocess.run(command, cwd=REPOSITORY, stdout=subprocess.PIPE, check=True).stdout
+
+
+def main(commit: str) -> None:
+    tree = _archived(commit, *PACKAGES, PAGES)
+    _, sources = unpack(tree)
+    (version,) = re.findall(r'^__version__ = "([0-9.]+)"$', sources["gary/__init__.py"], re.MULTILINE)
+    with tempfile.TemporaryDirectory() as directory, tarfile.open(fileobj=io.BytesIO(tree)) as archive:
+        archive.extractall(directory, filter="data")
+        asked = json.dumps(public_names(sources))
+        command = [sys.executable, "-P", surface.__file__]
+        said = subprocess.check_output(command, input=asked, env={"PYTHONPATH": directory}, text=True)
+    lines = [[module, name, it] for module, names in json.loads(said).items() for name, it in names.items()]
+    target = HERE / version
+    target.mkdir(exist_ok=True)
+    (target / "api.jsonl").write_text("".join(f"{json.dumps(line)}\n" for line in lines))
+    examples = _archived(commit, PAGES, *(path for path in EXAMPLES if path in sources))
+    (target / "examples.tar.xz").write_bytes(lzma.compress(examples))
+    print(f"{target.relative_to(REPOSITORY)}: {len(lines)} names")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
