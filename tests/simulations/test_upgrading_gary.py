@@ -1,4 +1,4 @@
-"""A cluster is upgraded from Gary 0.1, node by node: what is new waits for all, what was is there all the time."""
+"""A cluster is upgraded node by node: new features wait for all nodes, and old ones work all the time."""
 
 from __future__ import annotations
 
@@ -18,16 +18,19 @@ from gary.storage.base import Table
 from gossip import Status
 from simulations.cluster import Cluster
 from simulations.host import Host
+from simulations.releases.archive import releases
+from simulations.releases.release import format_of
 from tests.simulations.support import Safely, app, runs
 
 OLD = "0.1.0"
+from_each_release = pytest.mark.parametrize("old", releases())
 
 
-def cluster_of(count: int, upgraded: int = 0, seed: int = 1) -> Cluster:
-    """``count`` hosts that know each other, of which the first ``upgraded`` have been upgraded."""
+def cluster_of(count: int, upgraded: int = 0, seed: int = 1, *, old: str = OLD) -> Cluster:
+    """``count`` hosts of the release ``old`` that know each other; the first ``upgraded`` have been upgraded."""
     cluster = Cluster(count, seed)
     for host in cluster.hosts:
-        host.release = OLD
+        host.release = old
     cluster.form()
     for host in cluster.hosts[:upgraded]:
         change(cluster, host, "")
@@ -62,20 +65,21 @@ def formats_of(hosts: Sequence[Host]) -> set[int]:
     return {d.state.format for host in hosts if host.agent is not None for d in host.agent.deployments.values()}
 
 
-def test_nothing_starts_or_stops_while_nodes_are_upgraded_and_go_back() -> None:
-    cluster = cluster_of(4)
+@from_each_release
+def test_nothing_starts_or_stops_while_nodes_are_upgraded_and_go_back(old: str) -> None:
+    cluster = cluster_of(4, old=old)
     watch = Safely()
     cluster.watch(watch)
     deploy(cluster.hosts[0], cluster)
     assert cluster.run_until(lambda: runs(cluster, 4), 30.0)
     cluster.run(3.0)
     running = cluster.started()
-    for release in ("", OLD):
+    for release in ("", old):
         for host in cluster.hosts:
             change(cluster, host, release)
             assert cluster.started() == running
             assert {cluster.answer(at, "status", {"app": "shop"})["state"] for at in cluster.hosts} == {"whole"}
-    assert formats_of(cluster.hosts) == {formats.FIRST}
+    assert formats_of(cluster.hosts) == {format_of(old)}
     assert watch.violations == []
 
 
@@ -102,7 +106,7 @@ def test_nobody_is_suspected_whose_agent_is_exchanged(count: int) -> None:
 def test_what_is_new_is_refused_before_it_takes_anybody_s_way_back() -> None:
     cluster = cluster_of(3, upgraded=3)
     said = refusal(cluster, cluster.hosts[0], "deploy", {"spec": to_json(app(1, shm_size_bytes=1 << 26))})
-    assert "services.web.shm_size" in said
+    assert said.startswith("services.web.shm_size: Gary 0.1 does not know that")
     assert "--no-way-back" in said
 
 
@@ -172,36 +176,38 @@ def test_an_application_that_uses_what_is_new_runs_on_upgraded_nodes_alone_until
     assert cluster.run_until(lambda: bool(old[0].storage.load().documents), 60.0)
 
 
-def test_an_upgrade_ends_when_all_nodes_are_there_and_not_before() -> None:
-    cluster = cluster_of(3, upgraded=2)
+@from_each_release
+def test_an_upgrade_ends_when_all_nodes_are_there_and_not_before(old: str) -> None:
+    cluster = cluster_of(3, upgraded=2, old=old)
     deploy(cluster.hosts[0], cluster)
     assert cluster.run_until(lambda: runs(cluster, 4), 30.0)
-    assert "n2 has Gary 0.1.0" in refusal(cluster, cluster.hosts[0], "finish", {})
+    assert f"n2 has Gary {old}" in refusal(cluster, cluster.hosts[0], "finish", {})
     cluster.kill(cluster.hosts[2])
     cluster.run(20.0)
-    assert "n2 has Gary 0.1.0 and is dead" in refusal(cluster, cluster.hosts[0], "finish", {})
+    assert f"n2 has Gary {old} and is dead" in refusal(cluster, cluster.hosts[0], "finish", {})
     change(cluster, cluster.hosts[2], "")
     assert cluster.answer(cluster.hosts[1], "upgrade")["has_ended"] is False
     assert cluster.answer(cluster.hosts[1], "finish")["has_ended"] is True
     assert cluster.run_until(lambda: all(cluster.answer(at, "upgrade")["has_ended"] for at in cluster.hosts), 10.0)
-    assert cluster.run_until(lambda: formats_of(cluster.hosts) == {2}, 10.0)
-    assert {host.storage.load().needed for host in cluster.hosts} == {2}
+    assert cluster.run_until(lambda: formats_of(cluster.hosts) == {formats.READS}, 10.0)
+    assert {host.storage.load().needed for host in cluster.hosts} == {formats.READS}
     deploy(cluster.hosts[0], cluster, shm_size_bytes=1 << 26)
     with pytest.raises(StorageFailed, match=r"a later version .* cannot read"):
-        change(cluster, cluster.hosts[1], OLD)
+        change(cluster, cluster.hosts[1], old)
 
 
-def test_who_joins_a_cluster_that_is_being_upgraded_does_not_end_that() -> None:
-    cluster = cluster_of(2, upgraded=1)
+@from_each_release
+def test_who_joins_a_cluster_that_is_being_upgraded_does_not_end_that(old: str) -> None:
+    cluster = cluster_of(2, upgraded=1, old=old)
     guest = cluster.add()
     cluster.start(guest)
     cluster.run(2.0)
-    assert guest.storage.load().needed == 2, "it founded a cluster of its own, where nobody was older"
+    assert guest.storage.load().needed == formats.READS, "it founded a cluster of its own, where nobody was older"
     assert cluster.join(guest, cluster.hosts[0]).error is None
     cluster.run(5.0)
     for host in (cluster.hosts[0], guest):
-        assert cluster.answer(host, "upgrade")["settled"] == formats.FIRST
-    assert guest.storage.load().needed == formats.FIRST
+        assert cluster.answer(host, "upgrade")["settled"] == format_of(old)
+    assert guest.storage.load().needed == format_of(old)
 
 
 @pytest.mark.parametrize("node", [0, 1])
@@ -214,7 +220,7 @@ def test_a_node_that_was_away_hears_that_the_upgrade_has_ended(node: int) -> Non
     cluster.run(5.0)
     assert away.storage.load().needed == formats.FIRST
     cluster.heal()
-    assert cluster.run_until(lambda: away.storage.load().needed == 2, 60.0)
+    assert cluster.run_until(lambda: away.storage.load().needed == formats.READS, 60.0)
 
 
 def test_a_node_that_is_given_a_document_it_cannot_read_declines_and_says_what_it_takes() -> None:
@@ -241,4 +247,4 @@ def test_a_node_that_is_given_a_document_it_cannot_read_declines_and_says_what_i
     assert earlier.agent is not None
     assert not earlier.agent.deployments
     (said,) = [event.message for event in earlier.agent.events if event.kind == "upgrade"]
-    assert said.endswith("is written in format 3, and this Gary reads up to 2: upgrade this node")
+    assert said.endswith(f"format {formats.READS + 1}, and this Gary reads up to {formats.READS}: upgrade this node")

@@ -289,7 +289,7 @@ class DeploymentCommands:
             if seeding.homes:
                 message = f"hosts have data of {listed(sorted(seeding.homes))}, and {listed(names)} cannot be told that"
                 raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary there, and deploy again")
-            answer = {**planned, "waits_for": names, "needs": list(specs.needs(spec))}
+            answer = {**planned, "waits_for": names, "needs": list(specs.needs(spec, state.format))}
             deployment.defer(PendingDeploy(generation, spec), lambda at: responder.end(answer))
             return
         draft = deployment.document.draft()
@@ -302,11 +302,11 @@ class DeploymentCommands:
 
     def _check_way_back(self, spec: Spec, format: int, command: Command) -> None:
         """Raises ``CommandError`` if nodes with ``spec`` could not go back to an older Gary, unless that is allowed."""
-        if specs.needed_format(spec) <= max(format, self._node.upgrade.settled) or command.says("no_way_back"):
+        usable = max(format, self._node.upgrade.settled)
+        if specs.needed_format(spec) <= usable or command.says("no_way_back"):
             return
-        message = (
-            f"{', '.join(specs.needs(spec))}: Gary {formats.OLDER} does not know that, and the upgrade has not ended"
-        )
+        entries, older = ", ".join(specs.needs(spec, usable)), formats.last_version_without(usable + 1)
+        message = f"{entries}: Gary {older} does not know that, and the upgrade has not ended"
         hint = f"'gary upgrade' first; or --no-way-back: whoever holds {spec.name} cannot go back then"
         raise CommandError(ErrorCode.REFUSED, message, hint)
 

@@ -1,0 +1,99 @@
+"""In a cluster of several versions, everything works that all of them know."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gary import formats
+from gary.core.deployments.pending_deploy import PendingDeploy, pending_deploy_in
+from gary.identity import Generation
+from gary.spec import Mount, MountType, NewDirectory, Partition, Service, Spec, to_json
+from gary.storage.base import PutRecord
+from simulations.cluster import Cluster
+from simulations.content.stand_ins import with_files
+from simulations.releases.release import release_of
+from tests.simulations.support import Safely, app, is_whole, runs, settled
+from tests.simulations.test_private_networks import all_reach, keeper_of
+from tests.simulations.test_supply import ONE
+from tests.simulations.test_upgrading_gary import change, deploy, formats_of, refusal
+
+SECOND = "0.2.0"
+DATA = Mount(MountType.VOLUME, "data", "/data")
+SHOP = Spec(
+    "shop",
+    (
+        Service("db", image="db", mounts=(DATA,), partition=Partition.HOLD, shm_size_bytes=1 << 26),
+        with_files(Service("web", image="img", replicas=3, pin=ONE)),
+    ),
+)
+
+
+def cluster_with(*releases: str) -> Cluster:
+    """A host for each of ``releases``; an empty one is the present version."""
+    cluster = Cluster(len(releases), seed=1, has_private_networks=True)
+    for host, release in zip(cluster.hosts, releases, strict=True):
+        host.release = release
+    cluster.form()
+    cluster.run(2.0)
+    return cluster
+
+
+@pytest.mark.parametrize("at", [0, 1], ids=["through an upgraded node", "through a node of 0.2"])
+def test_networks_secrets_files_pins_and_homes_work_until_the_upgrade_ends_and_after(at: int) -> None:
+    cluster = cluster_with("", SECOND, "", SECOND)
+    watch, desk = Safely(), cluster.hosts[at]
+    cluster.watch(watch)
+    cluster.couriers.give(desk, "img", ONE)
+    settled(cluster, SHOP, desk)
+    assert cluster.run_until(lambda: all_reach(cluster), 5.0)
+
+    home = keeper_of(cluster, "db/1")
+    other = next(host for host in cluster.hosts if host.release != home.release)
+    cluster.answer(desk, "release", {"app": "shop", "slot": "db/1", "to": other.name})
+    assert cluster.run_until(lambda: cluster.running().get("db/1") == [other.name] and all_reach(cluster), 30.0)
+    cluster.run(5.0)
+    running = cluster.started()
+    for host in cluster.hosts:
+        change(cluster, host, "" if host.release else SECOND)
+    assert formats_of(cluster.hosts) == {host.storage.load().needed for host in cluster.hosts} == {2}
+
+    for host in cluster.hosts[::2]:
+        change(cluster, host, "")
+    cluster.answer(desk, "finish")
+    assert cluster.run_until(lambda: formats_of(cluster.hosts) == {formats.READS}, 10.0)
+    assert (cluster.started(), is_whole(cluster, desk), all_reach(cluster)) == (running, True, True)
+    assert watch.violations == []
+
+
+def test_three_versions_keep_one_application_in_the_format_of_the_oldest() -> None:
+    cluster = cluster_with("", SECOND, "0.1.0")
+    new, _, oldest = cluster.hosts
+    deploy(new, cluster)
+    assert cluster.run_until(lambda: runs(cluster, 4), 30.0)
+    assert formats_of(cluster.hosts) == {formats.FIRST}
+    assert "n1 has Gary 0.2.0, n2 has Gary 0.1.0" in refusal(cluster, new, "finish", {})
+
+    later = {"spec": to_json(app(4, shm_size_bytes=1 << 26))}
+    assert "Gary 0.1 does not know that" in refusal(cluster, new, "deploy", later)
+    assert cluster.answer(new, "deploy", {**later, "no_way_back": True})["waits_for"] == [oldest.name]
+    change(cluster, oldest, SECOND)
+    assert cluster.run_until(lambda: formats_of(cluster.hosts) == {2}, 10.0), "0.2 can read that"
+
+
+def test_a_node_that_goes_back_does_not_deploy_a_waiting_spec_of_a_later_format() -> None:
+    def stored(spec: Spec) -> tuple[PendingDeploy, bytes]:
+        waiting = PendingDeploy(Generation("life", 1, "a" * 32), spec)
+        write = waiting.write("shop")
+        assert isinstance(write, PutRecord)
+        return waiting, write.value
+
+    read_by_second = release_of(SECOND).own(pending_deploy_in)
+    known = app(1, shm_size_bytes=1 << 26)
+    assert read_by_second(stored(known)[1]) is not None
+
+    waiting, record = stored(replace(known, new_directories=(NewDirectory("/srv/shop"),)))
+    assert read_by_second(record) is None
+    assert pending_deploy_in(record) == waiting
+    assert pending_deploy_in(record.replace(b"format=3", b"format=9")) is None
