@@ -1,6 +1,7 @@
 """All kinds of faults by chance, with the same seeds each time and then with fresh ones for a while.
 
-Every other seed is a ``bad-day``: few hosts, many faults at a time.
+Every other seed is a ``bad-day``: few hosts, many faults at a time. On every fourth of those, half of the hosts
+begin with the newest release of Gary, and agents are upgraded and go back.
 Prints the seeds, and for each that finds something the command that does it again. Exits with 1 if one of the same
 seeds did, and with --strict if any did: what a fresh seed finds was there before the change that happens to be tested.
 """
@@ -17,6 +18,7 @@ from dataclasses import replace
 
 from simulations import units
 from simulations.commands.run import PLAIN, replay_command
+from simulations.releases.archive import releases
 from simulations.result import Result
 from simulations.run import Run
 from simulations.scenarios.library import Changes, find
@@ -24,6 +26,8 @@ from simulations.trials import run_all
 
 BATCH = 16
 BAD_DAY = "bad-day"
+MIXED_EVERY = 8
+"""One of so many seeds mixes versions."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -52,7 +56,7 @@ def run(options: argparse.Namespace) -> int:
         if not seeds:
             return True
         usual = Changes(options.nodes, for_s=for_s, chance=True, sets=(_deployments(options.nodes // 5),))
-        trials = [Changes(seed=seed) if seed % 2 else replace(usual, seed=seed) for seed in seeds]
+        trials = [bad_day(seed) if seed % 2 else replace(usual, seed=seed) for seed in seeds]
         results = run_all(play, trials, workers=options.workers)
         bad = [result for result in results if not result.is_good]
         print(f"seeds {seeds[0]} to {seeds[-1]}: {len(bad) or 'none'} of {len(seeds)} found something", flush=True)
@@ -69,6 +73,14 @@ def run(options: argparse.Namespace) -> int:
             break
         is_good = (played(seeds) or not options.strict) and is_good
     return 0 if is_good else 1
+
+
+def bad_day(seed: int) -> Changes:
+    """The changes to the scenario ``bad-day`` for an odd ``seed``."""
+    if seed % MIXED_EVERY != MIXED_EVERY - 1:
+        return Changes(seed=seed)
+    hosts = f'[{{ count = 6 }}, {{ count = 6, release = "{releases()[-1]}" }}]'
+    return Changes(seed=seed, sets=(("hosts", hosts), ("chance.kinds.upgrade", "4"), ("chance.kinds.downgrade", "4")))
 
 
 def play(changes: Changes) -> Result:

@@ -6,7 +6,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from simulations.faults import disks, engines, hosts, images, network, operators, poison
+from simulations.faults import disks, engines, hosts, images, network, operators, poison, versions
 from simulations.faults.base import Fault
 
 
@@ -85,5 +85,7 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(operators.Release, 1),
     Kind(operators.Rotate, 1),
     Kind(operators.Drain, 1, takes_away=True),
+    Kind(versions.Downgrade, 0, hosts_max=2),
+    Kind(versions.FinishUpgrade, 0),
 )
 """By name."""

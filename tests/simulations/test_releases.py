@@ -153,11 +153,20 @@ def test_a_host_of_a_release_that_was_off_when_it_was_expelled_believes_the_fare
 
 def mixed_versions() -> Scenario:
     """The scenario that ships, with fewer hosts, and only its first minute."""
-    return replace(Changes(nodes=12, deployments=3, seed=1).apply(find("mixed-versions")), for_s=60.0)
+    return replace(Changes(nodes=8, deployments=2, seed=1).apply(find("mixed-versions")), for_s=60.0)
 
 
-def test_while_hosts_are_upgraded_all_checks_hold() -> None:
-    assert Run(mixed_versions()).to_the_end().findings == []
+def from_the_first_release() -> Scenario:
+    """Likewise, with hosts of 0.1.0 and deployments that need nothing else."""
+    scenario = mixed_versions()
+    hosts = tuple(replace(group, release="0.1.0") for group in scenario.hosts)
+    deployments = tuple(replace(group, networks=0, files=False) for group in scenario.deployments)
+    return replace(scenario, hosts=hosts, deployments=deployments)
+
+
+@pytest.mark.parametrize("scenario", [mixed_versions, pytest.param(from_the_first_release, marks=pytest.mark.soak)])
+def test_while_hosts_are_upgraded_all_checks_hold(scenario: Callable[[], Scenario]) -> None:
+    assert Run(scenario()).to_the_end().findings == []
 
 
 Fields = list[Any]
@@ -202,5 +211,5 @@ def test_who_writes_what_released_versions_cannot_read_is_found(
 
     monkeypatch.setattr(document, "Draft", Draft)
     monkeypatch.setattr(document, "read", read_document)
-    found = Run(mixed_versions(), until_s=60.0).to_the_end().findings
+    found = Run(from_the_first_release(), until_s=60.0).to_the_end().findings
     assert {finding.check for finding in found} == {"vacancy"}

@@ -110,7 +110,7 @@ def test_all_that_is_wrong_is_told_at_once_with_line_and_key() -> None:
         ('[[faults]]\nkind = "scale"\napp = "nothing"\n', "no deployment"),
         ("[[deployments]]\n[[deployments]]\n", "another deployment"),
         ('[[deployments]]\ncount = 3\n[[faults]]\nkind = "remove"\napp = "app-4"\n', "app-1 to app-3"),
-        ('[[hosts]]\nrelease = "0.0.9"\n', "no release '0.0.9'; there are 0.1.0"),
+        ('[[hosts]]\nrelease = "0.0.9"\n', "no release '0.0.9'; there are 0.1.0, 0.2.0"),
         ('[[hosts]]\nrelease = "0.1.0"\nversion = "next"\n', "say their own"),
         ('[[faults]]\nkind = "upgrade"\nrelease = "0.0.9"\n', "no release"),
         ("[chance.kinds]\nfire = 1\n", "no such fault"),
