@@ -13,9 +13,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from simulations.releases.archive import read
+
 REPOSITORY = Path(__file__).parents[2]
 INSTALLED = REPOSITORY / "build" / "releases"
 INSTALL_TIMEOUT_S = 600.0
+PYTHONS = (sys.executable, "python3.12", "python3.11", "/usr/bin/python3.12", "/usr/bin/python3.11")
+"""Where to look for a Python for former versions: 0.1 and 0.2 run only on 3.11 and 3.12."""
+_IS_FIT = "import ensurepip, sys, venv; sys.exit(sys.version_info[:2] not in ((3, 11), (3, 12)))"
 
 
 class ReleaseError(Exception):
@@ -37,12 +42,13 @@ class Release:
 PRESENT = Release(REPOSITORY, Path(sys.executable))
 
 
-def released(commit: str) -> Release:
-    """The version of a commit, with the libraries that its ``requirements.lock`` names and without development tools.
+def released(version: str) -> Release:
+    """A released version, with the libraries that its ``requirements.lock`` names and without development tools.
 
-    It is installed when it is first wanted, which takes half a minute, and stays until ``make clean``. Raises
-    ``ReleaseError``.
+    It is installed from the history when it is first wanted, which takes half a minute, and stays until ``make clean``.
+    Raises ``ReleaseError``.
     """
+    commit, _ = read(version)
     directory = INSTALLED / commit
     once(directory, lambda: _install(commit, directory))
     return Release(directory, directory / ".venv" / "bin" / "python")
@@ -63,15 +69,23 @@ def once(directory: Path, fill: Callable[[], None]) -> None:
         is_done.touch()
 
 
+def former_python(candidates: Sequence[str] = PYTHONS) -> str:
+    """The first of ``candidates`` that former versions can be installed with. Raises ``ReleaseError``."""
+    for python in filter(None, map(shutil.which, candidates)):
+        if subprocess.run([python, "-c", _IS_FIT], capture_output=True, check=False).returncode == 0:
+            return python
+    raise ReleaseError("cannot install former versions of Gary: put python3.11 or python3.12, with venv, on PATH")
+
+
 def _install(commit: str, directory: Path) -> None:
     tree = _run(["git", "-C", str(REPOSITORY), "archive", "--format=tar", commit])
     with tarfile.open(fileobj=io.BytesIO(tree)) as archive:
         archive.extractall(directory, filter="data")
     versions = directory / "build" / "versions.txt"
     versions.parent.mkdir()
-    pinned = re.findall(r"^[a-z0-9][a-z0-9._-]*==\S+", (directory / "requirements.lock").read_text(), re.MULTILINE)
+    pinned = re.findall(r"^[a-z0-9][a-z0-9._-]*==[^\\\n]+", (directory / "requirements.lock").read_text(), re.MULTILINE)
     versions.write_text("\n".join(pinned))
-    _run([sys.executable, "-m", "venv", str(directory / ".venv")])
+    _run([former_python(), "-m", "venv", str(directory / ".venv")])
     python = str(directory / ".venv" / "bin" / "python")
     install = [python, "-m", "pip", "install", "--quiet", "--constraint", str(versions)]
     _run([*install, "setuptools"])

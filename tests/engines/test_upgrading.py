@@ -1,4 +1,4 @@
-"""Hosts are upgraded from the released version to this one, one by one, and back, and nobody who uses them notices."""
+"""Hosts are upgraded from released versions to this one, one by one, and back, and nobody who uses them notices."""
 
 from __future__ import annotations
 
@@ -11,19 +11,21 @@ from typing import Any
 
 import pytest
 
+from simulations.releases.archive import releases
 from tests.engines.agents import AgentError
 from tests.engines.applications import application, slots
 from tests.engines.clients import Client, Counting, asking, web_page
-from tests.engines.engines import image_archive
+from tests.engines.engines import IMAGE, image_archive
 from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host, Placed, in_parallel
 from tests.engines.namespaces import address
+from tests.engines.networked import Inside, answering, anywhere, reaches
 from tests.engines.releases import PRESENT, Release, released
 from tests.engines.requirement import require_programs
 from tests.engines.watch import watching
 
 pytestmark = pytest.mark.engine
 
-GARY_0_1_0 = "2cad500a2c32043d03ba818b9d35948c9a52beaa"
+*OLDER, NEWEST = releases()
 SETTLED_WITHIN_S = 20.0
 
 SERVERS = "servers:1"
@@ -80,9 +82,53 @@ def servers(engines: Cluster) -> str:
 
 
 @pytest.mark.usefixtures("servers")
-def test_an_upgrade_and_the_way_back_touch_no_container_and_fail_no_user(hosts: Cluster) -> None:
-    former = released(GARY_0_1_0)
-    everyone, shop = run_shop(hosts, former)
+def test_the_newest_release_is_upgraded_with_all_its_features_at_work_and_no_user_notices(hosts: Cluster) -> None:
+    former = released(NEWEST)
+    everyone, shop = run_shop(hosts, former, 3)
+    first, second, third = everyone
+
+    def change(host: Host, release: Release) -> None:
+        restart(host, release)
+        eventually_settled(hosts, everyone, shop)
+
+    with watching(everyone) as watch, used(shop, hosts.hosts[5]):
+        change(first, PRESENT)
+        deploy_blog(hosts, everyone, first, "from the new version")
+        change(first, former)
+        change(second, PRESENT)
+        deploy_blog(hosts, everyone, first, "from the old version")
+        assert f"h3 has Gary {NEWEST}" in second.agent.run("upgrade", "--finish").talk
+        change(first, PRESENT)
+        change(third, PRESENT)
+        finish_and_try_to_go_back(hosts, everyone, former)
+        eventually_settled(hosts, everyone, shop)
+        touched = [happening for happening in watch.history() if happening.slot in SHOP_SLOTS]
+        assert not touched, f"{touched}\n{hosts.report()}"
+
+
+@pytest.mark.parametrize("version", [OLDER[0], *(pytest.param(one, marks=pytest.mark.soak) for one in OLDER[1:])])
+def test_an_older_release_is_upgraded_in_one_step(hosts: Cluster, version: str) -> None:
+    former = released(version)
+    with first_served():
+        everyone = hosts.start_agents(2, release=former)
+    hosts.deploy(everyone[0], application(2, name="jobs"))
+    running = hosts.placed()
+    for host in everyone:
+        assert everyone[0].agent.run("upgrade", "--finish").exit_code != 0, "not before all are upgraded"
+        restart(host, PRESENT)
+        hosts.eventually(lambda: all(hosts.sees(one, everyone) for one in everyone), SETTLED_WITHIN_S, "all see all")
+    finish_and_try_to_go_back(hosts, everyone, former)
+    late = everyone[-1].agent
+    hosts.eventually(lambda: late.ask("/v1/deployments/jobs")["state"] == "whole", SETTLED_WITHIN_S, "it is back")
+    assert hosts.placed() == running
+
+
+@pytest.mark.soak
+@pytest.mark.usefixtures("servers")
+@pytest.mark.parametrize("version", releases())
+def test_an_upgrade_and_the_way_back_touch_no_container_and_fail_no_user(hosts: Cluster, version: str) -> None:
+    former = released(version)
+    everyone, shop = run_shop(hosts, former, 5)
     hosts.deploy(everyone[0], application(5, name="jobs"))
     steps = [(host, release) for release in (PRESENT, former) for host in everyone]
 
@@ -101,9 +147,11 @@ def test_an_upgrade_and_the_way_back_touch_no_container_and_fail_no_user(hosts: 
             assert not touched, f"{touched}\n{hosts.report()}"
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("servers")
-def test_a_host_that_dies_during_an_upgrade_is_replaced_as_ever_and_returns_upgraded(hosts: Cluster) -> None:
-    everyone, shop = run_shop(hosts, released(GARY_0_1_0))
+@pytest.mark.parametrize("version", releases())
+def test_a_host_that_dies_during_an_upgrade_is_replaced_and_returns_upgraded(hosts: Cluster, version: str) -> None:
+    everyone, shop = run_shop(hosts, released(version), 5)
     database = next(one.host for one in shop if one.slot == "database/1")
     lost = next(host for host in everyone if host.name != database and any(is_site(one, host) for one in shop))
     left = [host for host in everyone if host is not lost]
@@ -124,27 +172,35 @@ def test_a_host_that_dies_during_an_upgrade_is_replaced_as_ever_and_returns_upgr
             eventually_settled(hosts, everyone, [*spared, *moved])
 
 
-def test_who_goes_back_after_the_upgrade_has_ended_is_told_so_and_harms_nothing(hosts: Cluster) -> None:
-    former = released(GARY_0_1_0)
-    with first_served():
-        everyone = hosts.start_agents(3, release=former)
-    hosts.deploy(everyone[0], application(3, name="jobs"))
-    running = hosts.placed()
-    for host in everyone:
-        assert host.agent.run("upgrade", "--finish").exit_code != 0, "not before all are upgraded"
-        restart(host, PRESENT)
-    hosts.eventually(lambda: all(hosts.sees(host, everyone) for host in everyone), SETTLED_WITHIN_S, "all see all")
-    assert everyone[1].agent.gary("upgrade", "--finish")["has_ended"]
-
-    late = everyone[2]
-    hosts.eventually(lambda: late.agent.ask("/v1/upgrade")["has_ended"], SETTLED_WITHIN_S, "all have heard of it")
-    late.agent.stop()
+def finish_and_try_to_go_back(hosts: Cluster, everyone: Sequence[Host], former: Release) -> None:
+    """End the upgrade. The former version then refuses to start on the last host, and the present one goes on."""
+    assert everyone[0].agent.gary("upgrade", "--finish")["has_ended"]
+    late = everyone[-1].agent
+    hosts.eventually(lambda: late.ask("/v1/upgrade")["has_ended"], SETTLED_WITHIN_S, "all have heard of it")
+    late.stop()
     with pytest.raises(AgentError, match="a later version of Gary has written here"):
-        late.agent.start(release=former)
+        late.start(release=former)
     with first_served():
-        late.agent.start(release=PRESENT)
-    hosts.eventually(lambda: late.agent.ask("/v1/deployments/jobs")["state"] == "whole", SETTLED_WITHIN_S, "it is back")
-    assert hosts.placed() == running
+        late.start(release=PRESENT)
+
+
+def deploy_blog(hosts: Cluster, everyone: Sequence[Host], desk: Host, word: str) -> None:
+    """Deploy a secret, an uploaded file and an image that only ``desk`` has, and read all through a private network."""
+    desk.docker("build", "--tag", "blog:1", "-", stdin=f"FROM {IMAGE}\nRUN echo {word} > /built")
+    server = anywhere(*answering("cat /built /run/secrets/key /page"), image="blog:1", replicas=len(everyone))
+    server["deploy"]["placement"]["max_replicas_per_node"] = 1
+    server["deploy"]["update_config"] = {"parallelism": 0}
+    server |= {"secrets": ["key"], "volumes": ["./page:/page:ro"]}
+    file = hosts.write({"name": "blog", "services": {"blog": server}, "secrets": {"key": {"file": "key"}}})
+    for name in ("key", "page"):
+        file.with_name(name).write_text(f"{word}\n")
+    desk.agent.gary("deploy", str(file))
+    containers = [Inside(host, one.slot) for host in everyone for one in host.running() if one.slot.startswith("blog/")]
+    assert len(containers) == len(everyone)
+    expected = "\n".join([word] * 3)
+    for asker, asked in zip(containers, [*containers[1:], containers[0]], strict=True):
+        reaches(hosts, asker, asked.address, expected)
+        reaches(hosts, asker, "blog", expected)
 
 
 def command(hosts: Cluster, host: Host, number: int) -> None:
@@ -155,10 +211,10 @@ def command(hosts: Cluster, host: Host, number: int) -> None:
         host.agent.gary("scale", "jobs", f"web={6 + number % 3}")
 
 
-def run_shop(hosts: Cluster, release: Release) -> tuple[list[Host], list[Placed]]:
-    """Start five agents and deploy the shop: the hosts, and the shop's containers."""
+def run_shop(hosts: Cluster, release: Release, count: int) -> tuple[list[Host], list[Placed]]:
+    """Start ``count`` agents and deploy the shop: the hosts, and the shop's containers."""
     with first_served():
-        everyone = hosts.start_agents(5, release=release)
+        everyone = hosts.start_agents(count, release=release)
     hosts.deploy(everyone[0], SHOP)
     shop = hosts.placed()
     assert sorted(one.slot for one in shop) == SHOP_SLOTS

@@ -10,7 +10,6 @@ import pytest
 from tests.engines.applications import application
 from tests.engines.hosts import Cluster, Host
 from tests.engines.releases import PRESENT, released
-from tests.engines.test_upgrading import GARY_0_1_0
 
 pytestmark = pytest.mark.engine
 
@@ -40,7 +39,7 @@ def test_a_slot_has_its_anonymous_volume_after_an_update_a_failed_check_and_a_lo
 
 
 def test_what_gary_0_1_has_run_keeps_its_volumes_when_this_version_updates_it(hosts: Cluster) -> None:
-    [host] = hosts.start_agents(1, release=released(GARY_0_1_0))
+    [host] = hosts.start_agents(1, release=released("0.1.0"))
     hosts.deploy(host, diary(version=1))
     volumes, book = host.engine.volumes(), directory(host, "/diary")
     assert "shop_letters" in volumes
