@@ -8,28 +8,29 @@ IS_FIT := import sys; sys.exit(not (3, 11) <= sys.version_info[:2] < (3, 15))
 PYTHON ?= $(shell for python in $(PYTHONS); do \
 	$$python -c '$(IS_FIT)' 2>/dev/null && { echo $$python; break; }; done)
 
-# What ARGS chooses may have tests of one kind only; pytest says 5 where it finds none.
-NONE_IS_FINE := $(if $(ARGS), || [ $$? -eq 5 ])
-
 VENV := .venv
 DIST := dist
 KNOWN ?= 40
 FOR ?= 5m
 STAMP := $(VENV)/.made-from-lock
 BIN := $(VENV)/bin
+PYTEST := $(BIN)/python -m pytest --dist worksteal
+COMPOSE := build/compose/bin/docker-compose
+DOCKER := current
+ON_ENGINES := engine and not soak
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Else each process of each run compiles all modules and tests anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-# How many examples Hypothesis tries, see tests/conftest.py: fewer where not all tests run.
+# How many examples Hypothesis tries, see tests/conftest.py.
 PROFILE := fast
-test: PROFILE := gary
 
+MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test quick check lint fast agents long engines seeds compiled format docs lock clean
+.PHONY: help package wheel env demo test quick check soak lint long engines simulations seeds compiled format docs lock clean
 
 help: ## List the targets
-	@sed -n 's/^\([a-z]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 10
+	@sed -n 's/^\([a-z]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 13
 
 package: ## Build the Debian package in dist/, with what an agent needs and no more
 	$(CHECK_PYTHON)
@@ -45,28 +46,41 @@ env: $(STAMP) ## Make the environment for development in .venv, and compile Gary
 demo: $(STAMP) ## Five agents on this machine, one of them killed, all of it watched
 	@$(BIN)/gary demo
 
-test: fast agents long engines ## All tests
+test: $(STAMP) ## The quick tests and one end-to-end run; needs no root and no Docker
+	$(PYTEST) -m "not (engine or long or soak)" --hypothesis-profile $(PROFILE) --numprocesses auto $(ARGS)
 
-quick: lint fast agents ## What should pass before every commit: lint, types and the quick tests
+quick: lint test ## Lint, types and the quick tests: run this before each commit
 
-check: lint test seeds ## All that has to pass: lint, types, all tests and seeds; some forty minutes
+# The tests on engines mostly wait, so the simulations run beside them at the lowest priority.
+check soak: export GARY_REQUIRE_ENGINES := 1
+check soak: export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
+check: $(STAMP) $(COMPOSE) ## Everything that CI runs; needs root and the packages that .ci/run installs
+	$(MAKE) --jobs=2 lint compiled
+	$(MAKE) test PROFILE=gary
+	$(MAKE) long
+	$(MAKE) --jobs=2 --output-sync=recurse engines simulations
+	$(MAKE) engines DOCKER=installed ON_ENGINES="old_docker and not soak"
+
+soak: $(STAMP) $(COMPOSE) ## What is too slow for CI: repetitions, all versions, fresh seeds; takes hours
+	$(PYTEST) -m soak --numprocesses 2 $(ARGS)
+	$(MAKE) engines DOCKER=classic
+	$(MAKE) engines DOCKER=installed
+	$(MAKE) seeds KNOWN=0 FOR=30m
 
 lint: $(STAMP) ## Format, lint and types
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 
-fast: $(STAMP) ## The tests that take two minutes together, on two cores
-	$(BIN)/python -m pytest -m "not engine and not long" --ignore tests/simulations --hypothesis-profile $(PROFILE) --numprocesses auto --dist worksteal $(ARGS)$(NONE_IS_FINE)
+long: $(STAMP) ## The slower tests that need no engine, such as agents as processes
+	$(PYTEST) -m "long and not (engine or soak)" --ignore tests/simulations --numprocesses auto $(ARGS)
 
-agents: $(STAMP) ## Whole agents in virtual time
-	$(BIN)/python -m pytest -m "not engine and not long" tests/simulations --hypothesis-profile $(PROFILE) --numprocesses auto --dist worksteal $(ARGS)$(NONE_IS_FINE)
+engines: $(STAMP) ## The tests on real engines, on DOCKER: current, classic or installed; needs root
+	GARY_TEST_DOCKER=$(DOCKER) $(PYTEST) -m "$(ON_ENGINES)" --numprocesses 2 $(ARGS)
 
-long: $(STAMP) ## Agents as processes, and long lives of whole clusters in virtual time
-	$(BIN)/python -m pytest -m long --numprocesses auto --dist worksteal $(ARGS)$(NONE_IS_FINE)
-
-engines: $(STAMP) ## The tests on engines, two at a time; skipped with the reason where there are none
-	$(BIN)/python -m pytest -m engine --numprocesses 2 --dist worksteal $(ARGS)$(NONE_IS_FINE)
+simulations: $(STAMP) ## The long tests in virtual time and the known seeds, at the lowest priority
+	chrt --idle 0 $(PYTEST) -m "long and not soak" tests/simulations --numprocesses auto $(ARGS)
+	chrt --idle 0 $(MAKE) seeds FOR=0s
 
 seeds: $(STAMP) ## Random faults in virtual time: KNOWN seeds, then fresh ones for as long as FOR says
 	$(BIN)/python -m simulations seeds --compiled --fixed $(KNOWN) --fresh $(FOR)
@@ -110,6 +124,10 @@ $(STAMP): pyproject.toml docs/extending/grpc/pyproject.toml requirements.lock
 # uv resolves for all Pythons and architectures at once. It keeps the versions that a lock file already has.
 LOCK := build/lock/bin/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
 	--python build/lock/bin/python --custom-compile-command "make lock" pyproject.toml
+
+# Tests compare Gary with Docker Compose 2, and Debian 12 has version 1.
+$(COMPOSE):
+	micromamba create --quiet --yes --override-channels --channel conda-forge --prefix $(abspath build/compose) docker-compose=2.40
 
 lock: ## Update requirements.lock and requirements-agent.lock from pyproject.toml; ARGS=--upgrade takes newer versions
 	$(CHECK_PYTHON)

@@ -1,6 +1,6 @@
 """The Hypothesis profile of all tests: few examples, no deadline (a machine may be busy), failures can be replayed.
 
-`make fast` tries a third of them, `make test` all.
+`make test` tries a third of them, `make check` all.
 
 And an operator's key for them, so that no test makes or uses that of whoever runs them.
 """

@@ -24,8 +24,8 @@ from simulations.cluster import Cluster, said_in
 from simulations.content.stand_ins import blobs_of, external, with_files
 from simulations.host import Host
 
-SEEDS = (1, pytest.param(2, marks=pytest.mark.long))
-"""What is done with one seed each time that the fast tests run is done with another one among the long tests."""
+SEEDS = (1, pytest.param(2, marks=pytest.mark.soak))
+"""``make soak`` repeats each test with a second seed."""
 
 
 class Safely:

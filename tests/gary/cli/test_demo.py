@@ -13,8 +13,6 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.long
-
 REPOSITORY = Path(__file__).parents[3]
 
 
@@ -73,6 +71,7 @@ def test_the_demo_shows_a_death_and_leaves_nothing_behind(scratch: Path) -> None
     _assert_nothing_is_left_in(scratch)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("chapter", "number"), [("Starting", signal.SIGTERM), ("Killing", signal.SIGINT)])
 def test_an_interrupted_demo_leaves_nothing_behind(scratch: Path, chapter: str, number: signal.Signals) -> None:
     with _demo(scratch) as demo:
