@@ -38,9 +38,12 @@ def engines() -> Iterator[Cluster]:
 def hosts(engines: Cluster, request: pytest.FixtureRequest) -> Iterator[Cluster]:
     """The hosts, all on and linked, without agents or containers."""
     engines.replay = f"python -m pytest '{request.node.nodeid}'"
-    engines.reset()
+    if engines.is_used:  # The reset after the last test has failed.
+        engines.reset()
+    engines.is_used = True
     yield engines
     directory = os.environ.get(KEEP_LOGS)
     if directory and request.node.stash.get(_failed, False):
         engines.keep_logs(Path(directory) / request.node.name)
     engines.reset()
+    engines.is_used = False

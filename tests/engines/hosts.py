@@ -14,13 +14,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-from tests.engines.agents import CLI_TIMEOUT_S, Agent, AgentError
+from tests.engines.agents import CLI_TIMEOUT_S, PORT, Agent, AgentError
 from tests.engines.dockers import DEFAULT, buildx
-from tests.engines.engines import MACHINE_SETUP, Engine, EngineError, RunningContainer, image_archive
-from tests.engines.namespaces import Machine, Switch, address, run, workspace
+from tests.engines.engines import MACHINE_SETUP, Engine, EngineError, RunningContainer, image_archive, request
+from tests.engines.namespaces import NETWORK, Machine, Switch, address, run, workspace
 from tests.engines.releases import PRESENT, Release
 
-POLL_INTERVAL_S = 0.05
+POLL_INTERVAL_S = 0.1
 JOIN_TIMEOUT_S = 20.0
 TAKE_OVER_TIMEOUT_S = 20.0
 """For what a dead host kept. It takes some 4 s; the rest is for a busy machine."""
@@ -35,6 +35,14 @@ for router in $(ls /run/netns); do
     for table in $router $router-guard; do nft "add table ip $table; delete table ip $table"; done
     while wg show ${router}0 >/dev/null 2>&1; do sleep 0.02; done
 done
+"""
+_FIREWALL = f"""
+iptables -A INPUT -i lo -j ACCEPT
+iptables -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT
+iptables -A INPUT -s {NETWORK}.0/24 -p tcp --dport {PORT}:{PORT + 2} -j ACCEPT
+iptables -A INPUT -s {NETWORK}.0/24 -p udp --dport 51820 -j ACCEPT
+iptables -P INPUT DROP
+iptables -P FORWARD DROP
 """
 
 T = TypeVar("T")
@@ -114,9 +122,13 @@ class Host:
         loss = ["-m", "statistic", "--mode", "random", "--probability", "1.0"]
         self.machine.run(["iptables", "-I", "INPUT", "-s", address(other.number), *loss, "-j", "DROP"])
 
+    def enable_firewall(self) -> None:
+        """Drop all incoming and forwarded packets, as ufw does, except for the ports that ``docs/start.md`` lists."""
+        self.machine.run(["sh", "-ec", _FIREWALL])
+
     def lose_nothing(self) -> None:
-        """Take back ``lose_all_from``."""
-        self.machine.run(["iptables", "-F", "INPUT"])
+        """Take back ``lose_all_from`` and ``enable_firewall``."""
+        self.machine.run(["sh", "-ec", "iptables -P INPUT ACCEPT; iptables -F INPUT"])
 
     @contextlib.contextmanager
     def sending_at(self, rate: str) -> Iterator[None]:
@@ -161,7 +173,7 @@ class Host:
 
     def running(self, deployment: str = "") -> list[RunningContainer]:
         """Its running containers that Gary started; none when its engine is away. ``deployment``: the opaque id."""
-        if not self.is_on or not self.engine.answers():
+        if not self.is_on or not self.agent.log.exists() or not self.engine.answers():  # No log: it has had no agent.
             return []
         return self.engine.containers(f"gary.deployment={deployment}" if deployment else "gary.deployment")
 
@@ -190,6 +202,7 @@ class Cluster:
         self._switch = Switch()
         self.hosts = [Host(self._switch, directory, directory.name, number) for number in range(1, size + 1)]
         self.replay = ""
+        self.is_used = False
 
     def power_on(self) -> None:
         """Boot all hosts, with the image on each; no agent yet."""
@@ -199,6 +212,7 @@ class Cluster:
         def boot(host: Host) -> None:
             host.power_on()
             host.engine.import_image(archive)
+            host.reset_docker_client()
 
         in_parallel(boot, self.hosts)
 
@@ -252,8 +266,8 @@ class Cluster:
 
         in_parallel(start, hosts)
         first, *others = hosts
-        token = first.agent.invite(len(others))
-        in_parallel(lambda host: host.agent.gary("join", "--token", token), others)
+        token = _post(first, "/v1/invitations", {"uses": max(1, len(others))})["token"]
+        in_parallel(lambda host: _post(host, "/v1/join", {"token": token}), others)
         self.eventually(lambda: all(self.sees(host, hosts) for host in hosts), JOIN_TIMEOUT_S, "all see all alive")
         return hosts
 
@@ -383,6 +397,14 @@ class Cluster:
             for log, name in ((host.agent.log, "gary"), (host.engine.log, "dockerd")):
                 if log.exists():
                     (directory / f"{host.name}.{name}.log").write_bytes(log.read_bytes())
+
+
+def _post(host: Host, target: str, body: Mapping[str, Any]) -> Any:
+    """A request to the agent's API, which saves the start of a command. Raises ``AgentError``."""
+    status, answer = request(host.agent.socket, "POST", target, json.dumps(body).encode())
+    if status >= 400:
+        raise AgentError(f"{target} at {host}: {status} {answer.decode(errors='replace')}")
+    return json.loads(answer)
 
 
 def _state(host: Host) -> str:

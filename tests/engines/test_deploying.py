@@ -12,7 +12,6 @@ import pytest
 from gary.storage.sqlite import FILE_NAME
 from tests.engines.applications import application, slots
 from tests.engines.canaries import canary, copied, files, found, memory, tapped, words_of
-from tests.engines.engines import IMAGE
 from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host
 from tests.engines.planted import EXTERNAL, PLACES, piped, plant, read_inside
 
@@ -48,6 +47,7 @@ def settled_members(hosts: Cluster, host: Host, name: str) -> set[str]:
     return hosts.eventually(settled, TAKE_OVER_TIMEOUT_S, f"{host} knows its fellows, and all is whole")
 
 
+@pytest.mark.old_docker
 def test_01_twenty_replicas_run_on_five_hosts_and_nothing_of_them_comes_to_rest_on_a_sixth(hosts: Cluster) -> None:
     words = {where: canary(where) for where in ("name", "image", "command", "value", "label", *PLACES)}
     everyone = hosts.start_agents(6, labels=lambda host: ["role=spare" if host.number == 6 else "role=worker"])
@@ -171,38 +171,32 @@ def test_09_a_removal_leaves_volumes_and_nothing_else_even_where_it_was_not_hear
     assert all(host.engine.containers(running=False) == [] for host in everyone)
 
 
-@pytest.mark.parametrize("fault", ["exits at once", "image does not exist"])
-def test_10_a_bad_container_backs_off_and_is_tried_on_two_nodes_at_most(hosts: Cluster, fault: str) -> None:
+def test_10_a_bad_container_backs_off_and_is_tried_on_two_nodes_at_most(hosts: Cluster) -> None:
     begin_s = time.time()
     everyone = hosts.start_agents(5)
-    if fault == "exits at once":
-        image, expected = IMAGE, "7"
-    else:
-        expected = f"{canary('registry')}.invalid"
-        image = f"{expected}/nothing:1"
-    hosts.deploy(everyone[0], application(1, image=image, command=("sh", "-c", "echo broken; exit 7")), "--detach")
+    registry = f"{canary('registry')}.invalid"
+    hosts.deploy(everyone[0], application(1, name="exits", command=("sh", "-c", "echo broken; exit 7")), "--detach")
+    hosts.deploy(everyone[0], application(1, name="no-image", image=f"{registry}/nothing:1"), "--detach")
 
-    def tried_on() -> list[Host]:
-        """By the engines' own words: where a container was made, or where an image was sought in vain."""
-        return [host for host in everyone if was_made(host) or was_sought(host)]
+    def tried_on() -> tuple[int, int]:
+        """By the engines' own words: on how many hosts a container was created, and on how many a pull failed."""
+        created = sum(host.engine.has_created("gary.deployment", begin_s) for host in everyone)
+        return created, sum(registry in host.engine.log.read_text() for host in everyone)
 
-    def was_made(host: Host) -> bool:
-        return host.engine.has_created("gary.deployment", begin_s)
+    def reasons_are_shown() -> bool:
+        return all(
+            expected in " ".join(slot["reason"] for slot in everyone[0].agent.ask(f"/v1/deployments/{name}")["slots"])
+            for name, expected in (("exits", "7"), ("no-image", registry))
+        )
 
-    def was_sought(host: Host) -> bool:
-        return image != IMAGE and expected in host.engine.log.read_text()
-
-    def reasons() -> str:
-        return " ".join(str(slot["reason"]) for slot in everyone[0].agent.ask("/v1/deployments/shop")["slots"])
-
-    hosts.eventually(lambda: expected in reasons(), TAKE_OVER_TIMEOUT_S, f"the slot's reason speaks of {expected!r}")
-    hosts.eventually(lambda: len(tried_on()) == 2, 60, "a second node tries it, too")
+    hosts.eventually(reasons_are_shown, TAKE_OVER_TIMEOUT_S, "the slots say why they fail")
+    hosts.eventually(lambda: tried_on() == (2, 2), 60, "a second node tries each, too")
     # with nothing new to say, no document changes, however often the container is tried
     hosts.eventually_constant(
         lambda: [document_changes(host) for host in everyone], 12, 60, "the documents stop changing"
     )
-    assert len(tried_on()) == 2, hosts.report()
-    assert expected in reasons()
+    assert tried_on() == (2, 2), hosts.report()
+    assert reasons_are_shown()
 
 
 def document_changes(host: Host) -> tuple[int, int]:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from gary.core.deployments.keeper import ENGINE_PATIENCE_S
 from tests.engines.agents import GaryCommandError
 from tests.engines.applications import application
 from tests.engines.hosts import Cluster, Host
@@ -48,17 +49,44 @@ def runs_at(home: Host) -> bool:
     return [container.slot for container in home.running()] == ["web/1"]
 
 
-@pytest.mark.parametrize("away_s", [3.0, 35.0])
-def test_an_engine_that_was_stopped_finds_its_database_at_home(hosts: Cluster, away_s: float) -> None:
+def test_a_database_stays_at_home_through_crashes_a_bad_version_a_removal_and_a_stopped_engine(hosts: Cluster) -> None:
     everyone, home = settle(hosts)
+    other = next(host for host in everyone if host is not home)
+
+    def comes_back(after: str) -> None:
+        hosts.eventually(lambda: runs_at(home), BACK_WITHIN_S, f"it runs at home after {after}")
+        assert is_nowhere_else(everyone, home), after
+
+    for replicas in (0, 1):
+        other.agent.gary("scale", "shop", f"web={replicas}")
+    assert runs_at(home)
+    other.agent.gary("remove", "shop")
+    hosts.eventually(lambda: hosts.count() == 0, HEALED_WITHIN_S, "it is removed")
+    hosts.deploy(other, database())
+    comes_back("a removal and a deploy on another host")
+    assert starts(home) == 3
+
     home.engine.stop()
-    time.sleep(away_s)  # the span that is tested
+    time.sleep(ENGINE_PATIENCE_S + 5.0)  # after which a slot without data would run elsewhere
     home.engine.start()
-    hosts.eventually(lambda: runs_at(home), BACK_WITHIN_S, "it runs at home")
-    assert starts(home) == 2
-    assert is_nowhere_else(everyone, home)
+    comes_back("its engine was stopped")
+    hosts.eventually(lambda: starts(home) == 4, BACK_WITHIN_S, "it has started once more")
+
+    check = {"test": "test ! -e /data/sick", "interval": "0.2s", "retries": 3}
+    hosts.deploy(everyone[1], database("touch /data/sick; exec sleep 1000000", healthcheck=check), "--detach")
+    hosts.eventually(lambda: starts(home) >= 6, BACK_WITHIN_S, "its check fails, and it starts again")
+    hosts.deploy(everyone[2], database())
+    comes_back("a bad version")
+
+    until = time.monotonic() + 15.0
+    while time.monotonic() < until:
+        for container in home.running():
+            home.engine.ask("POST", f"/containers/{container.id}/kill")
+        time.sleep(0.1)  # the interval between two looks
+    comes_back("crashes")
 
 
+@pytest.mark.soak
 def test_an_engine_that_hangs_has_its_database_to_itself(hosts: Cluster) -> None:
     everyone, home = settle(hosts)
     home.engine.hang()
@@ -67,41 +95,6 @@ def test_an_engine_that_hangs_has_its_database_to_itself(hosts: Cluster) -> None
     home.engine.go_on()
     hosts.eventually(lambda: runs_at(home), BACK_WITHIN_S, "it runs at home")
     assert starts(home) == 1, "it was never stopped"
-    assert is_nowhere_else(everyone, home)
-
-
-def test_a_program_that_crashes_for_a_while_fails_at_home_and_is_well_again(hosts: Cluster) -> None:
-    everyone, home = settle(hosts)
-    until = time.monotonic() + 15.0
-    while time.monotonic() < until:
-        for container in home.running():
-            home.engine.ask("POST", f"/containers/{container.id}/kill")
-        time.sleep(0.1)  # the interval between two looks
-    hosts.eventually(lambda: runs_at(home), BACK_WITHIN_S, "it runs at home")
-    assert is_nowhere_else(everyone, home)
-
-
-def test_a_bad_version_and_then_the_old_file_run_at_home(hosts: Cluster) -> None:
-    everyone, home = settle(hosts)
-    check = {"test": "test ! -e /data/sick", "interval": "0.2s", "retries": 3}
-    hosts.deploy(everyone[1], database("touch /data/sick; exec sleep 1000000", healthcheck=check), "--detach")
-    hosts.eventually(lambda: starts(home) >= 3, BACK_WITHIN_S, "its check fails, and it starts again")
-    hosts.deploy(everyone[2], database())
-    assert runs_at(home)
-    assert is_nowhere_else(everyone, home)
-
-
-def test_who_scales_to_zero_or_removes_and_deploys_again_elsewhere_finds_the_data(hosts: Cluster) -> None:
-    everyone, home = settle(hosts)
-    other = next(host for host in everyone if host is not home)
-    for replicas in (0, 1):
-        other.agent.gary("scale", "shop", f"web={replicas}")
-    assert runs_at(home)
-    other.agent.gary("remove", "shop")
-    hosts.eventually(lambda: hosts.count() == 0, HEALED_WITHIN_S, "it is removed")
-    hosts.deploy(other, database())
-    assert runs_at(home)
-    assert starts(home) == 3
     assert is_nowhere_else(everyone, home)
 
 

@@ -16,7 +16,7 @@ RETURN_TIMEOUT_S = 60.0
 STEADY_S = 3.0
 
 
-def test_02_a_host_that_is_cut_off_is_replaced_and_its_return_restarts_nothing(hosts: Cluster) -> None:
+def test_02_a_cut_off_host_is_replaced_and_returns_and_then_three_of_five_die_at_once(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(20))
     assert hosts.each_once(slots(20)), hosts.report()
@@ -36,10 +36,6 @@ def test_02_a_host_that_is_cut_off_is_replaced_and_its_return_restarts_nothing(h
     hosts.stays_each_once(slots(20), STEADY_S)
     assert set(hosts.placed()) <= set(meanwhile), "nothing was restarted"
 
-
-def test_03_three_of_five_hosts_die_in_one_instant_the_sponsor_among_them(hosts: Cluster) -> None:
-    everyone = hosts.start_agents(5)
-    hosts.deploy(everyone[0], application(20))
     left = everyone[3:]
     before = hosts.placed(left)
 
@@ -76,6 +72,7 @@ def test_04_four_of_five_die_one_by_one_and_return_with_their_disks(hosts: Clust
     assert last.agent.gary("status", "shop")["id"] == deployed["id"]
 
 
+@pytest.mark.soak
 def test_08_one_replica_outlives_host_after_host(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(1))

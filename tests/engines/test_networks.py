@@ -71,6 +71,7 @@ def test_datagrams_reach_another_host_by_name_with_the_resolvers_of_glibc_musl_a
             hosts.eventually(partial(says, program, name, answer), DEPLOY_TIMEOUT_S, f"{program} {name} says {answer}")
 
 
+@pytest.mark.old_docker
 def test_several_networks_and_the_names_in_them_mean_what_they_do_in_compose(hosts: Cluster) -> None:
     first, second = hosts.start_agents(2)
     services = {
@@ -132,6 +133,7 @@ def test_a_proxy_reaches_the_applications_that_share_its_network_and_no_other(ho
     hosts.eventually(lambda: "gary-" not in third.machine.run(["ip", "link"]), DEPLOY_TIMEOUT_S, "its bridge is gone")
 
 
+@pytest.mark.old_docker
 def test_each_member_answers_at_an_ingress_port_also_after_the_host_of_the_replica_has_died(hosts: Cluster) -> None:
     members, visitor = hosts.start_agents(3), hosts.hosts[3]
     web = anywhere(*answering("hostname")) | {"ports": [{"target": PORT, "published": 8080, "mode": "ingress"}]}

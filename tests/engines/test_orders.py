@@ -2,15 +2,40 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
-from tests.engines.hosts import Cluster
+from tests.engines.agents import CommandResult
+from tests.engines.hosts import Cluster, Host, in_parallel
 from tests.engines.namespaces import run
 from tests.engines.networked import Inside
-from tests.engines.orders import Orders
+from tests.engines.orders import IMAGE, PATIENCE_S, Orders
+from tests.engines.pythons import with_python
 from tests.engines.requirement import docker_compose
 
 pytestmark = pytest.mark.engine
+
+# A build, a rollback, and the features that the tour's file does not use.
+MORE = """
+services:
+  app:
+    image: orders-app
+    build: {context: ., network: none}
+    secrets: [api_key]
+    configs: [banner]
+    networks: [default, proxy]
+    deploy:
+      update_config: {order: start-first, parallelism: 0, failure_action: rollback}
+  db:
+    volumes: [./uploads:/uploads]
+secrets:
+  api_key: {external: true}
+configs:
+  banner: {content: welcome}
+networks:
+  proxy: {external: true}
+"""
 
 
 @pytest.fixture
@@ -31,14 +56,47 @@ def test_the_same_file_runs_with_docker_compose(hosts: Cluster, directory) -> No
         run([*compose, "down", "--volumes", "--timeout", "0"], timeout_s=180)
 
 
-def test_an_application_goes_on_while_each_host_dies_in_turn_and_loses_no_row(hosts: Cluster, directory) -> None:
-    orders = Orders(hosts, directory)
-    orders.hosts[0].agent.gary("deploy", str(orders.file))
+def test_the_application_is_built_updated_and_rolled_back_and_survives_each_host(hosts: Cluster, directory) -> None:
+    orders = Orders(hosts, directory, release=with_python("3.13"))
+    first = orders.hosts[0]
+    checkout = first.machine.outside(directory)
+    program = (checkout / "orders.py").read_text()
+    (checkout / "Dockerfile").write_text(f"FROM {IMAGE}\nCOPY orders.py /srv/\n")
+    (checkout / "more.yaml").write_text(MORE)
+    (checkout / "uploads").mkdir()
+    (checkout / "uploads" / "first").write_text("uploaded")
+    assert first.agent.run("secret", "set", "api_key", stdin="key").exit_code == 0
+
+    def deploy(source: str) -> CommandResult:
+        (checkout / "orders.py").write_text(source)
+        return first.agent.run("deploy", "-f", str(orders.file), "-f", str(directory / "more.yaml"))
+
+    def assert_doctor_passes() -> None:
+        def complaints(host: Host) -> list[object]:
+            findings = host.agent.run("doctor", "--json").json()["findings"]
+            return [finding for finding in findings if finding["verdict"] != "ok"]
+
+        # A tunnel to a host that has just come back takes some seconds.
+        deadline = time.monotonic() + PATIENCE_S / 4
+        while any(found := in_parallel(complaints, orders.hosts)):
+            assert time.monotonic() < deadline, found
+
+    built = deploy(program)
+    assert built.exit_code == 0, built.talk
     assert orders.slots()["migrate/1"]["job"] == "completed"
-    home, items = orders.host_of("db/1"), []
+    orders.answer("PUT", "/orders/tea", "ordered")
+    assert_doctor_passes()
+
+    first.docker("tag", "orders-app", "orders-app:v1")
+    updated = deploy(program.replace("ordered", "booked"))
+    assert updated.exit_code == 0, updated.talk
+    failed = deploy(f"import a_module_that_is_missing\n{program}")
+    assert (failed.exit_code, "No module named 'a_module_that_is_missing'" in failed.talk) == (1, True), failed.talk
+    orders.settle()
+    home, items = orders.host_of("db/1"), ["tea"]
 
     def order(item: str) -> None:
-        orders.answer("PUT", f"/orders/{item}", "ordered")
+        orders.answer("PUT", f"/orders/{item}", "booked")
         items.append(item)
 
     for host in orders.hosts:
@@ -52,7 +110,8 @@ def test_an_application_goes_on_while_each_host_dies_in_turn_and_loses_no_row(ho
             order(f"without-{host}")
         orders.bring_back(host)
 
-    assert orders.answer("GET", "/orders", "before").split() == items
+    assert orders.answer("GET", "/orders", "tea").split() == items
     assert [host for host in orders.hosts if host.engine.volumes()] == [home]
     database = "postgresql://postgres:example@127.0.0.1"
     assert Inside(home, "db/1").run("/bin/psql", database, "-Atc", "select count(*) from migrations").strip() == "1"
+    assert_doctor_passes()

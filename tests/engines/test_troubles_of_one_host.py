@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import json
 from pathlib import Path
 
@@ -25,34 +24,39 @@ HANG_SEEN_TIMEOUT_S = 75.0
 SMALL_DISK = "4m"
 
 
-def test_06_an_agent_that_is_killed_and_started_again_finds_its_containers_as_they_were(hosts: Cluster) -> None:
+def test_06_agents_and_engines_that_stop_and_start_leave_all_other_containers_as_they_were(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(20))
-    before = hosts.placed()
-
-    for host in (everyone[0], everyone[2]):
-        host.agent.kill()
-        host.agent.start()
-        hosts.eventually(functools.partial(hosts.sees, host, everyone), TAKE_OVER_TIMEOUT_S, f"{host} is back")
-    # what others took on meanwhile, if anything, they give back: the one who promised first still keeps it
-    hosts.eventually(lambda: hosts.placed() == before, TAKE_OVER_TIMEOUT_S, "the same containers run, never restarted")
-    hosts.eventually(lambda: whole(everyone[2]), TAKE_OVER_TIMEOUT_S, "it is whole")
-    hosts.always(lambda: hosts.placed() == before, STEADY_S, "the same containers run, never restarted")
-
-
-def test_06_an_agent_that_is_killed_and_stays_away_for_a_while_is_waited_for(hosts: Cluster) -> None:
-    everyone = hosts.start_agents(5)
-    hosts.deploy(everyone[0], application(10))
     host, others = everyone[2], [each for each in everyone if each.number != 3]
     before = hosts.placed()
+
+    everyone[0].agent.kill()
+    everyone[0].agent.start()
+    hosts.eventually(lambda: hosts.sees(everyone[0], everyone), TAKE_OVER_TIMEOUT_S, "the first host is back")
+    # what others took on meanwhile, if anything, they give back: the one who promised first still keeps it
+    hosts.eventually(lambda: hosts.placed() == before, TAKE_OVER_TIMEOUT_S, "the same containers run, never restarted")
 
     host.agent.kill()
     hosts.eventually(lambda: hosts.sees(everyone[0], others), TAKE_OVER_TIMEOUT_S, "the others hold it dead")
     hosts.always(lambda: hosts.placed() == before, AWAY_S, "nothing is replaced, since its host is up")
     host.agent.start()
-
     hosts.eventually(lambda: whole(host), TAKE_OVER_TIMEOUT_S, "it is whole")
     hosts.always(lambda: hosts.placed() == before, STEADY_S, "the same containers run, never restarted")
+
+    untouched = set(hosts.placed(others))
+    host.engine.stop()
+    hosts.eventually(lambda: "engine" in kinds(host), TAKE_OVER_TIMEOUT_S, "an event says that the engine is away")
+    hosts.eventually(
+        lambda: hosts.each_once(slots(20), others) or is_explained(everyone[0]),
+        TAKE_OVER_TIMEOUT_S,
+        "its slots run elsewhere, or status says why they do not run",
+    )
+    host.engine.start()
+    hosts.eventually_each_once(slots(20), RECOVERY_TIMEOUT_S, "20 run, each once")
+    hosts.eventually(lambda: whole(everyone[0]), RECOVERY_TIMEOUT_S, "it is whole")
+    hosts.stays_each_once(slots(20), STEADY_S)
+    assert host.agent.runs
+    assert untouched <= set(hosts.placed(others)), "nobody else's containers were touched"
 
 
 def test_06_an_agent_that_lost_its_disk_leaves_no_container_doubled_or_orphaned(hosts: Cluster) -> None:
@@ -73,28 +77,6 @@ def test_06_an_agent_that_lost_its_disk_leaves_no_container_doubled_or_orphaned(
     assert said == {slot: name for name, kept in hosts.running().items() for slot in kept}
     everyone[1].agent.gary("remove", "shop")
     hosts.eventually(lambda: hosts.count() == 0, TAKE_OVER_TIMEOUT_S, "somebody feels responsible for every container")
-
-
-def test_13_an_engine_that_stops_and_starts_under_a_live_agent(hosts: Cluster) -> None:
-    everyone = hosts.start_agents(5)
-    hosts.deploy(everyone[0], application(20))
-    host, others = everyone[2], [each for each in everyone if each.number != 3]
-    untouched = set(hosts.placed(others))
-
-    host.engine.stop()
-    hosts.eventually(lambda: "engine" in kinds(host), TAKE_OVER_TIMEOUT_S, "an event says that the engine is away")
-    hosts.eventually(
-        lambda: hosts.each_once(slots(20), others) or is_explained(everyone[0]),
-        TAKE_OVER_TIMEOUT_S,
-        "its slots run elsewhere, or status says why they do not run",
-    )
-    host.engine.start()
-
-    hosts.eventually_each_once(slots(20), RECOVERY_TIMEOUT_S, "20 run, each once")
-    hosts.eventually(lambda: whole(everyone[0]), RECOVERY_TIMEOUT_S, "it is whole")
-    hosts.stays_each_once(slots(20), STEADY_S)
-    assert host.agent.runs
-    assert untouched <= set(hosts.placed(others)), "nobody else's containers were touched"
 
 
 def test_an_engine_that_hangs_costs_no_second_copy_until_its_program_ends(hosts: Cluster) -> None:

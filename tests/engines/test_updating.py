@@ -18,7 +18,7 @@ UPDATE_TIMEOUT_S = 90.0
 RETURN_TIMEOUT_S = 60.0
 
 
-@pytest.mark.parametrize("loss", ["dies", "is cut off"])
+@pytest.mark.parametrize("loss", [pytest.param("dies", marks=pytest.mark.soak), "is cut off"])
 def test_11_an_update_takes_down_two_at_most_and_ends_although_a_host_is_lost(hosts: Cluster, loss: str) -> None:
     everyone = hosts.start_agents(5)
     version = {number: _version(number) for number in (1, 2)}

@@ -93,6 +93,7 @@ class TestProcess(RuntimeContract, ExecutionContract):
 
 
 @pytest.mark.engine
+@pytest.mark.old_docker
 class TestDocker(RuntimeContract, ExecutionContract, ProgramContract, ImageContract, VolumeContract):
     @pytest.fixture
     async def bench(self, engine: Engine) -> AsyncIterator[Bench]:
