@@ -15,7 +15,7 @@ from gary.compose.dependencies import with_dependencies
 from gary.compose.errors import ComposeError, ComposeErrors, Place, Problems, Tell, Wrong, problem
 from gary.compose.files import Declarations, read_declarations
 from gary.compose.interpolation import Lookup
-from gary.compose.mounts import read_volumes, table_of
+from gary.compose.mounts import read_volumes, short_syntax_paths, table_of
 from gary.compose.names import WRITTEN_NAME_RULE, also_called, with_plain_names
 from gary.compose.networks import Names, check_together, is_special, read_networks
 from gary.compose.readers import host_path, is_null, parsed, table, texts
@@ -48,6 +48,7 @@ class Application:
 
     ``builds``: in the order in which to make them. ``declarations``: where the values of secrets and configs are; the
     spec has none of them yet. ``with_partition``: the services that say ``x-gary.partition`` themselves.
+    ``creatable_paths``: the absolute paths that Compose would create.
     """
 
     spec: Spec
@@ -55,6 +56,7 @@ class Application:
     builds: tuple[Build, ...] = ()
     declarations: Declarations = field(default_factory=dict)
     with_partition: frozenset[str] = frozenset()
+    creatable_paths: tuple[str, ...] = ()
 
 
 def load(
@@ -109,7 +111,8 @@ def read(
         raise ComposeErrors(explained(problems.errors or problems.conflicts, assembly.texts))
     written = entries_under(tree, "services")
     with_partition = frozenset(one for one in written if under(written[one].value, "x-gary", "partition"))
-    return Application(_canonical(spec, tree), own_name, builds, declarations, with_partition)
+    creatable_paths = short_syntax_paths(written, spec)
+    return Application(_canonical(spec, tree), own_name, builds, declarations, with_partition, creatable_paths)
 
 
 def default_name(directory: Path) -> str:

@@ -24,7 +24,7 @@ LOOK = (
 )
 
 
-def write_project(directory: Path) -> None:
+def write_project(directory: Path, absolute: Path) -> None:
     """``web`` runs on the second and the third host, ``db`` on the third. Neither runs as root."""
     file = application(2, constraints=("node.hostname != h1",), per_node_max=1, parallelism=1)
     file |= {"secrets": {"key": {"file": "key"}}, "configs": {"motd": {"content": "hello\n"}}}
@@ -37,7 +37,7 @@ def write_project(directory: Path) -> None:
     file["services"]["db"] = application(1, constraints=("node.hostname == h3",))["services"]["web"] | {
         "user": "999",
         "configs": ["motd"],
-        "volumes": ["./data:/data", "./new:/new"],
+        "volumes": ["./data:/data", "./new:/new", f"{absolute}:/notes"],
     }
     for name, text in {
         "compose.yaml": json.dumps(file),
@@ -66,6 +66,11 @@ def places(host: Host) -> list[Path]:
     return [memory, host.agent.socket.with_name("files")]
 
 
+def close_state_directory(host: Host) -> None:
+    """What ``gary doctor`` of version 0.2 advised."""
+    host.machine.run(["chmod", "-R", "go-rwx", str(host.agent.directory / "files")])
+
+
 async def engine_sees(host: Host, path: Path) -> bool:
     runtime = DockerRuntime(host.engine.url)
     try:
@@ -76,17 +81,19 @@ async def engine_sees(host: Host, path: Path) -> bool:
 
 def test_what_a_service_mounts_is_there_after_an_update_without_the_agent_and_after_a_reboot(hosts: Cluster) -> None:
     with hosts.own_directories() as path:
-        policy = ("--bind-dir", str(path / "data"), "--bind-dir", str(path / "new"))
+        policy = ("--bind-dir", str(path / "data"), "--bind-dir", str(path / "new"), "--bind-dir", str(path / "srv"))
         first, second, third = hosts.start_agents(3, arguments=policy)
         project = first.machine.outside(path)
-        write_project(project)
+        write_project(project, path / "srv/notes")
         assert [asyncio.run(engine_sees(host, path / "key")) for host in (first, second)] == [True, False]
         large = hashlib.sha256((project / "large").read_bytes()).hexdigest()
         rest = ["hello", "page", "run", large, "999:998:400", "999:999:750", "tmpfs"]
 
-        first.agent.gary("deploy", str(path / "compose.yaml"))
+        notes = first.agent.gary("deploy", str(path / "compose.yaml"))["notes"]
+        assert f"{path}/srv/notes is on no host: Gary creates it" in str(notes)
+        assert [host.machine.outside(path / "srv").exists() for host in (first, second, third)] == [False, False, True]
         assert inside(second, "web", LOOK) == ["one", *rest]
-        inside(third, "db", "echo row >>/data/rows; echo new >/new/rows")
+        inside(third, "db", "echo row >>/data/rows; echo new >/new/rows; echo note >/notes/rows")
         assert [place.stat().st_mode & 0o777 for place in places(second)] == [0o700, 0o700]
 
         (project / "key").write_text("two\n")
@@ -98,6 +105,18 @@ def test_what_a_service_mounts_is_there_after_an_update_without_the_agent_and_af
         third.agent.stop()
         assert inside(third, "web", LOOK) == ["two", *rest]
 
+        def is_readable() -> bool:
+            return inside(second, "web", "cat /motd /large >/dev/null 2>&1 && echo yes || echo no") == ["yes"]
+
+        second.agent.stop()
+        close_state_directory(second)
+        assert not is_readable()
+        second.agent.start(arguments=policy)
+        hosts.eventually(is_readable, WITHIN_S, "the agent restores the modes when it starts")
+        close_state_directory(second)
+        hosts.eventually(is_readable, WITHIN_S, "the agent restores the modes while it runs")
+
+        close_state_directory(third)
         third.power_off()
         third.power_on()
         third.agent.start()
@@ -107,5 +126,5 @@ def test_what_a_service_mounts_is_there_after_an_update_without_the_agent_and_af
         first.agent.gary("remove", "shop")
         laid = [*places(second), *places(third)]
         hosts.eventually(lambda: not any(map(os.listdir, laid)), WITHIN_S, "what was laid down is gone")
-        written = [third.machine.outside(path / name / "rows").read_text() for name in ("data", "new")]
-        assert written == ["seed\nrow\n", "new\n"]
+        written = [third.machine.outside(path / name / "rows").read_text() for name in ("data", "new", "srv/notes")]
+        assert written == ["seed\nrow\n", "new\n", "note\n"]

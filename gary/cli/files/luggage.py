@@ -18,9 +18,10 @@ from gary.cli.terminal import working
 from gary.compose import Application, values
 from gary.content.base import Blob
 from gary.formats import FIRST
-from gary.spec import Mount, Partition, Payload, Service, Spec, sources, to_json
+from gary.spec import Mount, NewDirectory, Partition, Payload, Service, Spec, sources, to_json
 from gary.spec.data import UNKNOWN
 from gary.spec.files import written
+from gary.spec.formats import NEW_DIRECTORIES_SINCE
 from gary.spec.revisions import revised
 
 LIMIT_VARIABLE: Final = "GARY_FILES_MAX"
@@ -47,9 +48,16 @@ def gathered(application: Application, agent: Client, arguments: Mapping[str, ob
     """``arguments``: those of the deploy, without the spec. Raises ``BadInput`` and what ``agent`` raises."""
     spec = with_values(application, parcels)
     notes = {"": sorted(set(_of_values(spec))) if arguments["dry_run"] else []}
+    if not _beside(spec) and not application.creatable_paths:
+        return Luggage(*parcels.stowed(spec), notes)
+    settled = agent.call("version").get("settled", FIRST)
+    if settled >= NEW_DIRECTORIES_SINCE:
+        spec = replace(spec, new_directories=tuple(map(NewDirectory, application.creatable_paths)))
+    elif application.creatable_paths:
+        notes[""].append("absolute paths have to exist on the hosts: Gary creates none until the upgrade has ended")
     if not _beside(spec):
         return Luggage(*parcels.stowed(spec), notes)
-    if agent.call("version").get("settled", FIRST) <= FIRST:
+    if settled <= FIRST:
         notes[""].append("what lies beside the Compose file has to be on the hosts until the upgrade has ended")
         return Luggage(*parcels.stowed(with_host_paths(replace(application, spec=spec))), notes)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 
 from gary import formats
@@ -12,6 +13,7 @@ from gary.core.commands import forecast, networks, updates, views
 from gary.core.commands.checks import check_not_expelled
 from gary.core.commands.command import Command, Json
 from gary.core.commands.data import notes_on
+from gary.core.commands.host_paths import host_paths_to_search, with_new_directories
 from gary.core.commands.lookup import DeploymentLookup
 from gary.core.commands.names import listed
 from gary.core.commands.node import CommandedNode
@@ -23,6 +25,7 @@ from gary.core.deployments.assignment import resilience
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.homes import HEARSAY, HOMES_SINCE
+from gary.core.deployments.new_directories import without_used_directories
 from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.reconciler import COMPLETED
 from gary.core.deployments.state import Move, Promise, State
@@ -33,6 +36,7 @@ from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_
 from gary.spec import Mode, Mount, Spec, SpecError
 from gary.spec.data import FILE, TREE
 from gary.spec.files import written
+from gary.spec.formats import NEW_DIRECTORIES_SINCE
 from gary.spec.pinning import with_followers, with_pins_of
 from gary.spec.revisions import with_versions_of
 
@@ -69,7 +73,9 @@ class DeploymentCommands:
             check_succession(deployment, spec, command)
             spec = with_sources(spec, former_sources(state, spec), state.spec)
             spec = with_host_paths(state, spec, partial(self._completed, state))
-        if found is None and (mounts := to_search(state.spec, spec)):
+        is_dry_run, may_create = command.says("dry_run"), self._node.upgrade.settled >= NEW_DIRECTORIES_SINCE
+        absolute = host_paths_to_search(state, spec, is_dry_run=is_dry_run) if may_create else []
+        if found is None and (mounts := to_search(state.spec, spec) + absolute):
             _check_seeds(mounts, command)
             done = partial(self._searched, given, state.effective, command)
             PathSearch(self._node, id, spec, mounts, done).begin(self._to_ask(state, mounts))
@@ -77,6 +83,11 @@ class DeploymentCommands:
         seeding = Seeding()
         if seeds_of(spec):
             spec, seeding = seeded(state, spec, found or Found(), self._hosts(id, command))
+        if absolute and found is not None:
+            hosts = self._hosts(id, command)
+            spec = with_new_directories(state, spec, found, hosts, seeding, is_dry_run=is_dry_run)
+        else:
+            spec = replace(spec, new_directories=())
         tell_of_host_paths(state, given, spec, seeding)
         if deployment is None:
             self._create(id, self._completed(state, spec), command, seeding)
@@ -121,7 +132,9 @@ class DeploymentCommands:
         here, cluster = self._node, self._node.cluster
         rooms = {node: room for node in cluster.alive if (room := cluster.room(node)) is not None}
         have_homes = bool(cluster.owners(id) or here.retained_data.of(id))
-        return Hosts(rooms, cluster.display_name, cluster.away(), "" if command.operator else here.node, have_homes)
+        others = {node: cluster.room(node) for node in (*cluster.alive, *cluster.away()) if node not in rooms}
+        given_at = "" if command.operator else here.node
+        return Hosts(rooms, cluster.display_name, cluster.away(), given_at, have_homes, others)
 
     def _spec(self, command: Command, deployment: Deployment | None = None) -> Spec:
         spec = spec_in(command, deployment)
@@ -270,7 +283,8 @@ class DeploymentCommands:
         assert state.spec is not None
         assert state.effective is not None
         # Who deploys the same again wants what fails, or has failed for good, to be tried again.
-        is_new = spec != state.spec or state.is_failing
+        spec = without_used_directories(state, spec)
+        is_new = _differs(state.spec, spec) or state.is_failing
         number = state.number(state.effective) + is_new
         planned = {**_planned(spec.name, deployment.id, state.spec, spec), "generation": number}
         planned["without_network"] = self._hosts_without_network(spec)
@@ -372,9 +386,16 @@ def _check_seeds(mounts: Sequence[Mount], command: Command) -> None:
             raise CommandError(ErrorCode.BAD_REQUEST, message, "deploy again: 'gary deploy' packs it")
 
 
+def _differs(old: Spec, new: Spec) -> bool:
+    """That a directory is not new any more is no reason for a generation. That one may be created now is."""
+    allowed = {one for one in new.new_directories if one.may_create}
+    return replace(new, new_directories=old.new_directories) != old or not allowed.issubset(old.new_directories)
+
+
 def _tell_of(seeding: Seeding, planned: Json) -> None:
     planned["notes"] += seeding.notes
     planned["warnings"] += seeding.warnings
+    planned["warnings" if planned["changes"] else "notes"] += seeding.missing
     if seeding.needless:
         planned["seeds_needless"] = seeding.needless
     if seeding.host_paths:

@@ -155,6 +155,7 @@ class StatusCommands:
             self._waiting(deployment),
             sizes_of(deployment, here.node, sizes),
         )
+        report["reasons"] |= here.supply.progress(deployment.id)
         is_held = deployment.id in here.deployments
         return {**report, **content.report(here.supply.stock(deployment.id))} if is_held else report
 

@@ -26,6 +26,7 @@ from gary.core.deployments.dependencies import STARTED, awaited, awaited_before_
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.homes import HOMES_SINCE, after_others, home_of, places, uses_data
 from gary.core.deployments.monitor import Monitor
+from gary.core.deployments.new_directories import mounts_new_directory
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.overlaps import Overlaps, WhenHeard
 from gary.core.deployments.placement import Room, after, per_node_max, refusal, requirement
@@ -282,8 +283,9 @@ class Keeper:
         node, slot, service = self._node.node, promise.slot, state.promised(promise)
         if state.format < HOMES_SINCE or service is None or not state.has_data(slot):
             return
-        if any(is_seeded(service, one) for one in service.mounts) and _container(state, containers, promise) is None:
-            return  # What is said to be here is not seeded any more.
+        may_make_paths = any(is_seeded(service, one) for one in service.mounts) or mounts_new_directory(state, service)
+        if may_make_paths and _container(state, containers, promise) is None:
+            return  # What is said to be here is not seeded or created any more.
         home, moved = state.at_home.get(slot), state.turns.get(slot)
         written = specs.sources(service)
         if home is None and (moved is None or moved.to in ("", node)) and self._is_synced_with_all():

@@ -1,0 +1,17 @@
+"""Which absolute paths Compose would create."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from gary.compose import Source, read
+
+
+def test_only_absolute_paths_in_the_short_syntax_are_creatable() -> None:
+    text = """
+    services:
+      web:
+        image: nginx
+        volumes: [/srv/a:/a, "/srv/b/:/b/:ro", ./c:/c, /d, {type: bind, source: /srv/e, target: /e}]
+    """
+    assert read([Source(Path("/shop/compose.yaml"), text)], {}.get).creatable_paths == ("/srv/a", "/srv/b")

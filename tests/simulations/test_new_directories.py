@@ -1,0 +1,175 @@
+"""A missing absolute directory is created for the deploy that introduces it, and never afterwards."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary.core.paths import HIDDEN
+from gary.spec import Constraint, Mode, Mount, MountType, NewDirectory, Partition, Spec, to_json
+from gary.spec.data import EMPTY
+from simulations.cluster import Cluster
+from simulations.host import Host
+from tests.simulations.support import app, cluster_of, is_whole
+
+PATH = "/srv/notes"
+MOUNT = Mount(MountType.BIND, PATH, "/data")
+
+
+def shop(*mounts: Mount, replicas: int = 1, **more: Any) -> Spec:
+    """As ``gary deploy`` sends it for mounts in the short syntax."""
+    spec = app(replicas, **{"mounts": mounts, "partition": Partition.HOLD, **more})
+    return replace(spec, new_directories=tuple(NewDirectory(mount.source) for mount in mounts))
+
+
+def deploy(cluster: Cluster, spec: Spec, **flags: bool) -> str:
+    """Its notes and warnings."""
+    answer = cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec), **flags})
+    cluster.run(8.0)
+    return "\n".join([*answer["notes"], *answer["warnings"]])
+
+
+def having(cluster: Cluster, path: str = PATH) -> list[Host]:
+    return [host for host in cluster.hosts if path in host.files.own]
+
+
+def lose_directories(cluster: Cluster) -> None:
+    """As when a disk is not mounted any more."""
+    for host in cluster.live():
+        host.files.own.clear()
+        for container in host.engine.present(cluster.clock.now):
+            host.engine.crash(container.id, cluster.clock.now)
+    cluster.run(20.0)
+
+
+def test_it_is_created_where_the_slots_start_and_a_dry_run_only_says_so() -> None:
+    cluster, spec = cluster_of(3, 1), shop(MOUNT, replicas=2, replicas_per_node_max=1)
+    said = deploy(cluster, spec, dry_run=True)
+    assert f"{PATH} is on no host: Gary creates it" in said
+    assert f"its data will be there ({PATH})" in said
+    assert not having(cluster)
+    assert deploy(cluster, spec) == said
+    assert {host.name for host in having(cluster)} == {name for some in cluster.running().values() for name in some}
+    assert len(having(cluster)) == 2
+    assert cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec)})["generation"] == 1
+    assert "and is used as it is there" in deploy(cluster, spec, dry_run=True)
+
+    cluster.answer(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 3}})
+    cluster.run(8.0)
+    assert len(having(cluster)) == 2
+
+
+@pytest.mark.parametrize("kind", [{}, {"mode": Mode.GLOBAL}, {"partition": Partition.HEAL}])
+def test_once_it_has_been_used_nothing_creates_it_again(kind: dict[str, Any]) -> None:
+    cluster, spec = cluster_of(3, 1), shop(MOUNT, **kind)
+    deploy(cluster, spec)
+    assert len(having(cluster)) == (3 if "mode" in kind else 1)
+    lose_directories(cluster)
+    assert not having(cluster)
+    assert "an earlier deploy has mounted it" in deploy(cluster, spec, dry_run=True)
+    cluster.answer(cluster.hosts[0], "restart", {"app": "shop"})
+    cluster.run(8.0)
+    deploy(cluster, shop(MOUNT, image="other", **kind))
+    assert not having(cluster)
+
+
+def test_neither_a_release_nor_a_removal_makes_it_new() -> None:
+    cluster = cluster_of(3, 1)
+    deploy(cluster, shop(MOUNT))
+    (home,) = having(cluster)
+    other = next(host for host in cluster.hosts if host is not home)
+    cluster.answer(home, "release", {"app": "shop", "slot": "web/1", "to": other.name})
+    cluster.run(20.0)
+    assert having(cluster) == [home]
+    home.files.own.clear()
+    cluster.answer(home, "remove", {"app": "shop"})
+    cluster.run(20.0)
+    assert "an earlier deploy has mounted it" in deploy(cluster, shop(MOUNT))
+    assert not having(cluster)
+
+
+def test_a_global_service_does_not_create_it_on_a_host_that_was_not_asked() -> None:
+    cluster = cluster_of(2, 1)
+    deploy(cluster, shop(MOUNT, mode=Mode.GLOBAL))
+    late = cluster.add()
+    cluster.start(late)
+    cluster.join(late, cluster.hosts[0])
+    assert cluster.run_until(lambda: len(cluster.running()) == 3, 60.0)
+    assert having(cluster) == cluster.hosts[:2]
+
+
+@pytest.mark.parametrize(
+    ("spec", "reason"),
+    [
+        (shop(MOUNT, same_everywhere=(PATH,)), "it is under same_everywhere"),
+        (replace(shop(MOUNT), new_directories=()), "Compose would not either"),
+        (replace(shop(MOUNT, same_everywhere=(PATH,)), new_directories=(NewDirectory(PATH, True),)), "same_everywhere"),
+        (shop(replace(MOUNT, source="/run/docker.sock")), "the host's system has to provide it"),
+        (shop(replace(MOUNT, source="/etc/timezone", read_only=True)), "the host's system has to provide it"),
+    ],
+)
+def test_a_deploy_says_why_it_does_not_create_it(spec: Spec, reason: str) -> None:
+    cluster = cluster_of(2, 1)
+    assert reason in deploy(cluster, spec)
+    assert not any(host.files.own for host in cluster.hosts)
+
+
+@pytest.mark.parametrize(("imprint", "reason"), [("tree:rows", "may hold data there"), (HIDDEN, "cannot look there")])
+def test_only_a_host_that_may_run_the_service_stands_in_the_way(imprint: str, reason: str) -> None:
+    cluster = cluster_of(3, 1)
+    other = cluster.hosts[2]
+    other.files.own[PATH] = imprint
+    assert reason in deploy(cluster, shop(MOUNT), dry_run=True)
+    deploy(cluster, shop(MOUNT, constraints=(Constraint("node.hostname", False, other.name),)))
+    assert len(having(cluster)) == 2
+
+
+def test_it_stays_new_until_a_deploy_reaches_every_host() -> None:
+    cluster = cluster_of(3, 1)
+    away, spec = cluster.hosts[2], shop(MOUNT, image="missing")
+    for host in cluster.hosts:  # The virtual engine would start it without the path.
+        host.engine.lose_image("missing")
+    cluster.kill(away)
+    cluster.run(20.0)
+    assert f"{away.name} is away, and may have data in it" in deploy(cluster, spec)
+    assert not having(cluster)
+    cluster.start(away)
+    assert cluster.run_until(cluster.sees_all, 30.0)
+    assert "Gary creates it" in deploy(cluster, shop(MOUNT))
+    assert cluster.run_until(lambda: is_whole(cluster, cluster.hosts[0], "shop"), 60.0)
+    assert len(having(cluster)) == 1
+
+
+def test_a_host_that_loses_power_right_after_the_deploy_creates_it_when_it_is_back() -> None:
+    cluster = cluster_of(2, 1)
+    desk, host = cluster.hosts
+    spec = shop(MOUNT, constraints=(Constraint("node.hostname", True, host.name),))
+    cluster.post(desk, "deploy", {"spec": to_json(spec)})
+    assert cluster.run_until(lambda: bool(host.agent and host.agent.deployments), 5.0, 0.0001)
+    cluster.kill(host)
+    assert not having(cluster)
+    cluster.start(host)
+    assert cluster.run_until(lambda: bool(cluster.running()), 60.0)
+    assert host.files.own == {PATH: EMPTY}
+
+
+def test_a_service_with_a_home_gets_a_further_directory_but_not_the_lost_one_above_it() -> None:
+    cluster = cluster_of(2, 1)
+    deploy(cluster, shop(MOUNT))
+    more, inner = Mount(MountType.BIND, "/srv/more", "/more"), Mount(MountType.BIND, f"{PATH}/inner", "/inner")
+    deploy(cluster, shop(MOUNT, more))
+    assert having(cluster, more.source) == having(cluster)
+    lose_directories(cluster)
+    deploy(cluster, shop(inner))
+    assert not any(host.files.own for host in cluster.hosts)
+
+
+def test_a_reader_and_a_writer_share_one_directory() -> None:
+    cluster, spec = cluster_of(3, 1), shop(MOUNT)
+    reader = replace(spec.services[0], name="reader", mounts=(replace(MOUNT, read_only=True),))
+    assert "no service writes there" in deploy(cluster, replace(spec, services=(reader,)), dry_run=True)
+    assert "no service writes there" not in deploy(cluster, replace(spec, services=(reader, *spec.services)))
+    (home,) = having(cluster)
+    assert cluster.running() == {"reader/1": [home.name], "web/1": [home.name]}
