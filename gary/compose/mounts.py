@@ -59,7 +59,7 @@ def _declared(name: str, entries: Mapping[str, Entry], directory: Path, problems
         if problems.read(parsed(flag), node, False):
             if "driver_opts" in entries:
                 reason = "does not go with external: Gary does not make this volume"
-                problems.add(entries["driver_opts"].place, reason, "Remove one of the two")
+                problems.add(entries["driver_opts"].place, reason, "Remove driver_opts: the volume keeps its own")
             return replace(_ANONYMOUS, external_name=own or name)
     driver = problems.read(text, entries["driver"].value, "") if "driver" in entries else ""
     options, labels = (

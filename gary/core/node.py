@@ -257,7 +257,8 @@ class Node:
         if not own:
             return None
         message = f"this node is a cluster of its own and runs deployments ({', '.join(own)})"
-        return CommandError(ErrorCode.REFUSED, message, "remove them first, or let the other node join this one")
+        hint = "let the other node join this one; or remove them first, which stops them, and deploy them again"
+        return CommandError(ErrorCode.REFUSED, message, hint)
 
     # What the nodes of the cluster can read
 

@@ -60,7 +60,7 @@ def _check(build: Build) -> None:
     if not (file and ignore.is_file()):
         ignore = context / ".dockerignore"
     try:
-        rules = read_rules(ignore.read_text("utf-8-sig", "replace") if ignore.is_file() else "")
+        rules = read_rules(_ignore_text(ignore, build) if ignore.is_file() else "")
     except re.error as error:
         raise Wrong(build.place, f"the file {ignore} has a wrong pattern: {error.msg}", "Mend it") from error
     limit, total, parts = _limit_bytes(), 0, Counter[str]()
@@ -74,6 +74,15 @@ def _check(build: Build) -> None:
                 f"the context {context} is larger than {size(limit)}; {largest} has {size(its_bytes)} or more",
                 f"Name what the build does not need in {ignore.name}, or allow more: {LIMIT_VARIABLE}=20g",
             )
+
+
+def _ignore_text(file: Path, build: Build) -> str:
+    """Docker reads the file itself. With patterns that it cannot read, it would copy what they exclude."""
+    text = file.read_bytes().decode("utf-8-sig", "replace")
+    if "\0" in text or ("\r" in text.strip() and "\n" not in text):
+        reason = f"the file {file} is UTF-16 or has only carriage returns, so Docker would not apply its patterns"
+        raise Wrong(build.place, reason, "Save it as UTF-8, with LF or CRLF line endings")
+    return text
 
 
 def _limit_bytes() -> int:

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from gary.cli.terminal import say
 from gary.content.base import Login
+from gary.text_files import read_text
 
 HELPER_TIMEOUT_S: Final = 60.0
 """A helper may ask for a passphrase."""
@@ -28,7 +29,7 @@ def logins(images: Collection[str]) -> dict[str, Login]:
     found = {}
     for registry in sorted(set(map(registry_of, images))):
         try:
-            if fields := _fields(_mapping(json.loads(file.read_bytes().strip() or b"{}")), registry):
+            if fields := _fields(_mapping(json.loads(read_text(file).strip() or "{}")), registry):
                 found[registry] = Login({**fields, "serveraddress": registry})
         except (OSError, ValueError, subprocess.TimeoutExpired) as error:
             say(f"warning: {file} gives no login for {_host(registry)}: {error}")

@@ -321,7 +321,8 @@ class DeploymentCommands:
             return
         entries, older = ", ".join(specs.needs(spec, usable)), formats.last_version_without(usable + 1)
         message = f"{entries}: Gary {older} does not know that, and the upgrade has not ended"
-        hint = f"'gary upgrade' first; or --no-way-back: whoever holds {spec.name} cannot go back then"
+        hint = "upgrade all nodes and run 'gary upgrade --finish', after which no node can go back; "
+        hint += f"or add --no-way-back, after which the nodes that hold {spec.name} cannot"
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
     def _answer_when_durable(self, deployment: Deployment, change: bytes, answer: Json, responder: Responder) -> None:
@@ -374,7 +375,7 @@ def check_succession(deployment: Deployment, spec: Spec, command: Command) -> No
     if not shared and not command.says("replace"):
         running = ", ".join(service.name for service in old.services)
         message = f"the name {spec.name!r} is taken by another application (its services: {running})"
-        hint = "choose another with --name; or, if this file is its successor, say --replace"
+        hint = "choose another with --name; or add --replace, which stops and removes those services"
         raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
 
 

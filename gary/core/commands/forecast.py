@@ -8,7 +8,15 @@ from dataclasses import replace
 from gary import spec as specs
 from gary.core.advertisements import CPU_STEP, MEMORY_STEP_BYTES, Profile
 from gary.core.commands.names import listed
-from gary.core.deployments.placement import Room, objection, refusal, requirement, suits, unmet_constraint
+from gary.core.deployments.placement import (
+    Room,
+    case_mismatches,
+    objection,
+    refusal,
+    requirement,
+    suits,
+    unmet_constraint,
+)
 from gary.spec import Mode, Partition, Service, Spec
 from gary.spec.data import FILE, TREE, is_seeded
 from gary.spec.files import written
@@ -45,7 +53,8 @@ def too_many(spec: Spec, rooms: Sequence[Room]) -> list[str]:
                 f"{service.name}: at most {fitting} of {service.replicas} fit on the nodes that are there "
                 f"({listed(sorted({why for _, why in limits}))}); what does not fit waits for room"
             )
-    return found + [said for one in spec.services if one.mode is Mode.GLOBAL for said in _left_out(one, rooms)]
+    found += [said for one in spec.services if one.mode is Mode.GLOBAL for said in _left_out(one, rooms)]
+    return found + [f"{one.name}: {said}" for one in spec.services for said in case_mismatches(one.constraints, rooms)]
 
 
 def _left_out(service: Service, rooms: Sequence[Room]) -> list[str]:

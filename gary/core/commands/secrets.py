@@ -68,7 +68,11 @@ class SecretCommands:
             if self._node.upgrade.settled < (needed := specs.needed_format(spec)):
                 older = formats.last_version_without(needed)
                 message = f"Gary {older} does not know secrets, and the upgrade has not ended"
-                raise CommandError(ErrorCode.REFUSED, message, "upgrade all nodes, then 'gary upgrade --finish'")
+                raise CommandError(
+                    ErrorCode.REFUSED,
+                    message,
+                    "upgrade all nodes, then 'gary upgrade --finish', after which no node can go back",
+                )
             deploy(replace(command, arguments={**command.arguments, "replace": True}))
             return
         files = external_files(spec)

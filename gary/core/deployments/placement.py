@@ -123,6 +123,16 @@ def unmet_constraint(constraints: Iterable[Constraint], room: Room) -> str | Non
     return None
 
 
+def case_mismatches(constraints: Iterable[Constraint], rooms: Sequence[Room]) -> list[str]:
+    """A warning for each value that Swarm, which ignores letter case, would match on a node, and Gary does not."""
+    return [
+        f"{constraint.attribute} is {actual!r} on a node, and a constraint has {constraint.value!r}: letter case counts"
+        for constraint in constraints
+        for actual in sorted({room.attribute(constraint.attribute) for room in rooms})
+        if actual.lower() == constraint.value.lower() and not _is_equal(constraint, actual)
+    ]
+
+
 def _is_equal(constraint: Constraint, actual: str) -> bool:
     if constraint.attribute == "node.platform.arch":
         return actual == architecture(constraint.value)

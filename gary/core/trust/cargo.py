@@ -82,7 +82,10 @@ def not_upgraded(built: Collection[str]) -> CommandError:
     what = ", ".join(sorted(built)) or "files"
     older = last_version_without(PINS)
     message = f"{what} would have to be uploaded: Gary {older} cannot take that, and the upgrade has not ended"
-    hint = "upgrade all nodes, then 'gary upgrade --finish'; or push the image to a registry and leave out 'build'"
+    hint = (
+        "upgrade all nodes, then 'gary upgrade --finish', after which no node can go back; "
+        "or push the image to a registry and leave out 'build'"
+    )
     return CommandError(ErrorCode.REFUSED, message, hint)
 
 

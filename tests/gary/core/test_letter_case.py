@@ -1,0 +1,22 @@
+"""Swarm ignores letter case in the values of constraints. Gary does not, and says so where it matters."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gary.core.commands.forecast import too_many
+from gary.spec import Constraint, Service, Spec
+from tests.gary.facts import A, B, room
+
+
+def _warnings(value: str) -> list[str]:
+    rooms = [replace(room(A), labels={"zone": "ams"}), room(B)]
+    service = Service("web", image="x", constraints=(Constraint("node.labels.zone", False, value),))
+    return too_many(Spec("app", (service,)), rooms)
+
+
+def test_a_constraint_that_misses_a_node_only_by_letter_case_gets_a_warning() -> None:
+    assert _warnings("AMS") == [
+        "web: node.labels.zone is 'ams' on a node, and a constraint has 'AMS': letter case counts"
+    ]
+    assert _warnings("ams") == _warnings("fra") == []
