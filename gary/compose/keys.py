@@ -425,7 +425,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     },
     MOUNT_BIND: {
         "create_host_path": Honoured(
-            "`true`: a missing directory is made. Default: only a relative one that is writable."
+            "`true`: a missing directory is created at each start. Default: only a relative one that is writable. "
+            "The short syntax creates an absolute one [once](../operating/data.md#absolute-paths)."
         ),
         "selinux": Honoured(""),
         "propagation": Honoured(""),
