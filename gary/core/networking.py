@@ -155,7 +155,8 @@ class Networking:
 
     def _follow_tenants(self) -> None:
         """An engine removes a network only after its last container, which may outlast the document."""
-        if gone := {id for id in self._tenants if id not in self._deployments and not self._engines.containers(id)}:
+        gone = {id for id in self._tenants if id not in self._deployments and not self._engines.containers(id)}
+        if gone and not self._engines.away():  # One that has not answered yet may still have such a container.
             self._tenants -= gone
             self._made, self._is_due = None, True
         if self._is_due:

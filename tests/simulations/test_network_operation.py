@@ -174,8 +174,10 @@ def test_an_agent_that_starts_while_others_are_away_keeps_the_tunnel_to_their_ho
         assert set(network.applied.peers) == before
 
 
-@pytest.mark.parametrize("is_away", [False, True])
-def test_networks_are_cleared_away_after_the_last_container_of_a_removed_application(is_away: bool) -> None:
+@pytest.mark.parametrize(("is_away", "engine_is_slow"), [(False, False), (True, False), (True, True)])
+def test_networks_are_cleared_away_after_the_last_container_of_a_removed_application(
+    is_away: bool, engine_is_slow: bool
+) -> None:
     """An engine refuses to remove a network before that."""
     cluster = running()
     host = cluster.hosts[0]
@@ -185,7 +187,12 @@ def test_networks_are_cleared_away_after_the_last_container_of_a_removed_applica
     cluster.answer(cluster.hosts[1], "remove", {"app": "shop"})
     if is_away:
         cluster.run(5.0)
+        if engine_is_slow:
+            host.engine.go_down()
         cluster.start(host)
+    if engine_is_slow:  # The agent hears of the removal before it knows its containers.
+        cluster.run(3.0)
+        host.engine.come_up()
     for _ in range(2000):
         if any(host.name in where for where in cluster.running().values()):
             network.applied = before
