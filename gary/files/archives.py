@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO
+from typing import IO, cast
 
 from gary.files.errors import LayingFailed
 from gary.files.linux import syncfs
@@ -146,8 +146,9 @@ def unpack(
                 Path(target).symlink_to(entry.linkname)
                 grant(target, _rights(entry), is_written=is_written)
             else:
-                content = archive.extractfile(entry)
-                assert content is not None
+                # Its buffer would read more at once than ``_InPieces`` allows: 128 KiB since Python 3.14.
+                buffered = cast("io.BufferedReader", archive.extractfile(entry))
+                content = cast("IO[bytes]", buffered.raw)
                 _write(content, target, _rights(entry), is_written=is_written, flushes=count <= FLUSHED_SINGLY_MAX)
         if not count:
             raise tarfile.ReadError("it is empty")
