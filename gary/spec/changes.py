@@ -91,7 +91,7 @@ def _change(name: str, old: Service | None, new: Service | None) -> Change:
 
 def _entries(value: Spec | Service) -> dict[str, Any]:
     """What is said under each key; what cannot be read stays packed."""
-    apart = ("name", "services", "unread", "edition")
+    apart = ("name", "services", "unread", "edition", "new_directories")
     read = {field.name: getattr(value, field.name) for field in fields(value) if field.name not in apart}
     return read | dict(value.unread)
 

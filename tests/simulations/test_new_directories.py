@@ -53,7 +53,8 @@ def test_it_is_created_where_the_slots_start_and_a_dry_run_only_says_so() -> Non
     assert deploy(cluster, spec) == said
     assert {host.name for host in having(cluster)} == {name for some in cluster.running().values() for name in some}
     assert len(having(cluster)) == 2
-    assert cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec)})["generation"] == 1
+    again = cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec)})
+    assert (again["generation"], [one["action"] for one in again["changes"]]) == (1, ["keep"])
     assert "and is used as it is there" in deploy(cluster, spec, dry_run=True)
 
     cluster.answer(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 3}})
@@ -68,7 +69,8 @@ def test_once_it_has_been_used_nothing_creates_it_again(kind: dict[str, Any]) ->
     assert len(having(cluster)) == (3 if "mode" in kind else 1)
     lose_directories(cluster)
     assert not having(cluster)
-    assert "an earlier deploy has mounted it" in deploy(cluster, spec, dry_run=True)
+    planned = cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec), "dry_run": True})
+    assert "an earlier deploy has mounted it" in planned["notes"][0]
     cluster.answer(cluster.hosts[0], "restart", {"app": "shop"})
     cluster.run(8.0)
     deploy(cluster, shop(MOUNT, image="other", **kind))

@@ -11,6 +11,7 @@ from pathlib import Path
 from gary.cli.files.parcels import Parcels
 from gary.cli.files.trees import CannotGo, Tree, packed, survey
 from gary.cli.render import size
+from gary.cli.terminal import working
 from gary.files.imprints import imprint
 from gary.spec import Mount, MountType, Payload, Service, Spec
 from gary.spec.data import UNKNOWN, is_seeded, lies_in
@@ -82,7 +83,8 @@ class Beside:
         data = [one for one in self._written if mount.read_only and lies_in(one, mount.source)]
         try:
             tree = survey(Path(mount.source), self._size_bytes_max, data)
-            self._payloads[key] = self._parcels.add_archive(written(mount.beside), packed(tree, mount_points))
+            with working(f"packing {written(mount.beside)} ({_extent(tree)})"):
+                self._payloads[key] = self._parcels.add_archive(written(mount.beside), packed(tree, mount_points))
         except CannotGo as obstacle:
             if mount.read_only:
                 self.obstacles[mount.beside] = obstacle

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from gary.core.commands.names import listed
@@ -38,9 +38,9 @@ class _Survey:
 
 def host_paths_to_search(state: State, spec: Spec, *, is_dry_run: bool) -> list[Mount]:
     """A mount for each path that ``with_new_directories`` has to know about. One that works needs no search."""
-    paths = {source for service in spec.services for source in host_sources(service)}
+    paths = _mounted(spec.services)
     if not is_dry_run and not state.is_failing:
-        paths -= {source for service in state.services.values() for source in host_sources(service)} - _unused(state)
+        paths -= _mounted(state.services.values()) - _unused(state)
     return [Mount(MountType.BIND, path, path) for path in sorted(paths)]
 
 
@@ -58,7 +58,7 @@ def with_new_directories(
         elif all(CREATE_HOST_PATH in one.flags for one in seen.mounts):
             plan.notes.append(f"{seen.path} is created wherever it is missing, because of create_host_path: true")
         elif obstacle := _obstacle(seen, hosts, is_old=is_old, is_asked=seen.path in asked):
-            _tell_of_obstacle(seen, obstacle, hosts, plan)
+            _tell_of_obstacle(state, seen, obstacle, hosts, plan)
             new += [] if is_old or seen.having else [NewDirectory(seen.path)]
         elif seen.lacking:
             _tell_of_creation(seen, spec, plan)
@@ -67,6 +67,10 @@ def with_new_directories(
         else:  # No host may run it yet.
             new.append(NewDirectory(seen.path))
     return replace(spec, new_directories=tuple(new))
+
+
+def _mounted(services: Iterable[Service]) -> set[str]:
+    return {source for service in services for source in host_sources(service)}
 
 
 def _unused(state: State) -> set[str]:
@@ -128,10 +132,12 @@ def _obstacle(seen: _Survey, hosts: Hosts, *, is_old: bool, is_asked: bool) -> s
     return ""
 
 
-def _tell_of_obstacle(seen: _Survey, obstacle: str, hosts: Hosts, plan: Seeding) -> None:
+def _tell_of_obstacle(state: State, seen: _Survey, obstacle: str, hosts: Hosts, plan: Seeding) -> None:
     if seen.lacking:
         missing = f"{seen.path} is missing on {hosts.named(seen.lacking)}, so {seen.users} cannot start there"
-        plan.missing.append(f"{missing}. Gary does not create it: {obstacle}")
+        # A deploy that changes nothing shows its notes, but no warnings.
+        told = plan.notes if seen.path in _mounted(state.services.values()) else plan.warnings
+        told.append(f"{missing}. Gary does not create it: {obstacle}")
     elif seen.unsure:
         plan.notes.append(f"{seen.path} has to exist, and Gary cannot check that: {listed(seen.unsure)}")
 
