@@ -64,5 +64,7 @@ class Replies:
 
 
 def _size_bytes(item: Mapping[str, object]) -> int:
-    """Items of streams are flat: texts and numbers."""
-    return ITEM_BYTES + sum(len(value) for value in item.values() if isinstance(value, str))
+    """Items of streams are flat, strings and numbers, except for the ``lines`` of a failed container."""
+    lines = item.get("lines")
+    nested = sum(map(_size_bytes, lines)) if isinstance(lines, list) else 0
+    return ITEM_BYTES + nested + sum(len(value) for value in item.values() if isinstance(value, str))

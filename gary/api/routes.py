@@ -169,6 +169,7 @@ ROUTES = (
             Field("index", _text(255), None),
             Field("follow", _flag, False),
             Field("tail", _count, None),
+            Field("previous", _flag, False),
         ),
         streams=True,
     ),

@@ -24,6 +24,7 @@ from gary.errors import CommandError, ErrorCode
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
+    from gary.cli.prefixes import Prefixes
 
 WAIT_TIMEOUT_S = 300.0
 MAY_BE_DONE = "it may have been done all the same"
@@ -52,7 +53,9 @@ def add_to(app: typer.Typer) -> None:
     app.command(epilog=example("gary restart shop", "gary restart shop/web"))(restart)
     app.command(epilog=example("gary release shop/db/1", "gary release shop/db/1 --to node-3"))(release)
     app.command(epilog=example("gary remove shop"))(remove)
-    app.command(epilog=example("gary logs shop/web -f", "gary logs shop/web/1 --tail 100"))(logs)
+    app.command(
+        epilog=example("gary logs shop/web -f", "gary logs shop/web/1 --tail 100", "gary logs shop/web --previous")
+    )(logs)
 
 
 @reports_errors
@@ -301,6 +304,10 @@ def logs(
     tail: Annotated[
         int | None, typer.Option(min=0, metavar="N", help="Only the last N lines of each container. Default: all.")
     ] = None,
+    previous: Annotated[
+        bool,
+        typer.Option("--previous", "-p", help="The last lines of the containers that failed last, even if removed."),
+    ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Print what the containers wrote, wherever they run."""
@@ -308,6 +315,11 @@ def logs(
 
     agent = client(context)
     prefixes = Prefixes(coloured=sys.stdout.isatty() and not os.environ.get("NO_COLOR"))
+    if previous and follow:
+        raise BadInput("cannot follow previous output: it is complete", hint="leave out --follow or --previous")
+    if previous:
+        _print_previous(agent, application(agent, source), tail, prefixes, as_json=as_json)
+        return
     for item in _log_items(agent, application(agent, source), follow=follow, tail=tail):
         if as_json:
             print_json(item)
@@ -315,6 +327,20 @@ def logs(
             say(f"({item['lost']} lines were lost on the way)")
         else:
             print(f"{prefixes.of(str(item.get('slot', '')))}{item.get('line', '')}", flush=True)
+
+
+def _print_previous(agent: Client, source: str, tail: int | None, prefixes: Prefixes, *, as_json: bool) -> None:
+    """The lines go to stdout. What failed when and why goes to stderr."""
+    from gary.cli import failures
+
+    found = failures.previous(_log_items(agent, source, tail=tail, previous=True), source, say)
+    for failure in found:
+        say(failures.heading(failure))
+        for line in failures.lines(failure):
+            if as_json:
+                print_json(line)
+            else:
+                print(prefixes.of(failures.printable(line["slot"])) + failures.text(line), flush=True)
 
 
 def _log_items(agent: Client, source: str, **how: object) -> Iterator[Answer]:

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, Protocol
 
-from gary.cli import render, updates
+from gary.cli import failures, render, updates
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exits import PASSING_ERRORS, AgentUnreachable, JobFailed, NotWhole
 from gary.cli.terminal import is_watched, say, talk_console, wrapped
@@ -193,10 +193,11 @@ def wait_until_whole(
     if isinstance(answer, GaryError):
         raise why_unknown(app, answer, unchanged_s)
     if updates.has_gone_back(answer, stamp):
-        raise NotWhole(updates.what_has_gone_back(app, answer))
+        raise NotWhole(updates.what_has_gone_back(app, answer, failures.evidence(client, app, answer)))
     if not watch.is_awaited(answer):
         raise NotWhole(_what_runs_instead(app, generation, answer, progress))
-    raise _not_whole(answer, _what_is_missing(app, answer, progress, clock() - started, way_back))
+    waited_s, evidence = clock() - started, failures.evidence(client, app, answer)
+    raise _not_whole(answer, _what_is_missing(app, answer, progress, waited_s, way_back, evidence))
 
 
 def _not_whole(status: Answer, message: str) -> NotWhole:
@@ -235,15 +236,20 @@ def _what_runs_instead(app: str, generation: object, status: Answer, progress: P
     )
 
 
-def _what_is_missing(app: str, status: Answer, progress: Progress, waited_s: float, way_back: str) -> str:
+def _what_is_missing(
+    app: str, status: Answer, progress: Progress, waited_s: float, way_back: str, evidence: Sequence[str]
+) -> str:
     is_stuck = progress is Progress.STUCK
     why = f"nothing has changed for {SETTLE_S:.0f} s" if is_stuck else f"the time limit of {waited_s:.0f} s is over"
     if progress is Progress.JOB_FAILED:
         why = f"the job {_jobs(status, 'failed')[0].get('slot')} has failed"
     told = [f"  {line}" for line in (*updates.lines(status), *render.missing(status))]
     told += ["What runs:", *(f"  {line}" for line in render.running(status)), *render.network_warnings(status)]
-    lines = [f"{app} is not whole: {why}.", *map(wrapped, told)]
-    if failing := [slot.get("slot") for slot in status.get("slots", ()) if slot.get("state") == "failing"]:
+    lines = [f"{app} is not whole: {why}.", *map(wrapped, told), *evidence]
+    failing = [
+        one.get("slot") for one in status.get("slots", ()) if one.get("state") == "failing" and not one.get("paused")
+    ]
+    if failing and not evidence:
         lines.append(f"What it wrote, if it ran: gary logs {app}/{failing[0]}")
     lines.append(f"It stays deployed like this: gary status {app} --watch")
     return "\n".join([*lines, way_back] if way_back else lines)

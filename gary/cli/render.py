@@ -14,7 +14,7 @@ from rich.console import Group, RenderableType
 from rich.padding import Padding
 from rich.text import Text
 
-from gary.cli import updates
+from gary.cli import failures, updates
 from gary.cli.tables import TextTable
 from gary.core.commands.names import listed
 
@@ -35,6 +35,7 @@ _STYLES = {
     "running": _UNDERWAY,
     "suspect": _UNDERWAY,
     "held": _UNDERWAY,
+    "paused": _UNDERWAY,
     "degraded": _BAD,
     "failing": _BAD,
     "failed": _BAD,
@@ -155,7 +156,7 @@ def deployments(answer: Answer) -> RenderableType:
         table.add(
             _cell(row.get("name")),
             _state(row.get("state")),
-            _share(row.get("healthy"), row.get("wanted")),
+            _healthy(row.get("healthy"), row),
             ", ".join(_list(services)) if isinstance(services, list) else _cell(services),
             ", ".join(_list(row.get("members"))),
         )
@@ -190,6 +191,8 @@ def status(answer: Answer) -> RenderableType:
         parts += ["", Text("Updates", _UNDERWAY), *map(_indented, lines)]
     if lines := [*missing(answer), *map(scarcity, scarce_content(answer))]:
         parts += ["", Text("Missing", _BAD), *map(_indented, lines)]
+    if lines := failures.failing_checks(answer):
+        parts += ["", Text("Health check output", _BAD), *map(_indented, lines)]
     return Group(*parts)
 
 
@@ -318,7 +321,7 @@ def services(answer: Answer) -> RenderableType:
     for row in _rows(answer, "services"):
         table.add(
             _cell(row.get("name")),
-            _share(row.get("healthy"), row.get("wanted")),
+            _healthy(row["healthy"] - row["exited"] if row.get("exited") else row.get("healthy"), row),
             _share(row.get("updated"), row.get("wanted")),
             _cell(row.get("image")),
             _cell(row.get("runtime")),
@@ -363,7 +366,9 @@ def _slots(answer: Answer) -> list[Answer]:
 
 
 def _for_people(slot: Answer) -> Answer:
-    """A job shows how far it is, in place of the state of its promise."""
+    """A job shows how far it is, in place of the state of its promise. So does a paused container."""
+    if slot.get("paused"):
+        return {**slot, "state": "paused", "reason": ""}
     job = slot.get("job")
     return {**slot, "state": job, "reason": "" if slot.get("reason") == job else slot.get("reason")} if job else slot
 
@@ -627,6 +632,11 @@ def _counted(assessments: Iterable[object]) -> Text:
 
 def _share(part: object, whole: object) -> str:
     return "" if part is None and whole is None else f"{_cell(part)}/{_cell(whole)}"
+
+
+def _healthy(count: object, row: Answer) -> str:
+    """Such as ``2/2``, or ``1/2, 1 exited``."""
+    return _share(count, row.get("wanted")) + (f", {_cell(row['exited'])} exited" if row.get("exited") else "")
 
 
 def _own(node: Answer) -> Text:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import json
+import re
 import sys
 import textwrap
 import threading
@@ -20,6 +21,8 @@ WIDE = 10_000
 """Columns in a file or a pipe, where nothing is to be cut off."""
 PATIENCE_S = 1.0
 """How long a person waits without wondering."""
+_CONTROL = re.compile("[\x7f-\x9f]")
+"""The control characters that JSON does not escape by itself. Some terminals act on them."""
 
 
 def say(text: str) -> None:
@@ -28,7 +31,7 @@ def say(text: str) -> None:
 
 def print_json(value: Mapping[str, object]) -> None:
     """One object on one line of stdout, at once, so that streams can be read line by line."""
-    print(json.dumps(value, ensure_ascii=False), flush=True)
+    print(_CONTROL.sub(lambda match: f"\\u{ord(match[0]):04x}", json.dumps(value, ensure_ascii=False)), flush=True)
 
 
 def show(*renderables: RenderableType) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from gary.cli.client import Answer
 
 
@@ -22,10 +24,10 @@ def has_gone_back(status: Answer, stamp: object) -> bool:
     return bool(stamp) and status.get("rolled_back_from") == stamp
 
 
-def what_has_gone_back(app: str, status: Answer) -> str:
+def what_has_gone_back(app: str, status: Answer, evidence: Sequence[str] = ()) -> str:
     told = (f"  {line}" for line in lines(status))
     cure = f"It is {status.get('state')} now: gary status {app}. The next deploy tries again, even of the same file."
-    return "\n".join([f"{app}: the update has failed.", *told, cure])
+    return "\n".join([f"{app}: the update has failed.", *told, *evidence, cure])
 
 
 def _entries(status: Answer) -> list[Answer]:

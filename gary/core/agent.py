@@ -10,6 +10,7 @@ simulation drives thousands in virtual time; both drive this class (rule 10). Ea
 | ``persisted``, ``persist_failed`` | the node's ``WriteQueue``, or that of the ``Deployment`` whose write it was |
 | ``observed``, ``programs_seen``, ``operated`` | ``Engines``, then the ``Deployment`` |
 | ``command``, ``cancel``, ``logged``, ``reader_lags``, ``reader_caught_up`` | ``Commands`` |
+| ``logged``, if no command has asked for it | ``Failures`` |
 | ``answered`` | whoever has asked: ``Questions`` knows |
 
 Thereafter every deployment that was touched is evaluated.
@@ -93,6 +94,7 @@ class Agent:
             here.restore(id, stored, pending_deploy_in(self._stored.records[Table.DEPLOYMENT].get(id, b"")))
         for what in self._stored.set_aside:
             here.events.tell("storage", f"{what} could not be read, and was set aside")
+        here.failures.keep_only(here.deployments)
         lost = [id for id in self._stored.documents if id not in here.deployments]
         here.supply.start(lost, has_run_before=here.boot_epoch > 1 or bool(self._stored.set_aside))
         here.trust.start()
@@ -274,6 +276,7 @@ class Agent:
         """A piece (stream name, bytes) of a container's output; None: that was all."""
         self.here.clock.now = now
         self.here.commands.logged(stream, chunk)
+        self.here.failures.logged(stream, chunk)
         return self._finish()
 
     def is_log_held(self, stream: int) -> bool:

@@ -32,6 +32,7 @@ from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
+from gary.core.failures import Failures
 from gary.core.gossip import Gossip
 from gary.core.inbox import Inbox
 from gary.core.mail import Mail
@@ -127,6 +128,16 @@ class Node:
         self.requests = Requests(self.mail.send, self.next_number, self.clock.after)
         self.engines = Engines(
             runtimes, self.next_number, self.emit, self.events.tell, are_named=settings.names_runtimes
+        )
+        self.failures = Failures(
+            stored.records[Table.DEPLOYMENT],
+            self.clock,
+            self.engines,
+            self.write_queue,
+            self.counters,
+            self.next_number,
+            self.emit,
+            self.evaluate,
         )
         self.advertising = Advertising(
             self.node,
@@ -265,9 +276,10 @@ class Node:
     def settle(self, format: int) -> None:
         """Somebody has ended the cluster's upgrade to ``format``."""
         if self.upgrade.hear(format):
+            settled = self.upgrade.settled
+            older = formats.last_version_without(settled)
             self.events.tell(
-                "upgrade",
-                f"the upgrade to format {self.upgrade.settled} has ended: no node can go back to an older Gary",
+                "upgrade", f"the upgrade to format {settled} has ended: no node can go back to Gary {older}"
             )
             self.write_upgrade()
             self.advertising.publish()
@@ -457,6 +469,7 @@ class Node:
 
     def _drop(self, deployment: DeploymentId, *writes: Write) -> None:
         dropped = self.deployments.pop(deployment)
+        self.failures.keep_only(self.deployments)
         self.supply.drop(deployment)
         self.secrets.look_soon()
         waiting = [] if dropped.pending_deploy is None else [records.drop_waiting(deployment)]

@@ -16,6 +16,9 @@
     deployment   <deployment>       [generation, spec]: what was deployed here and waits (``pending_deploy``)
                  homes/<deployment> [[node, slot, turn, since, [source, ...], host], ...]: data that are here of what is
                                     held no more (``retained_data``)
+                 failure/<deployment>/<slot>
+                                    [run, generation, fingerprint, at_s, reason, check_output, [[stream, line], ...]]:
+                                    the slot's last failure on this host (``failures``)
 
 The epoch, the format and what stands in brackets is msgpack.
 
@@ -28,7 +31,7 @@ name.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import msgpack
@@ -38,7 +41,7 @@ from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
 _SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "secret", "ids", "settled"
 _PEER_NAMES = "peer_names"
-_HOMES = "homes/"
+_HOMES, _FAILURE = "homes/", "failure/"
 _ROOT, _TLS, _ROOT_SECRET, _STATEMENT, _INVITATION = "root", "tls", "secret/", "statement/", "invitation/"
 
 Records = Mapping[str, bytes]
@@ -204,6 +207,33 @@ def put_homes(deployment: DeploymentId, homes: Iterable[tuple[NodeId, Slot, int,
 
 def drop_homes(deployment: DeploymentId) -> Write:
     return DeleteRecord(Table.DEPLOYMENT, _HOMES + deployment)
+
+
+FailureFields = tuple[str, str, str, float, str, str, tuple[tuple[str, str], ...]]
+
+
+def read_failures(records: Records) -> dict[tuple[DeploymentId, Slot], FailureFields]:
+    """Each as the fields of a ``Failure``."""
+    found: dict[tuple[DeploymentId, Slot], FailureFields] = {}
+    for name, raw in _under(_FAILURE, records):
+        try:
+            fields = unpack(raw)
+        except ValueError:
+            continue
+        match fields:
+            case [str(run), str(generation), str(fingerprint), float(at_s), str(reason), str(check), list(lines), *_]:
+                deployment, _, slot = name.partition("/")
+                pairs = tuple((str(one[0]), str(one[1])) for one in lines if isinstance(one, list) and len(one) > 1)
+                found[deployment, slot] = run, generation, fingerprint, at_s, reason, check, pairs
+    return found
+
+
+def put_failure(deployment: DeploymentId, slot: Slot, fields: Sequence[object]) -> Write:
+    return _put(Table.DEPLOYMENT, f"{_FAILURE}{deployment}/{slot}", fields)
+
+
+def drop_failure(deployment: DeploymentId, slot: Slot) -> Write:
+    return DeleteRecord(Table.DEPLOYMENT, f"{_FAILURE}{deployment}/{slot}")
 
 
 # Trust

@@ -95,7 +95,10 @@ class Container:
     runtime knows. ``started_at_s`` and ``finished_at_s``: the runtime's clock, seconds since 1970, 0 if never; only
     differences between two of the same container mean anything. ``id`` and ``started_at_s`` together name one run.
     ``anonymous_volumes``: names of those that it may write to. ``warning``: what it runs without, though its service
-    asks for it, such as a limit that the kernel cannot keep.
+    asks for it, such as a limit that the kernel cannot keep. ``is_paused``: its processes are frozen, as by ``docker
+    pause``. Its state is still ``RUNNING``, and its ``health`` is what it was before the pause.
+
+    The ``reason`` of an unhealthy container may quote its health check's output. It never enters the document.
     """
 
     id: str
@@ -110,6 +113,7 @@ class Container:
     ports: tuple[PublishedPort, ...] = ()
     anonymous_volumes: tuple[str, ...] = ()
     warning: str = ""
+    is_paused: bool = False
 
 
 @dataclass(frozen=True, slots=True)

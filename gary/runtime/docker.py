@@ -20,7 +20,7 @@ import logging
 import math
 import secrets
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -75,6 +75,8 @@ REMEMBERED_MAX: Final = 1000
 """Of so many slots or containers is remembered what the engine forgets."""
 REMOVAL_PAUSE_S: Final = 0.25
 """Between two looks at a container that is being removed."""
+HEALTH_POLL_S: Final = 1.0
+"""Between two looks at an unpaused container, until the engine's status of its health is right again."""
 LOGS_MAX: Final = 256
 """So many are read at one time, and others wait. Each takes a connection for as long as it is followed."""
 START_ATTEMPTS: Final = 5
@@ -117,6 +119,8 @@ class DockerRuntime:
         self._networking = asyncio.Lock()
         self._making: list[StartRequest] = []
         self._warnings: dict[str, str] = {}
+        self._poll_is_due = asyncio.Event()
+        self._poll: asyncio.TimerHandle | None = None
         # By the engine's clock: a time between a container's last run and the one before, and the start of the last.
         self._runs: dict[str, tuple[float, float]] = {}
 
@@ -132,7 +136,7 @@ class DockerRuntime:
         try:
             async with self._connection.engine(REQUEST_S_MAX) as docker:
                 info = await docker.system.info()
-                running = await docker.containers.list(filters={"status": ["running"]})
+                running = await docker.containers.list(filters={"status": ["running", "paused"]})
                 published = [port.get("PublicPort", 0) for entry in running for port in entry["Ports"] or ()]
                 # An engine behind a unix socket is on this host, whose other programs hold ports too.
                 local = listening_ports() if self._url.startswith("unix:") else frozenset()
@@ -179,12 +183,20 @@ class DockerRuntime:
         present = {summary.id for summary in listed}
         self._details = {key: detail for key, detail in self._details.items() if key in present}
         seen = [await self._container(summary) for summary in listed]
-        return sorted((container for container in seen if container is not None), key=lambda c: (c.name, c.id))
+        found = [container for container in seen if container is not None]
+        if any(self._details[c.id].inferred_health and not c.is_paused for c in found if c.id in self._details):
+            self._poll_soon()
+        return sorted(found, key=lambda c: (c.name, c.id))
+
+    def _poll_soon(self) -> None:
+        if self._poll is not None:
+            self._poll.cancel()
+        self._poll = asyncio.get_running_loop().call_later(HEALTH_POLL_S, self._poll_is_due.set)
 
     async def _container(self, summary: api.Summary) -> Container | None:
         """The listed container with what only an inspection tells; None when it has gone meanwhile."""
         detail = self._details.get(summary.id)
-        if detail is not None and detail.sign == summary.sign:
+        if detail is not None and detail.sign == summary.sign and detail.inferred_health is None:
             return summary.container(detail)
         try:
             return await self._inspect(summary.id)
@@ -195,7 +207,7 @@ class DockerRuntime:
         """None: it is not Gary's. Raises ``ContainerMissing``."""
         try:
             async with self._connection.engine(REQUEST_S_MAX) as docker:
-                read = api.inspected(await docker.containers.container(id_or_name).show())
+                read = api.inspected(await docker.containers.container(id_or_name).show(), self._details)
         except DockerError as error:
             if error.status == 404:
                 raise ContainerMissing(id_or_name) from error
@@ -381,7 +393,7 @@ class DockerRuntime:
         """
         for path in sorted({mount.source for mount in service.mounts if docker_mounts.needs_path(mount)}):
             if not await self._podman_has(docker, path):
-                raise StartRefused(f"bind source path does not exist: {path}")
+                raise StartRefused(in_short(f"bind source path does not exist: {path}"))
 
     async def _podman_has(self, docker: aiodocker.Docker, path: str) -> bool:
         probe = {"Driver": "local", "DriverOpts": {"type": "bind", "device": path}}
@@ -471,7 +483,7 @@ class DockerRuntime:
     async def _before_stop(self, container: Container, grace: int) -> int:
         """Run its ``pre_stop``, and give the seconds that are left of ``grace``: at least one, for the signal."""
         hooks, loop = self._details[container.id].pre_stop, asyncio.get_running_loop()
-        if not hooks or not grace or container.state is not ContainerState.RUNNING:
+        if not hooks or not grace or container.state is not ContainerState.RUNNING or container.is_paused:
             return grace
         until_s = loop.time() + grace
         if failure := await self._run_hooks(container.id, hooks, grace):
@@ -658,6 +670,28 @@ class DockerRuntime:
         return api.first_line_s(started_at_s, self._details.get(container_id))
 
     async def changes(self) -> AsyncGenerator[None, None]:
+        """An unpaused container is reported as unhealthy already: no event tells when it really becomes so."""
+        async with aclosing(self._events()) as events:
+            await anext(events)
+            yield None
+            event = asyncio.ensure_future(anext(events))
+            poll = asyncio.create_task(self._poll_is_due.wait())
+            try:
+                while True:
+                    await asyncio.wait({event, poll}, return_when=asyncio.FIRST_COMPLETED)
+                    if event.done():
+                        event.result()
+                        event = asyncio.ensure_future(anext(events))
+                    if poll.done():
+                        self._poll_is_due.clear()
+                        poll = asyncio.create_task(self._poll_is_due.wait())
+                    yield None
+            finally:
+                event.cancel()
+                poll.cancel()
+                await asyncio.gather(event, poll, return_exceptions=True)
+
+    async def _events(self) -> AsyncGenerator[None, None]:
         try:
             async with self._connection.stream("events", {"filters": json.dumps(api.EVENTS)}) as content:
                 yield None

@@ -15,7 +15,7 @@ from datetime import datetime
 from posixpath import normpath
 from typing import Any, Final
 
-from gary.runtime import docker_mounts
+from gary.runtime import docker_health, docker_mounts
 from gary.runtime.base import (
     Container,
     ContainerState,
@@ -59,7 +59,6 @@ are left to ``event_of``.
 MALFORMED: Final = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError)
 """What reading an answer raises that no engine of ours would give."""
 START_INTERVAL_API: Final = (1, 44)
-REASON_CHARACTERS_MAX: Final = 500
 STARTING_S: Final = 0.1
 _ANONYMOUS_VOLUME: Final = re.compile(r"[0-9a-f]{64}")
 _LIMITS: Final = {"memory": "Memory", "pids": "PidsLimit"}
@@ -377,8 +376,8 @@ def is_podman(version: Mapping[str, Any]) -> bool:
     return any(component.get("Name") == "Podman Engine" for component in version.get("Components") or ())
 
 
-Sign = tuple[ContainerState, int | None, bool | None]
-"""State, exit code, and whether the health check fails; None: nothing is said of one.
+Sign = tuple[ContainerState, bool, int | None, bool | None]
+"""State, whether it is paused, exit code, and whether the health check fails; None: nothing is said of one.
 
 Podman's list never says anything of it, and Docker's not while a container is paused. One that has a health check is
 then inspected for every list.
@@ -402,6 +401,8 @@ class Detail:
     warning: str = ""
     pre_stop: tuple[Mapping[str, Any], ...] = ()
     """What its label of that name says."""
+    inferred_health: Health | None = None
+    """Replaces the engine's status, which a pause has made wrong. It may change without an event or a new sign."""
 
     def following(self, before: Detail | None) -> Detail:
         """With what was known ``before`` of the same run."""
@@ -431,10 +432,12 @@ class Summary:
     health: Health
     exit_code: int | None
     ports: tuple[PublishedPort, ...]
+    is_paused: bool = False
 
     @property
     def sign(self) -> Sign:
-        return self.state, self.exit_code, None if self.health is Health.NONE else self.health is Health.UNHEALTHY
+        is_failing = None if self.health is Health.NONE else self.health is Health.UNHEALTHY
+        return self.state, self.is_paused, self.exit_code, is_failing
 
     def container(self, detail: Detail) -> Container:
         return Container(
@@ -442,7 +445,7 @@ class Summary:
             name=self.name,
             labels=self.labels,
             state=self.state,
-            health=self.health,
+            health=detail.inferred_health or self.health,
             exit_code=self.exit_code,
             reason=detail.reason,
             started_at_s=detail.started_at_s,
@@ -450,6 +453,7 @@ class Summary:
             ports=self.ports,
             anonymous_volumes=tuple(name for _, name in detail.anonymous_volumes),
             warning=detail.warning,
+            is_paused=self.is_paused,
         )
 
 
@@ -476,17 +480,18 @@ def summary_of(entry: Mapping[str, Any]) -> Summary | None:
             ]
             + _host_network_ports(entry["Labels"])
         ),
+        is_paused=entry["State"] == "paused",
     )
 
 
-def inspected(body: Mapping[str, Any]) -> tuple[Summary, Detail] | None:
-    """Read an inspection. None: not Gary's. Raises like ``summary_of``."""
+def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None) -> tuple[Summary, Detail] | None:
+    """Read an inspection. None: not Gary's. ``known``: earlier results, by id. Raises like ``summary_of``."""
     labels = labels_of(body["Config"].get("Labels"), [body["Name"]])
     if labels is None:
         return None
     told = body["State"]
     state = _STATES.get(told["Status"], ContainerState.EXITED)
-    health = _health((told.get("Health") or {}).get("Status")) if state is ContainerState.RUNNING else Health.NONE
+    health = docker_health.reported(body) if state is ContainerState.RUNNING else Health.NONE
     published = (body.get("NetworkSettings") or {}).get("Ports") or {}
     ports = [
         _published(number, protocol or "tcp", host.get("HostIp"), host["HostPort"])
@@ -502,18 +507,23 @@ def inspected(body: Mapping[str, Any]) -> tuple[Summary, Detail] | None:
         health=health,
         exit_code=int(told["ExitCode"]) if state is ContainerState.EXITED else None,
         ports=_sorted_ports(ports + _host_network_ports(body["Config"]["Labels"])),
+        is_paused=told["Status"] == "paused",
     )
     started_at_s, finished_at_s = seconds_of(told.get("StartedAt")), seconds_of(told.get("FinishedAt"))
+    before = (known or {}).get(summary.id)
+    last = before.inferred_health if before is not None and before.started_at_s == started_at_s else None
+    inferred = docker_health.inferred(body, last) if state is ContainerState.RUNNING else None
     detail = Detail(
         sign=summary.sign,
         started_at_s=started_at_s,
         finished_at_s=finished_at_s,
-        reason=_reason(told, summary),
+        reason="" if inferred else _reason(body, summary),
         anonymous_volumes=tuple(sorted(anonymous_mounts(body).items())),
         pid=int(told.get("Pid") or 0),
         ended_before_s=finished_at_s if finished_at_s < started_at_s else 0.0,
         warning=_discarded(body),
         pre_stop=tuple(json.loads(body["Config"]["Labels"].get(pre_stop_label(summary.name)) or "[]")),
+        inferred_health=inferred,
     )
     return summary, detail
 
@@ -532,23 +542,13 @@ def anonymous_mounts(body: Mapping[str, Any]) -> dict[str, str]:
     }
 
 
-def _health(status: str | None) -> Health:
-    """Podman says nothing for a container without a check, and ``reset`` until the first one after a pause."""
-    if not status:
-        return Health.NONE
-    return Health(status) if status in list(Health) else Health.STARTING
-
-
-def _reason(told: Mapping[str, Any], summary: Summary) -> str:
+def _reason(body: Mapping[str, Any], summary: Summary) -> str:
+    told = body["State"]
     if summary.state is ContainerState.EXITED and told.get("OOMKilled"):
         return "it was killed because it needed more memory than it may have"
     if summary.state is not ContainerState.RUNNING:
         return in_short(str(told.get("Error") or ""))
-    if summary.health is Health.UNHEALTHY:
-        checks = told["Health"].get("Log") or [{}]
-        words = str(checks[-1].get("Output") or "").strip()[:REASON_CHARACTERS_MAX]
-        return f"its health check failed: {words}" if words else "its health check failed"
-    return ""
+    return docker_health.failure(body) if summary.health is Health.UNHEALTHY else ""
 
 
 def _published(port: int | str, protocol: str, host_ip: str | None, host_port: int | str) -> PublishedPort:

@@ -28,6 +28,10 @@ _CAUSES: Final = (
         r'mounting "([^"]*)" to rootfs at "([^"]*)".*not a directory',
         "'{}' cannot be mounted at '{}': one is a file and the other a directory",
     ),
+    (
+        r"bind source path does not exist: (.*)",
+        "bind source path does not exist: {}; restore it, or create it there to start empty",
+    ),
     (r"(?i)cannot overwrite digest", "the engine has it for another platform; remove that there with 'docker rmi'"),
     (
         r"(?i)toomanyrequests|too many requests",

@@ -38,7 +38,7 @@ class Behaviour:
 
     ``healthy_after_s``: after the start; negative: never. ``ends_after_s``: after the start, with ``exit_code``; None:
     never. ``refusal``: the engine refuses to start it, with these words. ``warning``: it starts it, with
-    these.
+    these. ``output``: what each run writes first. ``check_output``: what its health check prints when it fails.
     """
 
     healthy_after_s: float = 0.0
@@ -46,6 +46,8 @@ class Behaviour:
     exit_code: int = 1
     refusal: str = ""
     warning: str = ""
+    output: bytes = b""
+    check_output: str = ""
 
 
 @dataclass(slots=True)
@@ -130,6 +132,12 @@ class MemoryEngine:
     def set_health(self, container_id: str, health: Health | None) -> None:
         """The container's health is this until it is started again; None: what its health check makes of it."""
         self._records[container_id].health = health
+        self._changed()
+
+    def set_paused(self, container_id: str, *, is_paused: bool) -> None:
+        """Somebody pauses or unpauses the container. Its ``Behaviour`` still goes by the clock."""
+        record = self._records[container_id]
+        record.container = replace(record.container, is_paused=is_paused)
         self._changed()
 
     def write(self, container_id: str, chunk: LogChunk) -> None:
@@ -267,7 +275,9 @@ class MemoryEngine:
             finished_at_s=0.0,
             ports=ports,
             warning=record.behaviour.warning,
+            is_paused=False,
         )
+        record.written += [LogChunk("stdout", record.behaviour.output)] if record.behaviour.output else []
         self._changed()
         return self._seen(record, now)
 
@@ -279,6 +289,7 @@ class MemoryEngine:
             exit_code=exit_code,
             reason=reason,
             finished_at_s=now,
+            is_paused=False,
         )
 
     def _all(self, now: float) -> list[Container]:
@@ -305,7 +316,10 @@ class MemoryEngine:
                 health=Health.NONE,
                 exit_code=behaviour.exit_code,
                 finished_at_s=ended,
+                is_paused=False,
             )
+        if record.health is Health.UNHEALTHY and behaviour.check_output:
+            return replace(container, health=record.health, reason=f"its health check failed: {behaviour.check_output}")
         if record.health is not None:
             return replace(container, health=record.health)
         healthy = container.started_at_s + behaviour.healthy_after_s

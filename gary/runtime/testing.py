@@ -1,7 +1,7 @@
 """The contract of ``gary.runtime.base`` as tests that the author of a runtime runs against their own.
 
-Subclass ``RuntimeContract``, and ``ExecutionContract``, ``ProgramContract``, ``ImageContract`` and ``VolumeContract``
-as far as they apply, and give each a fixture ``bench``::
+Subclass ``RuntimeContract``, and ``ExecutionContract``, ``ProgramContract``, ``ImageContract``, ``VolumeContract``
+and ``PauseContract`` as far as they apply, and give each a fixture ``bench``::
 
     class TestMine(RuntimeContract, ExecutionContract):
         @pytest.fixture
@@ -66,7 +66,8 @@ class Bench:
     ``connect``: a new runtime on that engine. ``service``: something that runs until it is stopped. ``crash``: make a
     container of it end by itself with a code that is not 0. ``ports``: one port that can be published. ``fixed_port``:
     a port of the host that is free. ``listener`` (for ``ExecutionContract``): a service that listens on a port of the
-    host when it is published, and has then written ``ready``.
+    host when it is published, and has then written ``ready``. ``set_paused`` (for ``PauseContract``): pause or unpause
+    a container from outside.
     """
 
     connect: Callable[[], ContainerRuntime]
@@ -78,6 +79,7 @@ class Bench:
     node: str = field(default_factory=lambda: secrets.token_hex(16))
     deployment: str = field(default_factory=lambda: secrets.token_hex(8))
     _opened: list[ContainerRuntime] = field(default_factory=list)
+    set_paused: Callable[[Container, bool], Awaitable[None]] | None = None
 
     def open(self) -> ContainerRuntime:
         runtime = self.connect()
@@ -467,6 +469,23 @@ class ExecutionContract:
     async def test_the_check_none_is_no_check(self, bench: Bench) -> None:
         started = await bench.open().start(bench.request(healthcheck=Healthcheck(("NONE",))))
         assert started.health is Health.NONE
+
+
+class PauseContract:
+    """What a runtime does whose containers can be paused from outside."""
+
+    async def test_a_pause_is_reported_and_changes_neither_state_nor_health(self, bench: Bench) -> None:
+        assert bench.set_paused is not None
+        runtime = bench.open()
+        await runtime.start(bench.request(healthcheck=Healthcheck(("CMD", "true"), interval_s=1.0)))
+        (before,) = await until(runtime, bench.node, is_found(Health.HEALTHY))
+        await bench.set_paused(before, True)
+        try:
+            (paused,) = await until(runtime, bench.node, lambda found: found[0].is_paused)
+        finally:
+            await bench.set_paused(before, False)
+        assert paused == replace(before, is_paused=True)
+        assert list(await bench.open().containers(bench.node)) == [before]
 
 
 class ProgramContract:

@@ -99,6 +99,7 @@ class Member:
         self.cluster, self.engines = _Cluster(self), _Engines(self)
         self.advertising, self.upgrade = _Advertising(self), _Upgrade(self)
         self.retained_data = RetainedData({})
+        self.failures = SimpleNamespace(observe=lambda id, failed: None, being_read=lambda id: set())
         self.networks = _Networks(self)
         self.supply = _Supply(self.engines)
         self.secrets = SimpleNamespace(look_soon=lambda: None)

@@ -25,6 +25,8 @@ class Speakers:
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         assert isinstance(effect, ReadLogs)
+        if not effect.follow and effect.since_s:
+            return  # The agent keeps the last lines of a container that has failed.
         self.read.append((effect.container_id, effect.tail))
         host.engine.write(effect.container_id, LogChunk("stdout", effect.container_id.encode() + b"\n"))
 

@@ -35,6 +35,9 @@ class Operator:
     def call(self, operation: str, **arguments: Any) -> Any:
         return self.cluster.answer(self.cluster.live()[0], operation, {"app": "shop", **arguments})
 
+    def stream(self, operation: str, **arguments: Any) -> Any:
+        return self.cluster.operator(self.cluster.live()[0]).command(operation, arguments)
+
     def deploy(self, services: str) -> int:
         """The exit code."""
         cluster, spec = self.cluster, load(None, {}, text=f"{{name: shop, services: {{{services}}}}}")

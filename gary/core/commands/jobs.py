@@ -6,13 +6,15 @@ The promise of a job is healthy while it runs and when it has completed: that is
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 from gary.core.commands.command import Json
 from gary.core.deployments.assignment import Keeping
 from gary.core.deployments.reconciler import COMPLETED, ENDED
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.update_plan import is_job
-from gary.identity import service_of
+from gary.identity import Slot, service_of
+from gary.spec import Mode, RestartCondition
 
 _EXIT_CODE = re.compile(rf"{ENDED} with code (\d{{1,3}})\b")
 
@@ -35,6 +37,26 @@ def needs_no_keeper(state: State, keeping: Keeping) -> bool:
     if ending is None or keeping.holder is not None or keeping.held or state.has_data(keeping.slot):
         return False
     return state.has_completed(keeping.slot, ending.node)
+
+
+def exited(state: State, situation: Iterable[Keeping]) -> list[Slot]:
+    """The slots whose container has exited with 0 and stays so, although the file does not declare a job."""
+    declared = names(state)
+    return [
+        keeping.slot
+        for keeping in situation
+        if service_of(keeping.slot) not in declared
+        if needs_no_keeper(state, keeping) or (keeping.holder is not None and has_completed(state, keeping.holder))
+    ]
+
+
+def hint(state: State, promise: Promise) -> str:
+    """What to do about a container that is restarted each time it exits with 0; empty if it is not."""
+    service = state.service(promise.slot)
+    if service is None or service.restart.condition is not RestartCondition.ANY:
+        return ""
+    mode = "global-job" if service.mode is Mode.GLOBAL else "replicated-job"
+    return f"to run it only once, set 'mode: {mode}' under 'deploy'; a server must stay in the foreground"
 
 
 def progress(state: State, keeping: Keeping, jobs: set[str]) -> Json:

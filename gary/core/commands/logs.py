@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -55,14 +55,21 @@ class _Reading:
 
 
 class Logs:
-    """People ask for ``logs``. The node that they ask gets ``local_logs`` from the others."""
+    """People ask for ``logs``. The node that they ask gets ``local_logs`` from the others.
 
-    def __init__(self, here: CommandedNode, streams: Streams) -> None:
+    ``previous`` answers instead when the command asks for the output of failed containers.
+    """
+
+    def __init__(self, here: CommandedNode, streams: Streams, previous: Callable[[Command, Deployment], None]) -> None:
+        self._previous = previous
         self._node = here
         self._streams = streams
         self._outputs: dict[int, _Output] = {}
 
     def logs(self, command: Command, deployment: Deployment) -> None:
+        if command.says("previous"):
+            self._previous(command, deployment)
+            return
         kept = (promise for promises in deployment.state.standing.values() for promise in promises)
         if not any(
             promise.node in self._node.cluster.alive and _is_asked_for(promise.slot, command) for promise in kept

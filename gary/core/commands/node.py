@@ -18,6 +18,7 @@ from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
+from gary.core.failures import Failures
 from gary.core.networking import Networking
 from gary.core.questions import Questions
 from gary.core.requests import Requests
@@ -54,6 +55,7 @@ class CommandedNode(Protocol):
     enrolment: Enrolment
     upgrade: Upgrade
     engines: Engines
+    failures: Failures
     volumes: Volumes
     standing: Standing
     invitations: Invitations

@@ -14,6 +14,7 @@ from gary.core.commands.data import DataCommands
 from gary.core.commands.deployments import DeploymentCommands
 from gary.core.commands.doctor import Doctor
 from gary.core.commands.events import Events
+from gary.core.commands.failures import LOCAL_PREVIOUS_LOGS, PreviousLogs
 from gary.core.commands.logs import Logs
 from gary.core.commands.lookup import INTRODUCTIONS_S, DeploymentLookup
 from gary.core.commands.member_engines import ASK_ENGINE, MemberEngines
@@ -52,7 +53,8 @@ class Commands:
         self._local: dict[int, LocalResponder] = {}
         self._relays = Relays(here)
         self._streams = Streams(here)
-        self._logs = logs = Logs(here, self._streams)
+        previous = PreviousLogs(here, self._streams)
+        self._logs = logs = Logs(here, self._streams, previous.of_all)
         self._events = events = Events(here, self._streams)
         self._cluster = cluster = ClusterCommands(here)
         trust = TrustCommands(here)
@@ -100,6 +102,7 @@ class Commands:
             ASK_ENGINE: engines.answer,
             "report": status.report,
             "local_logs": logs.local_logs,
+            LOCAL_PREVIOUS_LOGS: previous.of_this_node,
             **ContentCommands(here).operations,
         }
         self._of_deployments: Mapping[str, DeploymentOperation] = {
@@ -120,6 +123,7 @@ class Commands:
             "resolve": resolve.ordered,
             "deploy": secrets.update,
             "events": events.of_deployment,
+            "previous_logs": previous.of_all,
             "hello": operators.hello,
             "summary": status.summary,
         }

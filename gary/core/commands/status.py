@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import content, networks, views
+from gary.core.commands import content, failures, networks, views
 from gary.core.commands.command import Command, Json
 from gary.core.commands.lookup import INTRODUCTIONS_S, DeploymentLookup
 from gary.core.commands.node import CommandedNode
@@ -156,6 +156,7 @@ class StatusCommands:
             sizes_of(deployment, here.node, sizes),
         )
         report["reasons"] |= here.supply.progress(deployment.id)
+        report["failures"] = failures.unresolved(here, deployment)
         is_held = deployment.id in here.deployments
         return {**report, **content.report(here.supply.stock(deployment.id))} if is_held else report
 
@@ -164,4 +165,5 @@ class StatusCommands:
         if waiting is None:
             return None
         unable = deployment.unable_to_read(specs.needed_format(waiting.spec))
-        return {"nodes": sorted(map(self._node.cluster.display_name, unable)), "needs": list(specs.needs(waiting.spec))}
+        needs = specs.needs(waiting.spec, deployment.state.format)
+        return {"nodes": sorted(map(self._node.cluster.display_name, unable)), "needs": list(needs)}

@@ -28,7 +28,7 @@ from gary.core.deployments.assignment import keeping as keeping_of
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.homes import home_of
 from gary.core.deployments.networks import is_internal
-from gary.core.deployments.reconciler import Slate
+from gary.core.deployments.reconciler import ENDED_CLEANLY, PAUSED, Slate
 from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
@@ -117,7 +117,9 @@ def report(
     }
 
 
+FAILURE: Json = {"slot": str, "generation": int, "at": float, "reason": str, "check_output": str}
 _REPORT: Json = {
+    "failures": [FAILURE],
     "waiting": {"nodes": [str], "needs": [str]},
     "containers": [
         {
@@ -139,10 +141,10 @@ _REPORT: Json = {
 """The fields of a report that are read, with their types. ``...`` stands for any key."""
 
 
-def reported(said: object) -> Json:
-    """The known fields of another member's report; empty if it is malformed."""
+def reported(said: object, fields: Json = _REPORT) -> Json:
+    """The known ``fields`` of what another member has sent; empty if it is malformed."""
     try:
-        return dict(_known(said, _REPORT))
+        return dict(_known(said, fields))
     except TypeError:
         return {}
 
@@ -247,15 +249,18 @@ def secret(state: State, view: ClusterView) -> Json:
 
 
 def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> Json:
-    """One line of ``gary ps``."""
+    """One line of ``gary ps``. A completed job counts as ``healthy``, any other completed service as ``exited``."""
     assert state.effective is not None
+    healthy = healthy_slots(state, view)
+    exited = jobs.exited(state, (keeping_of(state, view, slot) for slot in healthy))
     return {
         "name": state.name,
         "id": deployment,
         "generation": state.number(state.effective),
         "services": len(state.services),
         "wanted": len(wanted_slots(state, view)),
-        "healthy": len(healthy_slots(state, view)),
+        "healthy": len(healthy) - len(exited),
+        "exited": len(exited),
         "state": condition(state, view),
         "members": sorted(names(node) for node in live_members(state, view)),
         **network(state, view, names),
@@ -287,6 +292,8 @@ def status(
     done = {slot for slot, keeping in situation.items() if jobs.needs_no_keeper(state, keeping)}
     healthy.update(map(service_of, done))
     updated.update(map(service_of, done))
+    counted = (one for one in situation.values() if one.holder is None or is_believed_healthy(one.holder, view))
+    exited = Counter(map(service_of, jobs.exited(state, counted)))
     to_complete = jobs.names(state)
     slots = [
         {**_slot(state, slot, keeping, names, reports), **jobs.progress(state, keeping, to_complete)}
@@ -310,6 +317,7 @@ def status(
                 "name": service.name,
                 "wanted": wanted[service.name],
                 "healthy": healthy[service.name],
+                "exited": exited[service.name],
                 "updated": updated[service.name],
                 "image": service.image,
                 "pin": None if service.pin is None else _pin(service.pin),
@@ -319,6 +327,10 @@ def status(
             for service in state.services.values()
         ],
         "slots": slots,
+        "failures": sorted(
+            ({**one, "node_name": names(node)} for node, said in reports.items() for one in said.get("failures", ())),
+            key=lambda one: -one.get("at", 0.0),
+        ),
         "updates": updates.updates(state, view),
         "rolled_back_from": next((stamp(one.origin) for one in state.gone_back.values()), None),
         "unlisted": dict(unlisted),
@@ -381,7 +393,9 @@ def missing(situation: Mapping[Slot, Keeping], names: Naming, reports: Mapping[N
         if keeping.holder is not None and keeping.holder.state is not PromiseState.FAILING:
             continue
         declined = refusals(slot, reports)
-        if keeping.holder is not None:
+        if keeping.holder is not None and keeping.holder.reason == PAUSED:
+            detail = f"it gets no traffic until 'docker unpause' on {names(keeping.holder.node)}"
+        elif keeping.holder is not None:
             detail = keeping.holder.reason or "it fails"
             if keeping.places:
                 detail += f"; it stays with its data: 'gary release' would start {slot} EMPTY on another host"
@@ -466,7 +480,10 @@ def engine_trouble(runtime: str) -> str:
 def _surplus(state: State, promise: Promise, names: Naming, reports: Mapping[NodeId, Json]) -> Json:
     live = _live(promise.slot, promise.node, reports)
     said = reports.get(promise.node, {})
-    reasons = (promise.reason or said.get("reasons", {}).get(promise.slot, ""), *_troubles(state, promise, said))
+    reason = promise.reason or said.get("reasons", {}).get(promise.slot, "")
+    restarts = said.get("restarts", {}).get(promise.slot, 0)
+    keeps_exiting = reason == ENDED_CLEANLY and (restarts > 1 or promise.state is PromiseState.FAILING)
+    reasons = (reason, jobs.hint(state, promise) if keeps_exiting else "", *_troubles(state, promise, said))
     return {
         "slot": promise.slot,
         "service": service_of(promise.slot),
@@ -476,7 +493,8 @@ def _surplus(state: State, promise: Promise, names: Naming, reports: Mapping[Nod
         "generation": state.number(promise.generation),
         "current": state.is_current(promise),
         "reason": "; ".join(reason for reason in reasons if reason),
-        "restarts": said.get("restarts", {}).get(promise.slot, 0),
+        "restarts": restarts,
+        "paused": promise.reason == PAUSED,
         "container": live.get("id"),
         "ports": live.get("ports", []),
     }

@@ -17,6 +17,7 @@ from gary.core.deployments.networks import (
     ingress_network,
     is_internal,
 )
+from gary.core.deployments.reconciler import COMPLETED
 from gary.core.deployments.seats import seat, seats, slot_at
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.identity import DeploymentId, NodeId, Slot, index_of, service_of, slot_order
@@ -303,5 +304,8 @@ def _is_there(state: State, view: ClusterView, node: NodeId) -> bool:
 
 
 def _serves(promise: Promise) -> bool:
-    """Healthy by its promiser's last word. After a restart of its agent it is soon told if that no longer holds."""
-    return promise.state is PromiseState.HEALTHY
+    """Healthy by its promiser's last word. After a restart of its agent it is soon told if that no longer holds.
+
+    A promise is also healthy when its container has completed, but then nothing listens.
+    """
+    return promise.state is PromiseState.HEALTHY and promise.reason != COMPLETED

@@ -6,7 +6,7 @@ has the node's engines do what they say.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from gary import spec as specs
@@ -31,7 +31,9 @@ from gary.core.deployments.node import MemberNode
 from gary.core.deployments.overlaps import Overlaps, WhenHeard
 from gary.core.deployments.placement import Room, after, per_node_max, refusal, requirement
 from gary.core.deployments.reconciler import (
+    COMPLETED,
     FAILURES_TO_FAIL,
+    PAUSED,
     Containers,
     Slate,
     Start,
@@ -39,7 +41,10 @@ from gary.core.deployments.reconciler import (
     Wanted,
     anew,
     by_slot,
+    engine_lost,
     failed,
+    failure_of,
+    interrupted,
     observe,
     operations,
     outcome,
@@ -48,12 +53,12 @@ from gary.core.deployments.reconciler import (
 from gary.core.deployments.rollout import waits_for
 from gary.core.deployments.state import Ending, Home, Promise, PromiseState, State
 from gary.core.deployments.successors import Successors, UpdateDelay, is_successor, wanted_fingerprint
-from gary.core.deployments.update_plan import starts_first
+from gary.core.deployments.update_plan import is_job, restart_policy, starts_first
 from gary.core.deployments.wake_up import WakeUp
 from gary.core.deployments.wiring import Wiring, reason_to_decline, wiring
 from gary.identity import Claim, DeploymentId, Generation, Slot, index_of, service_of
 from gary.runtime.base import Container, ContainerState, Labels, StartRequest
-from gary.spec import Service
+from gary.spec import RestartCondition, RestartPolicy, Service
 from gary.spec.data import is_seeded
 
 ENGINE_NOTICE_S = 3.0
@@ -95,6 +100,10 @@ class Keeper:
         """Slots that have run well here and wrote to anonymous volumes. The engine may not answer when that matters."""
         self._slow_stops: dict[Slot, float] = {}
         """Slots whose containers are being replaced, and from when on that is slow."""
+        self._unwatched: set[Slot] = set()
+        """Slots whose engine did not answer at the last look."""
+        self._stopped: dict[Slot, tuple[str, float]] = {}
+        """The container that was last stopped on each slot, and when it had started. Its exit is no failure."""
 
     def containers(self) -> Containers:
         return by_slot(self._node.engines.containers(self._id))
@@ -195,13 +204,14 @@ class Keeper:
         kept = set()
         for promise in state.promises_of(self._node.node):
             kept.add(promise.slot)
-            service = state.promised(promise)
-            if service is None or promise.slot in self._busy:
+            policy = restart_policy(state, promise)
+            if policy is None or promise.slot in self._busy:
                 continue
             slate = self.slates.get(promise.slot, Slate())
             ending = state.ending(promise) if slate == Slate() else None
             known = slate if ending is None else Slate(completed=True, reason=ending.reason)
-            seen = observe(known, _container(state, containers, promise), service.restart, now)
+            container = _container(state, containers, promise)
+            seen = observe(self._after_shutdown(state, promise, known, container, policy), container, policy, now)
             if seen != slate:
                 self.slates[promise.slot] = seen
             if promise.once_healthy and any(c.anonymous_volumes for c in containers.get(promise.slot, ())):
@@ -217,6 +227,35 @@ class Keeper:
         self._overlaps.forget_outdated(state, self._node.node)
         self._slow_stops = {slot: at for slot, at in self._slow_stops.items() if slot in kept}
         self._successors.forget_outdated(state, kept)
+        self._stopped = {slot: run for slot, run in self._stopped.items() if slot in kept}
+        own = state.promises_of(self._node.node)
+        self._unwatched = {p.slot for p in own if self._node.engines.away_since(self._runtime(state, p)) is not None}
+        self._node.failures.observe(self._id, [one for p in own for one in self._failed(state, p, containers)])
+
+    def _after_shutdown(
+        self, state: State, promise: Promise, slate: Slate, container: Container | None, policy: RestartPolicy
+    ) -> Slate:
+        """``slate`` such that a server runs again if a shutdown of this host or of its engine may have stopped it."""
+        if policy.condition is not RestartCondition.ON_FAILURE or _is_job(state, promise):
+            return slate
+        if (away_since := self._node.engines.away_since(self._runtime(state, promise))) is not None:
+            return engine_lost(slate, away_since)
+        was_unwatched = promise.boot_epoch != self._node.boot_epoch or promise.slot in self._unwatched
+        # A document of format 1 has no endings: only the reason tells that the container had completed before.
+        return interrupted(slate, container) if was_unwatched and promise.reason != COMPLETED else slate
+
+    def _failed(self, state: State, promise: Promise, containers: Containers) -> Iterator[tuple[Container, str]]:
+        """The promised container and the one that starts beside it, if they have failed, each with the cause."""
+        slot, wanted = promise.slot, state.service(promise.slot)
+        policies = {
+            wanted_fingerprint(state, slot): None if wanted is None else wanted.restart,
+            state.fingerprints.get((promise.generation, service_of(slot))): restart_policy(state, promise),
+        }
+        for container in containers.get(slot, ()):
+            policy = policies.get(container.labels.fingerprint)
+            is_stopped = (container.id, container.started_at_s) == self._stopped.get(slot)
+            if policy is not None and not is_stopped and (reason := failure_of(container, policy)):
+                yield container, reason
 
     def restate(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
@@ -365,6 +404,8 @@ class Keeper:
         self._successors.end(state, slot)
         new, slate = self._overlaps.observe(state, slot, present, now, wake_up)
         fares = outcome(replace(promise, state=PromiseState.STARTING), new, slate, now)
+        if fares.reason == PAUSED:
+            return UpdateDelay(note="the new one is paused")
         if fares.state is PromiseState.FAILING:
             self._monitor.successor_failed(slot, fares.reason)
             return UpdateDelay(f"the new one fails: {fares.reason}")
@@ -544,7 +585,8 @@ class Keeper:
                     spared += [c for c in present if is_successor(state, c)]
                 seen[promise.slot] = [c for c in present if c not in spared]
         self._stop_the_miswired(state, wanted, containers)
-        for operation in operations(wanted, unwanted, seen, self.slates, frozenset(self._busy), now):
+        being_read = self._node.failures.being_read(self._id)
+        for operation in operations(wanted, unwanted, seen, self.slates, frozenset(self._busy | being_read), now):
             if isinstance(operation, Start) and self._waits(state, view, operation.slot, operation.service):
                 continue
             if not isinstance(operation, Start) or not self._has_to_state_home(state, operation.slot, durable_homes):
@@ -555,7 +597,7 @@ class Keeper:
             if slot in wanted:
                 self._create_successor(state, slot)
         for slot in wanted:
-            if slot in self._overlaps and slot not in self._busy:
+            if slot in self._overlaps and slot not in self._busy and slot not in being_read:
                 self._operate_beside(state, slot, containers.get(slot, ()), now)
 
     def _operate_beside(self, state: State, slot: Slot, present: Sequence[Container], now: float) -> None:
@@ -608,10 +650,10 @@ class Keeper:
         if self._overlaps.operated(slot, error, now) or not error:
             return
         promise = state.promise(self._node.node, slot)
-        service = None if promise is None else state.promised(promise)
+        policy = None if promise is None else restart_policy(state, promise)
         slate = self.slates.get(slot, Slate())
-        if service is not None:
-            self.slates[slot] = failed(slate, service.restart, error, now)
+        if policy is not None:
+            self.slates[slot] = failed(slate, policy, error, now)
         if slate.reason != error:
             self._node.events.tell("container", error, deployment=state.name, slot=slot)
 
@@ -676,6 +718,7 @@ class Keeper:
                 self._node.supply.launch(runtime, request)
             case Stop(container):
                 self._busy.add(container.labels.slot)
+                self._stopped[container.labels.slot] = container.id, container.started_at_s
                 self._node.engines.stop_container(
                     self._id, container.labels.slot, container, _grace_s(state, container)
                 )
@@ -728,6 +771,12 @@ def _not_updated(promise: Promise, stated: Promise, delay: UpdateDelay) -> Promi
     elif delay.reason:
         reason = f"{NOT_UPDATED}{delay.reason}"
     return replace(stated, reason=reason, yielding=delay.is_local)
+
+
+def _is_job(state: State, promise: Promise) -> bool:
+    spec = state.spec if state.is_current(promise) else state.specs.get(promise.generation)
+    service = None if spec is None else spec.service(service_of(promise.slot))
+    return spec is not None and service is not None and is_job(spec, service)
 
 
 def _container(state: State, containers: Containers, promise: Promise) -> Container | None:

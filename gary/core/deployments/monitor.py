@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from gary.core.deployments.assignment import is_wanted
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
-from gary.core.deployments.reconciler import UNHEALTHY, Slate
+from gary.core.deployments.reconciler import PAUSED, UNHEALTHY, Slate
 from gary.core.deployments.rollout import delay_s
 from gary.core.deployments.state import Promise, PromiseState, Stage, State, Trial
 from gary.core.deployments.trials import has_trials, trial_for
@@ -78,6 +78,6 @@ class Monitor:
 
 def _failure(stated: Promise, slate: Slate) -> str:
     """Once a container has been healthy, a single end is a failure. What the engine suffers is none of the version."""
-    if stated.state is PromiseState.FAILING:
+    if stated.state is PromiseState.FAILING and stated.reason != PAUSED:
         return slate.reason or (UNHEALTHY if stated.reason == UNHEALTHY else "")
     return slate.reason if stated.state is PromiseState.HEALTHY and not slate.running else ""

@@ -21,6 +21,7 @@ from gary.core.effects import Effect
 from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
+from gary.core.failures import Failures
 from gary.core.mail import Mail
 from gary.core.retained_data import RetainedData
 from gary.core.upgrade import Upgrade
@@ -111,6 +112,7 @@ class MemberNode(Protocol):
     clock: Clock
     cluster: Cluster
     engines: Engines
+    failures: Failures
     mail: Mail
     events: EventLog
     advertising: Advertising

@@ -25,11 +25,15 @@ DOUBLINGS_MAX = 12
 """Enough to get from the least delay past the longest. Without a limit the power of two would overflow a float."""
 STEADY_S = 10.0
 """Failures in a row are forgotten once a container has run well for this long (or as long as its last backoff)."""
+SHUTDOWN_S = 15.0
+"""An engine that is shutting down stops its containers first, and may still answer for this long."""
 FAILURES_TO_FAIL = 2
 FAILURES_TO_YIELD = 3
 UNHEALTHY = "its health check fails"
 ENDED = "the container ended"
+ENDED_CLEANLY = f"{ENDED} with code 0"
 COMPLETED = "completed"
+PAUSED = "the container is paused"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +57,8 @@ class Slate:
     attempts: int = 0
     completed: bool = False
     """It has ended for good: well, or given up for ``reason``."""
+    completed_at_s: float = -math.inf
+    """When it was seen to exit with 0 under ``on-failure``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +127,7 @@ def operations(
             continue
         if keep is None or keep.state is not ContainerState.RUNNING:
             todo.append(Start(slot, want.service))
-        elif keep.health is Health.UNHEALTHY and slate.counted == _incarnation(keep):
+        elif keep.health is Health.UNHEALTHY and not keep.is_paused and slate.counted == _incarnation(keep):
             todo.append(Stop(keep, UNHEALTHY))
     return todo
 
@@ -156,6 +162,8 @@ def observe(slate: Slate, container: Container | None, policy: RestartPolicy, no
     if container.state is ContainerState.RUNNING:
         if slate.running != incarnation:
             slate = replace(slate, running=incarnation, since_s=now, well_since_s=math.inf, completed=False)
+        if container.is_paused:
+            return replace(slate, well_since_s=math.inf)
         if container.health in (Health.NONE, Health.HEALTHY):
             return replace(slate, well_since_s=min(slate.well_since_s, now))
         slate = replace(slate, well_since_s=math.inf)
@@ -166,7 +174,7 @@ def observe(slate: Slate, container: Container | None, policy: RestartPolicy, no
         return replace(slate, running="") if slate.running else slate
     clean = container.exit_code == 0
     if clean and policy.condition is RestartCondition.ON_FAILURE:
-        return replace(slate, counted=incarnation, running="", completed=True, reason="")
+        return replace(slate, counted=incarnation, running="", completed=True, completed_at_s=now, reason="")
     if not _may_restart(policy, slate):
         is_done = clean and policy.condition is RestartCondition.NONE
         reason = "" if is_done else _ending(container)
@@ -180,7 +188,30 @@ def observe(slate: Slate, container: Container | None, policy: RestartPolicy, no
 
 def anew(container: Container | None) -> Slate:
     """Try again at once, whatever has become of ``container``."""
-    return Slate() if container is None else Slate(counted=_incarnation(container))
+    return Slate() if container is None or container.is_paused else Slate(counted=_incarnation(container))
+
+
+def interrupted(slate: Slate, container: Container | None) -> Slate:
+    """``slate`` for an ``on-failure`` server whose host, engine or agent was down for a while.
+
+    A server exits with 0 when a shutdown stops it. That must not count as finished, nor as a failure.
+    """
+    if container is None or container.exit_code != 0 or slate.completed:
+        return slate
+    return replace(slate, counted=_incarnation(container), running="")
+
+
+def engine_lost(slate: Slate, away_since_s: float) -> Slate:
+    """``slate`` for a server whose engine is down. An exit with 0 just before that was part of the shutdown."""
+    is_recent = away_since_s - slate.completed_at_s <= SHUTDOWN_S
+    return replace(slate, completed=False, completed_at_s=-math.inf) if is_recent else slate
+
+
+def failure_of(container: Container, policy: RestartPolicy) -> str:
+    """Why the container counts as failed now; empty: it does not."""
+    if container.state is ContainerState.EXITED:
+        return _ending(container) if container.exit_code != 0 or policy.condition is RestartCondition.ANY else ""
+    return UNHEALTHY if container.health is Health.UNHEALTHY else ""
 
 
 def _without_old_failures(slate: Slate, policy: RestartPolicy, now: float) -> Slate:
@@ -225,6 +256,11 @@ def outcome(promise: Promise, container: Container | None, slate: Slate, now: fl
     Failing takes failures in a row or a long pause, and healthy after failing takes a container that stays up, so a
     container that flaps does not write.
     """
+    if container is not None and container.is_paused:
+        # Failing takes its traffic away. Only a promise that yields would be replaced.
+        return replace(promise, state=PromiseState.FAILING, reason=PAUSED)
+    if promise.reason == PAUSED:
+        promise = replace(promise, state=PromiseState.STARTING, reason="")
     if slate.completed:
         if slate.reason:
             return replace(promise, state=PromiseState.FAILING, reason=slate.reason)

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from gary import spec as specs
 from gary.core.deployments.state import Promise, State
-from gary.spec import Condition, FailureAction, MountType, Order, RuntimeName, Service, Spec, Update
+from gary.spec import Condition, FailureAction, MountType, Order, RestartPolicy, RuntimeName, Service, Spec, Update
 
 
 def plan(state: State, service: Service) -> Update:
@@ -48,6 +48,12 @@ def reason_to_stop_first(old: Spec | None, new: Spec, service: Service) -> str:
     if service.network_of or any(one.network_of == service.name for one in new.services):
         return "it shares a container's network with another service"
     return "a job does not run twice at a time" if is_job(new, service) else ""
+
+
+def restart_policy(state: State, promise: Promise) -> RestartPolicy | None:
+    """A deploy that changes only the policy keeps the container and its promise, and takes effect all the same."""
+    service = state.service(promise.slot) if state.is_current(promise) else state.promised(promise)
+    return None if service is None else service.restart
 
 
 def is_job(spec: Spec, service: Service) -> bool:

@@ -172,7 +172,10 @@ class Operator:
                 raise
             found = error.details
         rest = {key: value for key, value in arguments.items() if key != "app"}
-        if operation == "logs":
+        if operation == "logs" and rest.get("previous"):
+            # An order of its own: an older holder would ignore the argument, and send the current output.
+            yield from self._order(found, "previous_logs", app, name, rest)
+        elif operation == "logs":
             yield from unpacked(self._order(found, operation, app, name, {**rest, BATCHES: True}))
         else:
             yield from self._order(found, operation, app, name, rest)

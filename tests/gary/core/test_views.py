@@ -78,6 +78,7 @@ def test_a_summary_is_one_line() -> None:
         "services": 1,
         "wanted": 2,
         "healthy": 1,
+        "exited": 0,
         "state": "converging",
         "members": ["host-1", "host-2", "host-3"],
     }

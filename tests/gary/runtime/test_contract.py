@@ -23,6 +23,7 @@ from gary.runtime.testing import (
     Bench,
     ExecutionContract,
     ImageContract,
+    PauseContract,
     ProgramContract,
     RuntimeContract,
     VolumeContract,
@@ -42,7 +43,7 @@ class Clock:
         return self.now
 
 
-class TestMemory(RuntimeContract, ProgramContract, ImageContract):
+class TestMemory(RuntimeContract, ProgramContract, ImageContract, PauseContract):
     @pytest.fixture
     async def bench(self) -> AsyncIterator[Bench]:
         engine, clock = MemoryEngine(), Clock()
@@ -51,7 +52,11 @@ class TestMemory(RuntimeContract, ProgramContract, ImageContract):
         async def crash(container: Container) -> None:
             engine.crash(container.id, clock())
 
-        bench = Bench(lambda: MemoryRuntime(engine, clock), Service(name="web", image="web:1"), crash)
+        async def set_paused(container: Container, is_paused: bool) -> None:
+            engine.set_paused(container.id, is_paused=is_paused)
+
+        service = Service(name="web", image="web:1")
+        bench = Bench(lambda: MemoryRuntime(engine, clock), service, crash, set_paused=set_paused)
         yield bench
         await bench.clean()
 
@@ -94,16 +99,19 @@ class TestProcess(RuntimeContract, ExecutionContract):
 
 @pytest.mark.engine
 @pytest.mark.old_docker
-class TestDocker(RuntimeContract, ExecutionContract, ProgramContract, ImageContract, VolumeContract):
+class TestDocker(RuntimeContract, ExecutionContract, ProgramContract, ImageContract, VolumeContract, PauseContract):
     @pytest.fixture
     async def bench(self, engine: Engine) -> AsyncIterator[Bench]:
         async def crash(container: Container) -> None:
             engine.ask("POST", f"/containers/{container.id}/kill")
 
+        async def set_paused(container: Container, is_paused: bool) -> None:
+            engine.ask("POST", f"/containers/{container.id}/{'pause' if is_paused else 'unpause'}")
+
         service = Service(name="web", image=IMAGE, command=("sleep", "600"), network_mode="host")
         listener = replace(service, command=("sh", "-c", "echo ready; exec sleep 600"), network_mode="bridge")
         runtime = partial(DockerRuntime, engine.url, proc=engine.proc)
-        bench = Bench(runtime, service, crash, listener=lambda port: listener)
+        bench = Bench(runtime, service, crash, listener=lambda port: listener, set_paused=set_paused)
         yield bench
         await bench.clean()
         assert engine.containers(f"gary.deployment={bench.deployment}", running=False) == []

@@ -16,10 +16,10 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 import pytest
 
 from gary.runtime import docker_api as api
-from gary.runtime.base import Attachment, Container, ContainerState, Labels, NetworkRuntime, StartRequest
+from gary.runtime.base import Attachment, Container, ContainerState, Health, Labels, NetworkRuntime, StartRequest
 from gary.runtime.docker import DockerRuntime
 from gary.runtime.errors import EngineUnavailable, ImageMissing, NameTaken, StartRefused, VolumeKept
-from gary.runtime.testing import PATIENCE_S, Bench, exited, until, written
+from gary.runtime.testing import PATIENCE_S, Bench, exited, is_found, until, written
 from gary.spec import Healthcheck, Mount, MountType, Port, Resources, Service
 from tests.engines.engines import IMAGE, Engine, single_engine
 from tests.engines.requirement import require_engines
@@ -206,12 +206,22 @@ class TestFields:
         assert (by_port[81, "tcp"].host_ip, by_port[81, "tcp"].host_port) == ("127.0.0.1", 18081)
         assert list(await runtime.containers(bench.node)) == [started]
 
+    @pytest.mark.old_docker
+    async def test_a_start_interval_is_honoured_or_refused(self, engine: Engine, bench: Bench) -> None:
+        runtime = bench.open()
+        request = bench.request(healthcheck=Healthcheck(("CMD", "true"), start_period_s=60, start_interval_s=0.1))
+        if api.version_of(engine.ask("GET", "/version")["ApiVersion"]) < api.START_INTERVAL_API:
+            with pytest.raises(StartRefused, match="start_interval needs engine API"):
+                await runtime.start(request)
+        else:
+            await runtime.start(request)
+            await until(runtime, bench.node, is_found(Health.HEALTHY))  # The ordinary interval is 30 s.
+
     @pytest.mark.parametrize(
         "changes",
         [
             {"network_mode": "none", "ports": (Port(80),)},
             {"network_mode": "host", "ports": (Port(80, host=8080),)},
-            {"healthcheck": Healthcheck(("CMD", "true"), start_interval_s=1)},
             {"mounts": (Mount(MountType.BIND, "/no/such/path", "/x"),)},
             {"image": ""},
             {"user": "nobody-by-that-name"},
@@ -665,7 +675,8 @@ class FakePodman(FakeEngine):
         return [{"Id": "1", "Names": ["/web"], "Labels": self.labels, "Ports": [], **state}]
 
     def inspection(self) -> dict[str, Any]:
-        state = {"Status": "running", "Health": {"Status": self.health, "FailingStreak": 0, "Log": None}}
+        health = {"Status": self.health, "FailingStreak": 3 if self.health == "unhealthy" else 0, "Log": None}
+        state = {"Status": "running", "StartedAt": "2026-01-31T12:00:00Z", "Health": health}
         return {"Id": "1", "Name": "/web", "Config": {"Labels": self.labels}, "State": state}
 
 

@@ -1,0 +1,202 @@
+"""The last failure of each slot on this host: its cause, and the last lines that the container wrote.
+
+The lines are read as soon as a container has failed, because its engine discards them with the container. They are
+stored on this node's disk, never in the document, and only while this node holds the deployment (rule 2).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import astuple, dataclass, field, replace
+from functools import partial
+from itertools import groupby
+
+from gary.core import records
+from gary.core.clock import Clock
+from gary.core.effects import ReadLogs, StopLogs
+from gary.core.engines import Engines
+from gary.core.write_queue import WriteQueue
+from gary.identity import DeploymentId, Slot
+from gary.runtime.base import Container, ContainerState
+
+LINES_MAX = 100
+SIZE_BYTES_MAX = 16 * 1024
+"""Of one failure's lines together."""
+CHECK_OUTPUT_LENGTH_MAX = 600
+SLOTS_MAX = 32
+"""So many slots of one deployment have their failure kept on one host. The oldest is dropped first."""
+READ_TIMEOUT_S = 3.0
+"""A failed container is not removed or restarted while its lines are read, but for no longer than this."""
+CHECK_FAILED = "its health check failed"
+"""How runtimes begin the reason of an unhealthy container. The check's output follows."""
+
+Line = tuple[str, str]
+"""The stream (``stdout`` or ``stderr``) and the text."""
+_Key = tuple[DeploymentId, Slot]
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """``run`` identifies one run of one container. ``generation`` and ``fingerprint`` are the container's labels.
+
+    ``at_s``: when this node noticed the failure, in seconds since 1970. ``check_output``: of the failing health check.
+    """
+
+    run: str
+    generation: str
+    fingerprint: str
+    at_s: float
+    reason: str
+    check_output: str = ""
+    lines: tuple[Line, ...] = ()
+
+
+@dataclass(slots=True)
+class Tail:
+    """The last lines of an output that arrives in chunks. It holds about ``SIZE_BYTES_MAX`` at most."""
+
+    _chunks: list[tuple[str, bytes]] = field(default_factory=list)
+    _size_bytes: int = 0
+
+    def add(self, stream: str, data: bytes) -> None:
+        self._chunks.append((stream, data))
+        self._size_bytes += len(data)
+        while (excess := self._size_bytes - SIZE_BYTES_MAX) > 0:
+            oldest_stream, oldest = self._chunks.pop(0)
+            self._size_bytes -= min(excess, len(oldest))
+            if excess < len(oldest):
+                self._chunks.insert(0, (oldest_stream, oldest[excess:]))
+
+    def lines(self) -> tuple[Line, ...]:
+        found: list[Line] = []
+        for stream, chunks in groupby(self._chunks, key=lambda chunk: chunk[0]):
+            text = b"".join(data for _, data in chunks).decode(errors="replace")
+            found += [(stream, line.rstrip("\r")) for line in text.removesuffix("\n").split("\n")]
+        return tuple(found[-LINES_MAX:])
+
+
+@dataclass(slots=True)
+class _Reading:
+    key: _Key
+    failure: Failure
+    deadline: int
+    tail: Tail = field(default_factory=Tail)
+
+
+class Failures:
+    """``stored``: the records of the table ``deployment``. ``evaluate`` is called when a reading has ended."""
+
+    def __init__(
+        self,
+        stored: records.Records,
+        clock: Clock,
+        engines: Engines,
+        write_queue: WriteQueue,
+        counters: Counter[str],
+        next_number: Callable[[], int],
+        emit: Callable[[Sequence[ReadLogs | StopLogs]], None],
+        evaluate: Callable[[DeploymentId], None],
+    ) -> None:
+        self._clock = clock
+        self._engines = engines
+        self._write_queue = write_queue
+        self._counters = counters
+        self._next_number = next_number
+        self._emit = emit
+        self._evaluate = evaluate
+        self._kept: dict[DeploymentId, dict[Slot, Failure]] = {}
+        for (id, slot), fields in records.read_failures(stored).items():
+            self._kept.setdefault(id, {})[slot] = Failure(*fields)
+        self._noticed: dict[DeploymentId, dict[str, tuple[str, ContainerState]]] = {}
+        """The run and the state of each container that was failing at the last look, by its id."""
+        self._readings: dict[int, _Reading] = {}
+        self._unwritten: dict[_Key, None] = {}
+        self._is_writing = False
+
+    def of(self, id: DeploymentId) -> list[tuple[Slot, Failure]]:
+        """The latest first."""
+        return sorted(self._kept.get(id, {}).items(), key=lambda item: (-item[1].at_s, item[0]))
+
+    def being_read(self, id: DeploymentId) -> set[Slot]:
+        """The slots whose containers must be left as they are for now."""
+        return {reading.key[1] for reading in self._readings.values() if reading.key[0] == id}
+
+    def observe(self, id: DeploymentId, failed: Sequence[tuple[Container, str]]) -> None:
+        """Record the failures that are new. ``failed``: all that have exited badly or are unhealthy, and the causes."""
+        before = self._noticed.pop(id, {})
+        for container, reason in failed:
+            seen = self._noticed.setdefault(id, {})[container.id] = _run(container), container.state
+            last = self._kept.get(id, {}).get(container.labels.slot)
+            # An engine that was away, or a new agent, shows an exit again. A health check may fail twice in one run.
+            is_known = container.state is ContainerState.EXITED and last is not None and last.run == _run(container)
+            if seen != before.get(container.id) and not (is_known and container.id not in before):
+                self._read(id, container, reason)
+
+    def _read(self, id: DeploymentId, container: Container, reason: str) -> None:
+        runtime, labels, number = self._engines.runtime_of(container.id), container.labels, self._next_number()
+        assert runtime is not None
+        said = container.reason if container.state is ContainerState.RUNNING else ""
+        output = said.removeprefix(CHECK_FAILED).removeprefix(": ")[-CHECK_OUTPUT_LENGTH_MAX:]
+        failure = Failure(_run(container), labels.generation, labels.fingerprint, self._clock.wall_s(), reason, output)
+        deadline = self._clock.after(READ_TIMEOUT_S, partial(self._time_out, number))
+        self._readings[number] = _Reading((id, labels.slot), failure, deadline)
+        self._emit([ReadLogs(number, runtime, container.id, False, LINES_MAX, container.started_at_s)])
+
+    def logged(self, number: int, chunk: tuple[str, bytes] | None) -> None:
+        """A chunk of the output that ``ReadLogs`` with that number asked for; None: its end."""
+        reading = self._readings.get(number)
+        if reading is not None and chunk is not None:
+            reading.tail.add(*chunk)
+        elif reading is not None:
+            self._clock.forget(reading.deadline)
+            self._keep(self._readings.pop(number))
+
+    def _time_out(self, number: int, now: float) -> None:
+        reading = self._readings.pop(number)
+        reading.tail.add("stderr", f"gary: cannot read all output: timed out after {READ_TIMEOUT_S:g} s".encode())
+        self._emit([StopLogs(number)])
+        self._keep(reading)
+
+    def _keep(self, reading: _Reading) -> None:
+        id, slot = reading.key
+        self._kept.setdefault(id, {})[slot] = replace(reading.failure, lines=reading.tail.lines())
+        self._unwritten[reading.key] = None
+        for oldest, _ in self.of(id)[SLOTS_MAX:]:
+            self._counters["failures_dropped"] += 1
+            del self._kept[id][oldest]
+            self._unwritten[id, oldest] = None
+        self._write()
+        self._evaluate(id)
+
+    def keep_only(self, held: Collection[DeploymentId]) -> None:
+        """Forget the failures of all other deployments."""
+        for number, reading in list(self._readings.items()):
+            if reading.key[0] not in held:
+                self._clock.forget(self._readings.pop(number).deadline)
+                self._emit([StopLogs(number)])
+        self._noticed = {id: noticed for id, noticed in self._noticed.items() if id in held}
+        for id in [id for id in self._kept if id not in held]:
+            self._unwritten |= {(id, slot): None for slot in self._kept.pop(id)}
+        self._write()
+
+    def _write(self) -> None:
+        """One write at a time: while the disk refuses, a crash loop must not fill the queue."""
+        if self._is_writing or not self._unwritten:
+            return
+        writes = []
+        for id, slot in self._unwritten:
+            failure = self._kept.get(id, {}).get(slot)
+            writes.append(
+                records.put_failure(id, slot, astuple(failure)) if failure else records.drop_failure(id, slot)
+            )
+        self._unwritten, self._is_writing = {}, True
+        self._write_queue.add(writes, self._written)
+
+    def _written(self, now: float) -> None:
+        self._is_writing = False
+        self._write()
+
+
+def _run(container: Container) -> str:
+    return f"{container.id}@{container.started_at_s}"

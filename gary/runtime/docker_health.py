@@ -1,0 +1,52 @@
+"""A container's health by the engine's inspection of it. No IO.
+
+Docker stops the health checks of a container that is paused and sets its status to ``unhealthy`` (moby#46203). After
+``unpause`` that status stays until a check passes. The count of failed checks and their log stay correct, so the health
+is inferred from them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, Final
+
+from gary.runtime.base import Health
+
+RETRIES_DEFAULT: Final = 3
+OUTPUT_CHARACTERS_MAX: Final = 500
+
+
+def reported(body: Mapping[str, Any]) -> Health:
+    """The engine's own status. Podman has none without a check, and ``reset`` until the first check after a pause."""
+    status = (body["State"].get("Health") or {}).get("Status")
+    if not status:
+        return Health.NONE
+    return Health(status) if status in list(Health) else Health.STARTING
+
+
+def inferred(body: Mapping[str, Any], before: Health | None) -> Health | None:
+    """The health of a container that is reported as unhealthy only because it was paused. None: the report is right.
+
+    ``before``: the result for the previous inspection of the same run.
+    """
+    if reported(body) is not Health.UNHEALTHY or "FailingStreak" not in body["State"]["Health"]:
+        return None
+    health, check = body["State"]["Health"], body["Config"].get("Healthcheck") or {}
+    retries = check.get("Retries") or RETRIES_DEFAULT
+    started = datetime.fromisoformat(body["State"]["StartedAt"])
+    # The log has the last five checks, including those of earlier runs.
+    ages_s = [((datetime.fromisoformat(c["Start"]) - started).total_seconds(), c) for c in health.get("Log") or ()]
+    has_passed = any(age_s >= 0 and result["ExitCode"] == 0 for age_s, result in ages_s)
+    if health["FailingStreak"] < retries:
+        return Health.HEALTHY if has_passed or before is Health.HEALTHY else Health.STARTING
+    # After a pause Docker also counts failures in the start period.
+    is_excused = any(age_s < check.get("StartPeriod", 0) / 1e9 for age_s, _ in ages_s[-retries:])
+    return Health.STARTING if before is Health.STARTING and not has_passed and is_excused else None
+
+
+def failure(body: Mapping[str, Any]) -> str:
+    """The reason of an unhealthy container, with the end of its last check's output."""
+    checks = body["State"]["Health"].get("Log") or [{}]
+    output = str(checks[-1].get("Output") or "").strip()[-OUTPUT_CHARACTERS_MAX:]
+    return f"its health check failed: {output}" if output else "its health check failed"

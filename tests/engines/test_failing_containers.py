@@ -1,0 +1,85 @@
+"""Containers that are paused, that a shutdown stops and that fail, as users of real engines see them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.engines.engines import IMAGE
+from tests.engines.hosts import Cluster
+
+pytestmark = [pytest.mark.engine, pytest.mark.old_docker]
+
+TIMEOUT_S = 40.0
+SERVE = "trap 'exit 0' TERM; echo listening; sleep 1000000 & wait"
+CHECK = {"test": ["CMD-SHELL", "[ ! -e /sick ] || { echo no water; exit 1; }"], "interval": "1s", "retries": 2}
+
+
+def service(script: str = SERVE, **more: Any) -> dict[str, Any]:
+    return {"image": IMAGE, "network_mode": "host", "command": ["sh", "-c", script], **more}
+
+
+def test_a_pause_replaces_nothing_and_a_restart_of_the_engine_leaves_no_server_down(hosts: Cluster) -> None:
+    (host,) = hosts.start_agents(1)
+    services = {
+        "checked": service(healthcheck=CHECK),
+        "plain": service(restart="on-failure"),
+        # It keeps an engine that is shutting down alive after the others have exited.
+        "slow": service("exec sleep 1000000", stop_grace_period="2s"),
+    }
+    hosts.deploy(host, {"name": "shop", "services": services})
+    ids = {one.slot: one.id for one in host.running()}
+
+    def slots() -> dict[str, Any]:
+        return {slot["slot"]: slot for slot in host.agent.ask("/v1/deployments/shop")["slots"]}
+
+    def is_whole() -> bool:
+        (shop,) = host.agent.ask("/v1/deployments")["deployments"]
+        return (shop["state"], shop["healthy"], len(host.running())) == ("whole", 3, 3)
+
+    host.docker("pause", ids["checked/1"], ids["plain/1"])
+    try:
+        hosts.eventually(lambda: sum(slot["paused"] for slot in slots().values()) == 2, TIMEOUT_S, "both are paused")
+        assert "checked/1, plain/1 paused on h1" in host.agent.run("status", "shop").output.replace(" and ", ", ")
+    finally:
+        host.docker("unpause", ids["checked/1"], ids["plain/1"])  # Frozen processes would outlive their host.
+    hosts.eventually(is_whole, TIMEOUT_S, "both are healthy again")
+    assert {name: (slot["container"], slot["restarts"]) for name, slot in slots().items()} == {
+        name: (id, 0) for name, id in ids.items()
+    }
+
+    # No check passes after this pause, so the engine reports no change. The agent's own look comes after 30 s.
+    host.docker("exec", ids["checked/1"], "touch", "/sick")
+    host.docker("pause", ids["checked/1"])
+    host.docker("unpause", ids["checked/1"])
+    hosts.eventually(lambda: slots()["checked/1"]["restarts"] == 1, 20.0, "the unhealthy container is noticed")
+    hosts.eventually(lambda: slots()["checked/1"]["container"] != ids["checked/1"], TIMEOUT_S, "and replaced")
+    previous = host.agent.run("logs", "shop/checked", "--previous")
+    assert previous.output == "checked/1 | listening\nchecked/1 | health check: no water\n", previous.talk
+
+    host.engine.stop()
+    host.engine.start()
+    hosts.eventually(is_whole, TIMEOUT_S, "all servers run again")
+
+
+def test_a_deploy_that_rolls_back_shows_the_output_of_the_container_that_is_gone(hosts: Cluster) -> None:
+    first, second = hosts.start_agents(2)
+
+    def shop(script: str) -> dict[str, Any]:
+        deploy = {"update_config": {"failure_action": "rollback"}, "restart_policy": {"delay": "100ms"}}
+        return {"name": "shop", "services": {"web": service(script, deploy=deploy)}}
+
+    hosts.deploy(first, shop(SERVE))
+    failed = first.agent.run("deploy", str(hosts.write(shop(r"seq 500; printf 'no \033[2Jwater\n'; exit 3"))))
+    assert failed.exit_code == 1
+    assert "  | 500\n  | no \\x1b[2Jwater\n" in failed.talk, failed.talk
+
+    runner = first if first.running() else second
+    runner.agent.stop()
+    runner.agent.start()
+    other = second if runner is first else first
+    hosts.eventually(lambda: other.agent.run("logs", "-p", "web").exit_code == 0, TIMEOUT_S, "the output is kept")
+    lines = other.agent.gary_lines("logs", "shop/web/1", "--previous")
+    assert [one["line"] for one in lines] == [*map(str, range(402, 501)), "no \x1b[2Jwater"]
+    assert {(one["slot"], one["generation"], one["node_name"]) for one in lines} == {("web/1", 2, runner.name)}

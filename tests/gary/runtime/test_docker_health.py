@@ -1,0 +1,47 @@
+"""Docker reports a container as unhealthy from its pause until a check passes. Its real health is inferred."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from gary.runtime import docker_health
+from gary.runtime.base import Health
+
+
+def unhealthy(streak: int, checks: Sequence[tuple[int, int]], output: str = "") -> dict[str, Any]:
+    """Started at second 10, with a start period of 20 s and two retries. ``checks``: the second and the exit code."""
+    log = [{"Start": f"2026-01-31T12:00:{at:02}.123456789Z", "ExitCode": code, "Output": output} for at, code in checks]
+    health = {"Status": "unhealthy", "FailingStreak": streak, "Log": log}
+    return {
+        "State": {"StartedAt": "2026-01-31T12:00:10Z", "Health": health},
+        "Config": {"Healthcheck": {"Retries": 2, "StartPeriod": 20 * 10**9}},
+    }
+
+
+@pytest.mark.parametrize(
+    ("streak", "checks", "before", "expected"),
+    [
+        pytest.param(0, [(11, 0)], None, Health.HEALTHY, id="was healthy"),
+        pytest.param(1, [(11, 0), (12, 1)], None, Health.HEALTHY, id="has a retry left"),
+        pytest.param(2, [(11, 0), (12, 1), (13, 1)], Health.HEALTHY, None, id="has used up its retries"),
+        pytest.param(0, [], None, Health.STARTING, id="was never checked"),
+        pytest.param(0, [(5, 0)], None, Health.STARTING, id="passed in an earlier run"),
+        pytest.param(2, [(11, 1), (12, 1)], Health.STARTING, Health.STARTING, id="fails in the start period"),
+        pytest.param(3, [(12, 1), (29, 1), (31, 1)], Health.STARTING, Health.STARTING, id="fails once after it"),
+        pytest.param(4, [(29, 1), (31, 1), (32, 1)], Health.STARTING, None, id="fails twice after it"),
+        pytest.param(5, [(12, 1)] * 5, None, None, id="was never paused"),
+    ],
+)
+def test_the_health_after_a_pause_follows_from_the_checks(
+    streak: int, checks: Sequence[tuple[int, int]], before: Health | None, expected: Health | None
+) -> None:
+    assert docker_health.inferred(unhealthy(streak, checks), before) is expected
+
+
+def test_of_a_long_output_the_end_is_the_reason() -> None:
+    reason = docker_health.failure(unhealthy(2, [(11, 1)], "progress\n" * 400 + "connection refused\n"))
+    assert reason.endswith("connection refused")
+    assert len(reason) < 600
