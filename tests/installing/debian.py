@@ -1,4 +1,4 @@
-"""A bare Debian 12 in a folder, booted with its own systemd and without a network.
+"""A bare Debian in a folder, booted with its own systemd and without a network.
 
 Whatever is mounted for it is mounted in namespaces that end with their processes, and those end with the test's.
 """
@@ -9,13 +9,14 @@ import contextlib
 import os
 import shutil
 import signal
+import ssl
 import subprocess
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-SUITE = "bookworm"
+HOST_SUITE = "bookworm"
 COMMAND_TIMEOUT_S = 900.0
 WAIT_S = 120.0
 CLEAN = ("env", "-i", "PATH=/usr/sbin:/usr/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive")
@@ -41,9 +42,10 @@ def _attempt(*command: str | Path) -> subprocess.CompletedProcess[str]:
     )
 
 
-def bootstrap(root: Path) -> None:
+def bootstrap(root: Path, suite: str) -> None:
     """Install what Debian requires, and systemd, from the mirror that this host's apt uses."""
-    mirrors = run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Origin: Debian", f"Codename: {SUITE}").split()
+    conditions = ("Origin: Debian", f"Codename: {HOST_SUITE}")
+    mirrors = run("apt-get", "indextargets", "--format", "$(REPO_URI)", *conditions).split()
     assert mirrors, "apt knows no mirror of Debian; run apt-get update"
     settings = {
         "etc/dpkg/dpkg.cfg.d/quick": "force-unsafe-io\n",
@@ -54,8 +56,22 @@ def bootstrap(root: Path) -> None:
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(content)
     # With usr-is-merged, no Perl is installed for the sake of usrmerge.
-    run(*APART, "debootstrap", "--variant=minbase", "--include=systemd,usr-is-merged", SUITE, root, mirrors[0])
+    run(*APART, "debootstrap", "--variant=minbase", "--include=systemd,usr-is-merged", suite, root, mirrors[0])
     (root / "etc/hostname").write_text("bare\n")
+
+
+def make_package_in(root: Path, checkout: Path) -> Path:
+    """Follow docs/start.md in that system, with the index and the CAs that pip uses here. Returns the package."""
+    for name in run("git", "-C", checkout, "ls-files").splitlines():
+        (root / "checkout" / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(checkout / name, root / "checkout" / name)
+    shutil.copy(os.environ.get("PIP_CERT") or ssl.get_default_verify_paths().cafile, root / "host-ca.pem")
+    index = [f"PIP_INDEX_URL={url}"] if (url := os.environ.get("PIP_INDEX_URL")) else []
+    script = "apt-get update --error-on=any && apt-get install -y --no-install-recommends make python3 python3-venv"
+    script += " && make -C /checkout package"
+    run(*APART, "chroot", root, *CLEAN, "PIP_CERT=/host-ca.pem", *index, "sh", "-c", script)
+    (package,) = root.glob("checkout/dist/*.deb")
+    return package
 
 
 def fetch_for(root: Path, package: Path) -> None:

@@ -1,4 +1,4 @@
-"""The life of the Debian package on a bare Debian 12. It is one test, because making that system takes a minute."""
+"""The life of the Debian package on a bare Debian. It is one test, because making that system takes a minute."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from gary import __version__
 from tests.engines.requirement import require_debian
-from tests.installing.debian import Debian, booted, bootstrap, fetch_for, run
+from tests.installing.debian import HOST_SUITE, Debian, booted, bootstrap, fetch_for, make_package_in, run
 
 pytestmark = pytest.mark.engine
 
@@ -29,18 +29,30 @@ services:
 """
 
 
-@pytest.fixture
-def debian() -> Iterator[Debian]:
+@pytest.fixture(params=[HOST_SUITE, pytest.param("trixie", marks=pytest.mark.soak)])
+def debian(request: pytest.FixtureRequest) -> Iterator[Debian]:
     require_debian()
-    with tempfile.TemporaryDirectory(prefix="gary-debian-") as directory, ThreadPoolExecutor() as pool:
+    with tempfile.TemporaryDirectory(prefix="gary-debian-") as directory:
         root = Path(directory) / "bare"
-        made = pool.submit(bootstrap, root)
-        run("make", "-C", REPOSITORY, "package", "PYTHON=/usr/bin/python3", f"DIST={directory}")
-        made.result()
-        (package,) = Path(directory).glob("*.deb")
+        package = _built_on_this_host(root) if request.param == HOST_SUITE else _built_in_a_copy(root, request.param)
         fetch_for(root, package)
         with booted(root) as system:
             yield system
+
+
+def _built_on_this_host(root: Path) -> Path:
+    with ThreadPoolExecutor() as pool:
+        made = pool.submit(bootstrap, root, HOST_SUITE)
+        run("make", "-C", REPOSITORY, "package", "PYTHON=/usr/bin/python3", f"DIST={root.parent}")
+        made.result()
+    (package,) = root.parent.glob("*.deb")
+    return package
+
+
+def _built_in_a_copy(root: Path, suite: str) -> Path:
+    bootstrap(root, suite)
+    run("cp", "--archive", root, root.with_name("builder"))
+    return make_package_in(root.with_name("builder"), REPOSITORY)
 
 
 def test_the_package_is_installed_upgraded_and_removed_on_a_bare_debian(debian: Debian) -> None:
@@ -54,7 +66,7 @@ def test_the_package_is_installed_upgraded_and_removed_on_a_bare_debian(debian: 
 
 
 def _refuses_without_its_python(debian: Debian) -> None:
-    assert "uv tool install --python 3.12" in debian.run("! dpkg --force-depends --install /gary.deb")
+    assert "make package" in debian.run("! dpkg --force-depends --install /gary.deb")
     assert not (debian.root / "usr/lib/gary").exists()
 
 
