@@ -146,6 +146,21 @@ def test_of_a_crash_loop_the_last_run_is_kept_and_a_clean_update_does_not_replac
     assert [one["lines"] for one in shop.previous()] == [[{"stream": "stderr", "line": "second"}]]
 
 
+@pytest.mark.parametrize("exit_code", [None, 0, 143, 3])
+def test_a_reboot_does_not_replace_the_kept_output_but_a_crash_meanwhile_does(exit_code: int | None) -> None:
+    update = Update(failure_action=FailureAction.ROLLBACK)
+    shop = Shop(cluster_of(1, 1), app(1, update=update))
+    shop.failed_deploy(app(1, image="bad", update=update))
+    cluster, host = shop.cluster, shop.at
+    (container,) = host.engine.present(cluster.clock.now)
+    cluster.kill(host, with_host=exit_code is None)
+    if exit_code is not None:
+        host.engine.crash(container.id, cluster.clock.now, exit_code)
+    cluster.start(host)
+    cluster.run(20.0)
+    assert [OUTPUT in texts(one) for one in shop.previous()] == [exit_code != 3]
+
+
 def test_a_host_keeps_the_output_of_a_bounded_number_of_slots() -> None:
     shop = Shop(cluster_of(1, 1), app(0))
     shop.cluster.deploy(shop.at, app(SLOTS_MAX + 2, image="bad", restart=RestartPolicy(RestartCondition.NONE)))

@@ -45,6 +45,7 @@ from gary.core.deployments.reconciler import (
     failed,
     failure_of,
     interrupted,
+    may_have_been_shut_down,
     observe,
     operations,
     outcome,
@@ -103,7 +104,10 @@ class Keeper:
         self._unwatched: set[Slot] = set()
         """Slots whose engine did not answer at the last look."""
         self._stopped: dict[Slot, tuple[str, float]] = {}
-        """The container that was last stopped on each slot, and when it had started. Its exit is no failure."""
+        """The container that was last stopped on each slot, by this node or by a shutdown, and when it had started.
+
+        Its output must not replace that of a failure.
+        """
 
     def containers(self) -> Containers:
         return by_slot(self._node.engines.containers(self._id))
@@ -211,6 +215,8 @@ class Keeper:
             ending = state.ending(promise) if slate == Slate() else None
             known = slate if ending is None else Slate(completed=True, reason=ending.reason)
             container = _container(state, containers, promise)
+            if container is not None and self._was_unwatched(promise) and may_have_been_shut_down(container):
+                self._stopped[promise.slot] = container.id, container.started_at_s
             seen = observe(self._after_shutdown(state, promise, known, container, policy), container, policy, now)
             if seen != slate:
                 self.slates[promise.slot] = seen
@@ -240,9 +246,12 @@ class Keeper:
             return slate
         if (away_since := self._node.engines.away_since(self._runtime(state, promise))) is not None:
             return engine_lost(slate, away_since)
-        was_unwatched = promise.boot_epoch != self._node.boot_epoch or promise.slot in self._unwatched
         # A document of format 1 has no endings: only the reason tells that the container had completed before.
-        return interrupted(slate, container) if was_unwatched and promise.reason != COMPLETED else slate
+        return interrupted(slate, container) if self._was_unwatched(promise) and promise.reason != COMPLETED else slate
+
+    def _was_unwatched(self, promise: Promise) -> bool:
+        """Whether this is the first look at the promised container since this agent or its engine was down."""
+        return promise.boot_epoch != self._node.boot_epoch or promise.slot in self._unwatched
 
     def _failed(self, state: State, promise: Promise, containers: Containers) -> Iterator[tuple[Container, str]]:
         """The promised container and the one that starts beside it, if they have failed, each with the cause."""

@@ -207,6 +207,12 @@ def engine_lost(slate: Slate, away_since_s: float) -> Slate:
     return replace(slate, completed=False, completed_at_s=-math.inf) if is_recent else slate
 
 
+def may_have_been_shut_down(container: Container) -> bool:
+    """Whether it has exited as a shutdown or a loss of power makes it: cleanly, by SIGKILL or SIGTERM, or unseen."""
+    is_signalled = container.exit_code in (0, 137, 143, 255) and not container.reason
+    return container.state is ContainerState.EXITED and (is_signalled or container.exit_code is None)
+
+
 def failure_of(container: Container, policy: RestartPolicy) -> str:
     """Why the container counts as failed now; empty: it does not."""
     if container.state is ContainerState.EXITED:
