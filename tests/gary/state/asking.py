@@ -9,9 +9,11 @@ import json
 import random
 import sys
 from contextlib import closing
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from gary.content.store import Store
 from gary.core.agent import Agent, Settings
 from gary.core.boot import boot
 from gary.core.deployments.state import State
@@ -25,6 +27,7 @@ from gary.storage.sqlite import SqliteStorage
 from gossip import PROFILES
 
 QUESTIONS = ("trust", "invitations", "ps")
+FACTS = ("homes", "moves", "endings", "trials", "rollbacks", "ranges", "subnets", "virtuals", "addresses", "guests")
 ASKED_AT_S = 10.0
 """In its first seconds an agent lets ``ps`` wait for its peers."""
 
@@ -60,11 +63,14 @@ def answers(directory: Path, wall_s: float) -> dict[str, Any]:
         "former": identity.former,
         "peers": {peer.node: peer.address for peer in identity.peers},
         "set aside": stored.set_aside,
+        "needed": stored.needed,
+        "settled": agent.here.upgrade.settled,
         "documents": {
             id: {
                 "found by name": enrolment.id_of(deployment.name) == id,
                 "epoch": deployment.document.epoch,
                 **_describe(deployment.state),
+                "stored files": _stored_files(Store(directory / "content", 0), id, deployment.state),
             }
             for id, deployment in agent.deployments.items()
         },
@@ -84,7 +90,16 @@ def _describe(state: State) -> dict[str, Any]:
         "verdicts": sorted(f"{generation}/{node}/{slot}" for generation, node, slot in state.verdicts),
         "operators": {f"{instance}/{key.hex()}": grant.is_granted for (instance, key), grant in state.grants.items()},
         "malformed": state.malformed,
+        "format": state.format,
+        "fingerprints": {f"{generation}/{name}": value for (generation, name), value in state.fingerprints.items()},
+        **{kind: json.loads(json.dumps([*map(asdict, getattr(state, kind))], default=str)) for kind in FACTS},
     }
+
+
+def _stored_files(store: Store, deployment: str, state: State) -> list[str]:
+    """The digests of its uploaded files that the store finds."""
+    payloads = (mount.payload for service in state.services.values() for mount in service.mounts)
+    return sorted(one.digest for one in payloads if one is not None and store.has(deployment, one.digest))
 
 
 def _containers(directory: Path) -> dict[str, Any]:

@@ -1,7 +1,8 @@
-"""Makes state directories of a release, with its own agents: ``python -m tests.gary.state.making 2cad500 0.1.0``.
+"""Makes state directories of a release, with its own agents: ``python -m tests.gary.state.making 0.2.0``.
 
-The agents run on this machine, each with ports of its own on loopback, and keep plain processes. What they leave on
-their disks is packed into the folder with the release's name, beside what that release itself reads there.
+The agents run on this machine, each with ports of its own on loopback, and keep plain processes. Two more run on Docker
+engines, which takes root. What they leave on their disks is packed into the folder with the release's name, beside what
+that release itself reads there.
 """
 
 from __future__ import annotations
@@ -18,7 +19,9 @@ from pathlib import Path
 
 from gary.cli.demo.engines import ProcessEngine
 from gary.storage.sqlite import FILE_NAME
+from simulations.releases.archive import read
 from tests.gary.real_agents import REPOSITORY, RealAgent
+from tests.gary.state.on_engines import lived_on_engines
 
 HERE = Path(__file__).parent
 CHANGES_PER_EPOCH = 40
@@ -76,8 +79,7 @@ def unpack(commit: str, directory: Path) -> None:
     """The tree of ``commit``, whose documents come to their second epoch soon."""
     archive = subprocess.run(["git", "archive", commit], cwd=REPOSITORY, capture_output=True, check=True)
     subprocess.run(["tar", "--extract"], cwd=directory, input=archive.stdout, check=True)
-    package = "gary.core.deployments" if (directory / "gary" / "core").exists() else "gary.deployments"
-    lower = f"from {package} import epochs\nepochs.CHANGES_PER_EPOCH = {CHANGES_PER_EPOCH}\n"
+    lower = f"from gary.core.deployments import epochs\nepochs.CHANGES_PER_EPOCH = {CHANGES_PER_EPOCH}\n"
     (directory / "sitecustomize.py").write_text(lower)
 
 
@@ -123,8 +125,8 @@ def live_among(others: list[Agent], agent: Agent) -> None:
         agent.die()
 
 
-def pack(agent: Agent, tree: Path, target: Path) -> None:
-    """Its state directory as ``target.tar.xz``, and what its release says of that as ``target.json``."""
+def pack(state_dir: Path, tree: Path, target: Path) -> None:
+    """A state directory as ``target.tar.xz``, and what the release in ``tree`` says of that as ``target.json``."""
 
     def of_nobody(file: tarfile.TarInfo) -> tarfile.TarInfo | None:
         file.uid = file.gid = file.mtime = 0
@@ -132,31 +134,33 @@ def pack(agent: Agent, tree: Path, target: Path) -> None:
         return file if file.isfile() or file.isdir() else None
 
     with tarfile.open(target.with_suffix(".tar.xz"), "w:xz") as archive:
-        archive.add(agent.state_dir, ".", filter=of_nobody)
+        archive.add(state_dir, ".", filter=of_nobody)
     wall_s = int(time.time())
-    asked = [sys.executable, "-P", str(HERE / "asking.py"), str(agent.state_dir), str(wall_s)]
-    said = subprocess.run(asked, env=agent.environment(), capture_output=True, text=True, check=True)
+    asked = [sys.executable, "-P", str(HERE / "asking.py"), str(state_dir), str(wall_s)]
+    said = subprocess.run(asked, env={"PYTHONPATH": str(tree)}, capture_output=True, text=True, check=True)
     answers = {"asked at": wall_s, **json.loads(said.stdout)}
     target.with_suffix(".json").write_text(json.dumps(answers, indent=1, sort_keys=True) + "\n")
 
 
-def main(commit: str, release: str) -> None:
+def main(release: str) -> None:
     """Raises ``AssertionError`` where an agent does not do what it should."""
     target = HERE / release
     target.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory() as directory:
         tree = Path(directory) / "tree"
         tree.mkdir()
-        unpack(commit, tree)
+        unpack(read(release)[0], tree)
         agents = [Agent(Path(directory) / name, tree) for name in ("alone", "node-1", "node-2", "node-3", "node-4")]
         try:
             live_alone(agents[0])
-            pack(agents[0], tree, target / "alone")
+            pack(agents[0].state_dir, tree, target / "alone")
             live_among(agents[2:], agents[1])
-            pack(agents[1], tree, target / "member")
+            pack(agents[1].state_dir, tree, target / "member")
         finally:
             for agent in agents:
                 ProcessEngine().destroy("", agent.state_dir)
+        with lived_on_engines(release) as state_dir:
+            pack(state_dir, tree, target / "docker")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""An upgrade can be taken back: what 0.1.0 itself does with a directory that this Gary has used."""
+"""An upgrade can be taken back: what each release itself does with a directory that this Gary has used."""
 
 from __future__ import annotations
 
@@ -11,19 +11,25 @@ from typing import Any
 
 import pytest
 
-from gary.errors import StorageFailed
 from gary.formats import FIRST, READS
 from gary.storage.base import AppendChanges, DeleteRecord, Need, PutRecord, PutSnapshot, Stored, StoredDocument, Table
 from gary.storage.sqlite import FILE_NAME, SqliteStorage
-from tests.gary.state import released
+from simulations.releases.archive import releases
+from simulations.releases.release import Release, release_of
 
 STARTED = [PutRecord(Table.NODE, "epoch", b"2")]
 """An agent's first write."""
 
 
+@pytest.fixture(params=releases())
+def release(request: pytest.FixtureRequest) -> Release:
+    return release_of(request.param)
+
+
 @pytest.fixture
-def former() -> ModuleType:
-    return released.storage()
+def former(release: Release) -> ModuleType:
+    module: ModuleType = release.module("gary.storage")
+    return module
 
 
 def content(stored: Any) -> object:
@@ -48,10 +54,10 @@ def rows(directory: Path) -> Sequence[object]:
         return [database.execute(f"SELECT * FROM {table}").fetchall() for table in tables]
 
 
-def test_both_versions_use_one_directory_in_turn(tmp_path: Path, former: ModuleType) -> None:
+def test_both_versions_use_one_directory_in_turn(tmp_path: Path, release: Release, former: ModuleType) -> None:
     then = former.SqliteStorage
     used(tmp_path, former.PutRecord(former.Table.NODE, "epoch", b"1"), former.AppendChanges("d", (b"1",)), by=then)
-    assert used(tmp_path, *STARTED, AppendChanges("d", (b"2",)), Need(READS), Need(FIRST)).needed == FIRST
+    assert used(tmp_path, *STARTED, AppendChanges("d", (b"2",)), Need(READS), Need(release.reads)).needed == FIRST
     found = used(
         tmp_path,
         former.PutRecord(former.Table.NODE, "epoch", b"3"),
@@ -64,12 +70,12 @@ def test_both_versions_use_one_directory_in_turn(tmp_path: Path, former: ModuleT
     )
     last = used(tmp_path, DeleteRecord(Table.PEER, "a"), PutSnapshot("d", b""))
     records = {**Stored().records, Table.NODE: {"epoch": b"3"}, Table.PEER: {"a": b"new"}}
-    assert last == Stored(records, {"d": StoredDocument(b"12", ())})
+    assert last == Stored(records, {"d": StoredDocument(b"12", ())}, needed=release.reads)
 
 
 @pytest.mark.parametrize("damage", ["", "UPDATE record SET copy = NULL"])
-def test_the_first_release_is_refused_in_plain_words_where_more_is_needed(
-    tmp_path: Path, former: ModuleType, damage: str
+def test_a_release_is_refused_in_plain_words_where_more_is_needed(
+    tmp_path: Path, release: Release, former: ModuleType, damage: str
 ) -> None:
     """Also if it would have to mend something first."""
     used(tmp_path, *STARTED, PutRecord(Table.TRUST, "root", b"r"), AppendChanges("d", (b"1",)), Need(READS))
@@ -77,11 +83,11 @@ def test_the_first_release_is_refused_in_plain_words_where_more_is_needed(
         database.execute(damage)
         database.commit()
     before = rows(tmp_path)
-    with pytest.raises(StorageFailed, match="nothing was changed: install the later version again"):
+    with pytest.raises(release.module("gary.errors").StorageFailed, match="nothing was changed: install the later version again"):
         used(tmp_path, former.PutRecord(former.Table.NODE, "epoch", b"3"), by=former.SqliteStorage)
     assert rows(tmp_path) == before
     assert [file.name for file in tmp_path.iterdir()] == [FILE_NAME]
-    stored = used(tmp_path, Need(FIRST))
+    stored = used(tmp_path, Need(release.reads))
     assert (stored.needed, stored.set_aside, stored.records[Table.TRUST]) == (READS, (), {"root": b"r"})
     used(tmp_path, former.PutRecord(former.Table.NODE, "epoch", b"3"), by=former.SqliteStorage)
     assert used(tmp_path).records[Table.NODE] == {"epoch": b"3"}
