@@ -396,7 +396,6 @@ def _differs(old: Spec, new: Spec) -> bool:
 def _tell_of(seeding: Seeding, planned: Json) -> None:
     planned["notes"] += seeding.notes
     planned["warnings"] += seeding.warnings
-    planned["warnings" if planned["changes"] else "notes"] += seeding.missing
     if seeding.needless:
         planned["seeds_needless"] = seeding.needless
     if seeding.host_paths:

@@ -44,7 +44,6 @@ class Hosts:
 class Seeding:
     """``homes``: the slots that are to start where their paths are already. ``host_paths``: what lies beside the
     Compose file, and stays a path of the hosts for all services. ``needless``: seeds that a command need not pack.
-    ``missing``: warnings about paths that hosts lack, which count even if the deploy changes nothing.
     """
 
     homes: dict[Slot, NodeId] = field(default_factory=dict)
@@ -52,7 +51,6 @@ class Seeding:
     warnings: list[str] = field(default_factory=list)
     host_paths: list[str] = field(default_factory=list)
     needless: list[str] = field(default_factory=list)
-    missing: list[str] = field(default_factory=list)
 
 
 def to_search(old: Spec | None, spec: Spec) -> list[Mount]:
