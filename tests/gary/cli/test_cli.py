@@ -487,7 +487,7 @@ def test_logs_of_several_slots_are_merged_with_their_names_before_them(
     result = gary(agent, "logs", "shop/web", "--tail", "5")
     assert result.stdout == "web/1 | one\nworker/10 | two [bold]\nweb/1     | \n"
     assert result.stderr == "(3 lines were lost on the way)\n"
-    asked = {"app": SHOP, "service": "web", "index": None, "follow": False, "tail": 5}
+    asked = {"app": SHOP, "service": "web", "index": None, "follow": False, "tail": 5, "previous": False}
     assert commands.given == [("logs", asked)]
     assert [json.loads(line) for line in gary(agent, "logs", "shop", "--json").stdout.splitlines()] == lines
 
