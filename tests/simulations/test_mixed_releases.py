@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import fields, replace
 
 import pytest
 
 from gary import formats
 from gary.core.deployments.pending_deploy import PendingDeploy, pending_deploy_in
 from gary.identity import Generation
-from gary.spec import Mount, MountType, NewDirectory, Partition, Service, Spec, to_json
+from gary.spec import Mount, MountType, NewDirectory, Partition, Service, Spec, needed_format, to_json
 from gary.storage.base import PutRecord
 from simulations.cluster import Cluster
 from simulations.content.stand_ins import with_files
+from simulations.releases.archive import releases
 from simulations.releases.release import release_of
+from tests.gary.spec.test_codec import EVERYTHING
 from tests.simulations.support import Safely, app, is_whole, runs, settled
 from tests.simulations.test_private_networks import all_reach, keeper_of
 from tests.simulations.test_supply import ONE
@@ -97,3 +99,12 @@ def test_a_node_that_goes_back_does_not_deploy_a_waiting_spec_of_a_later_format(
     assert read_by_second(record) is None
     assert pending_deploy_in(record) == waiting
     assert pending_deploy_in(record.replace(b"format=3", b"format=9")) is None
+
+
+@pytest.mark.parametrize("version", releases())
+def test_each_field_of_a_service_that_a_release_lacks_needs_a_later_format_than_it_reads(version: str) -> None:
+    release, plain = release_of(version), Service("db", image="db")
+    known = {field.name for field in fields(release.own(Service))}
+    for name in sorted({field.name for field in fields(Service)} - {"unread"}):
+        spec = Spec("shop", (replace(plain, **{name: getattr(EVERYTHING, name)}),))
+        assert name in known or needed_format(spec) > release.reads, name

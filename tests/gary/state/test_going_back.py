@@ -83,7 +83,9 @@ def test_a_release_is_refused_in_plain_words_where_more_is_needed(
         database.execute(damage)
         database.commit()
     before = rows(tmp_path)
-    with pytest.raises(release.module("gary.errors").StorageFailed, match="nothing was changed: install the later version again"):
+    with pytest.raises(
+        release.module("gary.errors").StorageFailed, match="nothing was changed: install the later version again"
+    ):
         used(tmp_path, former.PutRecord(former.Table.NODE, "epoch", b"3"), by=former.SqliteStorage)
     assert rows(tmp_path) == before
     assert [file.name for file in tmp_path.iterdir()] == [FILE_NAME]

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from simulations.releases.archive import releases
 from tests.gary.state.asking import answers
 
 PACKED = sorted(Path(__file__).parent.glob("*/*.tar.xz"))
@@ -34,3 +35,7 @@ def test_a_directory_of_a_release_opens_whole(tmp_path: Path, packed: Path) -> N
     said = json.loads(packed.with_suffix("").with_suffix(".json").read_text())
     now = json.loads(json.dumps(answers(tmp_path, said.pop("asked at"))))
     assert list(differences(said, now)) == []
+
+
+def test_every_release_has_directories() -> None:
+    assert {path.parent.name for path in PACKED} == set(releases())
