@@ -20,7 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import IO, Any, Final, Protocol, cast
 
-from gary.content.identity import digest_in, platform_of, source_of
+from gary.content.identity import digest_in, is_same_platform, platform_of, source_of
 from gary.spec.pins import Origin, Pin, Variant
 
 CHUNK_BYTES: Final = 256 << 10
@@ -185,6 +185,11 @@ class Survey:
     blobs: Mapping[str, Document]
     incomplete: Sequence[Document]
     sources: frozenset[str]
+
+    def id_for(self, platform: str) -> str:
+        """The digest of that platform's configuration; empty if the archive has no whole variant for it."""
+        alike = (id for other, id in self.ids.items() if is_same_platform(other, platform))
+        return self.ids.get(platform) or next(alike, "")
 
     def pin(self, name: str, inspected: Mapping[str, Any]) -> Pin | None:
         """What ``name`` means. The store shows a digest under every name, also one that no registry has heard of."""

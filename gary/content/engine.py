@@ -142,9 +142,7 @@ class Engine:
             return ""
         if id := identity.variant_of(image).id or identity.id_in(found.inspected):
             return id
-        ids = self._surveyed(found.inspected).ids
-        alike = (id for platform, id in ids.items() if identity.is_same_platform(platform, image.platform))
-        return ids.get(image.platform) or next(alike, "")
+        return self._surveyed(found.inspected).id_for(image.platform)
 
     @_translated()
     def layers(self, image: Image) -> tuple[str, ...]:
@@ -175,15 +173,18 @@ class Engine:
         return {id: len(list(itertools.takewhile(lambda pair: pair[0] == pair[1], pairs[id]))) for id in pairs}
 
     @_translated()
-    def exportable(self, inspected: Mapping[str, Any], platform: str) -> str:
-        """The id of the inspected image if its archive is whole, else of a whole copy; empty if none can be made."""
-        if identity.id_in(inspected):
-            return str(inspected["Id"])
+    def exportable(self, inspected: Mapping[str, Any], platform: str) -> tuple[str, str]:
+        """The id of the inspected image if its archive is whole, else of a whole copy, and its configuration's digest.
+
+        Both are empty if no copy can be made.
+        """
+        if id := identity.id_in(inspected):
+            return inspected["Id"], id
         copies = filter(None, map(self._complete, self._surveyed(inspected).incomplete))
         for one in itertools.chain([inspected], copies):
-            if any(identity.is_same_platform(has, platform) for has in self._surveyed(one).ids):
-                return str(one["Id"])
-        return ""
+            if id := self._surveyed(one).id_for(platform):
+                return one["Id"], id
+        return "", ""
 
     def _complete(self, manifest: archives.Document) -> Mapping[str, Any] | None:
         """Make an unnamed copy of an image that lacks blobs, and inspect it. None: no other image has the layers.

@@ -144,27 +144,21 @@ class DockerImages:
         return list(told.get("manifests") or ())
 
     async def pull(self, image: Image, login: Login | None) -> Pin:
-        found = await self.find(image) or await self._bring(image, login)
-        found = await self._exportable(image, found)
-        id = await self._in_thread(lambda: self._engine.id_of(image))
+        found = await self.find(image)
+        id = "" if found is None else await self._configuration_if_whole(found, image)
+        if found is None or not id:
+            found, id = await self._bring(image, login)
         pulled = Variant(image.platform, id, int(found.inspected.get("Size") or 0))
         variants = (pulled if one.platform == image.platform and not one.id else one for one in image.pin.variants)
         return replace(image.pin, variants=tuple(variants))
 
-    async def _exportable(self, image: Image, found: Found) -> Found:
-        """Replace a pulled image with a whole copy if the engine cannot export it. Members need that to share it."""
-        id = await self._in_thread(lambda: self._engine.exportable(found.inspected, image.platform))
-        if id == found.inspected["Id"] or (not id and image.pin.origin is Origin.PUBLIC):
-            return found
-        if not id:
-            raise ImageMissing(image.name, _INCOMPLETE.format(source=identity.name_at_registry(image)))
-        if (own := identity.own_name(image)) in identity.own_names_in(found.inspected):
-            for name in (*self._own_digests(found.inspected), own):
-                await self._remove(name)
-        await self._name(id, image)
-        return await self.find(image) or found
+    async def _configuration_if_whole(self, found: Found, image: Image) -> str:
+        """Its digest. Empty if the engine cannot export the image, as one that Gary 0.2 has pulled may be."""
+        whole, id = await self._in_thread(lambda: self._engine.exportable(found.inspected, image.platform))
+        return id if whole == found.inspected["Id"] else ""
 
-    async def _bring(self, image: Image, login: Login | None) -> Found:
+    async def _bring(self, image: Image, login: Login | None) -> tuple[Found, str]:
+        """Gives it with the digest of its configuration."""
         source = identity.name_at_registry(image)
         if not source:
             raise ImageMissing(image.name, "it is in no registry; deploy it again from where it was built")
@@ -179,10 +173,19 @@ class DockerImages:
             if is_ours:
                 await self._name(source, replace(image, platform=platform))  # by which it is removed
             raise RegistryFailure(image.name, RegistryTrouble.NO_PLATFORM, f"it is {platform}, not {image.platform}")
-        await self._name(source, image)
+        # It gets Gary's name only now: by that name it is found, and a container would keep an incomplete one here.
+        whole, id = await self._in_thread(lambda: self._engine.exportable(inspected, image.platform))
+        if not whole and image.pin.origin is Origin.PUBLIC:
+            whole = inspected["Id"]  # It runs, and other members can pull it for themselves.
+        if whole != inspected["Id"] and is_ours and not self._is_shared(inspected):
+            for name in (source, *{identity.own_name(image)}.intersection(identity.tags_in(inspected))):
+                await self._remove(name)
+        if not whole:
+            raise ImageMissing(image.name, _INCOMPLETE.format(source=source))
+        await self._name(whole, image)
         if (found := await self.find(image)) is None:
             raise ImageMissing(image.name, "the registry gives another image than was deployed; deploy it again")
-        return found
+        return found, id
 
     async def _pull_from_registry(self, name: str, source: str, platform: str, login: Login | None) -> None:
         try:
@@ -237,17 +240,16 @@ class DockerImages:
         used |= {container["ImageID"] for container in await self._ask("GET", "containers/json?all=1", {})}
         for entry in spare:
             if entry["Id"] not in used:
-                own, digests = identity.own_names_in(entry), self._own_digests(entry)
+                own = identity.own_names_in(entry)
+                digests = [] if self._is_shared(entry) else identity.brought_digests(entry, identity.digests_in(entry))
                 # Podman takes a digest for the whole image, and perhaps for another platform's.
                 for name in (*own, entry["Id"]) if digests and self._is_podman else (*digests, *own):
                     await self._remove(name)
 
-    def _own_digests(self, described: Mapping[str, Any]) -> list[str]:
-        """The digests by which Gary has pulled it; none if removing them could take somebody's tag along."""
+    def _is_shared(self, described: Mapping[str, Any]) -> bool:
+        """Whether it has a tag of somebody else's, which removing one of its digests could take along."""
         others = set(identity.tags_in(described)).difference(identity.own_names_in(described))
-        if any(self._is_podman or not tag.startswith(identity.HELD_PREFIX) for tag in others):
-            return []
-        return identity.brought_digests(described, identity.digests_in(described))
+        return any(self._is_podman or not tag.startswith(identity.HELD_PREFIX) for tag in others)
 
     async def _remove(self, name: str) -> None:
         """The name, and the image if that was its last one. Never by force."""

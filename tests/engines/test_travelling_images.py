@@ -122,7 +122,6 @@ def test_a_registry_is_needed_for_the_first_pull_only(hosts: Cluster, password: 
     hosts.eventually(lambda: images_running([newcomer]) == [image.top], PATIENCE_S, "the volunteer runs it")
 
 
-@pytest.mark.old_docker
 def test_a_tag_with_two_meanings_runs_as_one_despite_damage_and_only_what_gary_brought_is_removed(
     hosts: Cluster,
 ) -> None:

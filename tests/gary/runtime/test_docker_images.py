@@ -177,7 +177,6 @@ async def test_a_held_image_outlives_its_tag_until_its_holder_releases_it(
     assert either.image_names() == before
 
 
-@pytest.mark.old_docker
 def test_a_name_means_neither_another_tag_nor_the_beginning_of_an_id(
     engine: Engine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
