@@ -23,7 +23,6 @@ pytestmark = pytest.mark.engine
 PATIENCE_S = 90.0
 NAME = "travelling:1"
 LOGIN = {"password": PASSWORD, "login": base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()}
-GARY_0_2_0 = "66dde0ae36ae94a706fc744c92308d8b2bdf7650"
 
 
 def spread(replicas: int, image: str = NAME, *constraints: str, resilience: int = 3) -> dict:
@@ -72,7 +71,7 @@ def test_what_is_built_in_any_store_runs_in_all_and_heals_from_the_last_that_has
 
 @pytest.mark.soak
 def test_images_travel_to_and_from_gary_0_2_0(hosts: Cluster, tmp_path) -> None:
-    both = hosts.start_agents(2, release=released(GARY_0_2_0))
+    both = hosts.start_agents(2, release=released("0.2.0"))
     both[0].agent.stop()
     both[0].agent.start()
     hosts.eventually(lambda: all(hosts.sees(host, both) for host in both), PATIENCE_S, "both see both alive")
