@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any
 
@@ -52,3 +53,10 @@ async def run(config: TransportConfig) -> AsyncIterator[Node]:
 def started(node: str, credentials: Credentials | None) -> contextlib.AbstractAsyncContextManager[Node]:
     """``run`` at any free pair of ports of this machine."""
     return run(TransportConfig(node, "127.0.0.1:0", credentials=credentials))
+
+
+def client_context(root: str) -> ssl.SSLContext:
+    """Trusts that root. Python 3.13's default context demands key identifiers, which the nodes' certificates lack."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(cadata=root)
+    return context

@@ -26,7 +26,7 @@ from gossip.doorkeeper import address_of
 from gossip.framing import Batch, Hello
 from gossip.testing import Node, Received, node_id
 from gossip.transport import GUEST, SERVER_NAME, Lane, Peer, TransportConfig
-from tests.gossip.sockets import TIMEOUT_S, ClockAhead, eventually, run, run_with_clock, started
+from tests.gossip.sockets import TIMEOUT_S, ClockAhead, client_context, eventually, run, run_with_clock, started
 
 pynng: Any = untyped_pynng
 TCP_CLOSE = b"\x07"
@@ -118,7 +118,7 @@ async def attempt(node: Node, context: ssl.SSLContext) -> None:
 async def test_whoever_shows_no_certificate_of_the_root_is_refused_in_the_handshake(
     authority: Authority, shown: str, tmp_path: Path
 ) -> None:
-    context = ssl.create_default_context(cadata=authority.root)
+    context = client_context(authority.root)
     if shown != "nothing":
         own = Authority(EVE)
         (tmp_path / "own.pem").write_text(own.root + own.key)
@@ -285,7 +285,7 @@ def test_what_those_leave_behind_who_hang_up_as_the_handshake_ends_is_cleared_aw
     monkeypatch.setattr(nng, "Doorkeeper", StrictDoorkeeper)
     shown = authority.credentials(EVE)
     (tmp_path / "shown.pem").write_text(shown.certificate + shown.key)
-    context = ssl.create_default_context(cadata=authority.root)
+    context = client_context(authority.root)
     context.load_cert_chain(tmp_path / "shown.pem")
 
     async def test(loop: ClockAhead) -> None:

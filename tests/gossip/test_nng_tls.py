@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import ssl
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -21,7 +20,7 @@ from gossip.errors import TransportError
 from gossip.nng import persevere
 from gossip.testing import Node, Received, node_id
 from gossip.transport import GUEST, SERVER_NAME, Credentials, Lane, Peer, TransportConfig
-from tests.gossip.sockets import ClockAhead, eventually, run, run_with_clock, started
+from tests.gossip.sockets import ClockAhead, client_context, eventually, run, run_with_clock, started
 
 pynng: Any = untyped_pynng
 ONE, OTHER, THIRD = node_id(1), node_id(2), node_id(3)
@@ -129,7 +128,7 @@ async def test_who_was_turned_away_before_a_renewal_stays_counted(authority: Aut
 async def test_tls_1_3_which_is_not_safe_on_several_threads_is_not_spoken(authority: Authority, tmp_path: Path) -> None:
     shown = authority.credentials(OTHER)
     (tmp_path / "shown.pem").write_text(shown.certificate + shown.key)
-    context = ssl.create_default_context(cadata=authority.root)
+    context = client_context(authority.root)
     context.load_cert_chain(tmp_path / "shown.pem")
     async with started(ONE, authority.credentials(ONE)) as one:
         host, port = split_address(one.transport.address)
