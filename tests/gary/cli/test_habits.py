@@ -74,7 +74,8 @@ def test_of_several_applications_none_is_guessed(agent: AgentDouble, commands: P
 def test_a_service_alone_is_enough_to_read_and_not_to_change(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"ps": ONE, "status": WHOLE, "logs": [NO_SUCH], "restart": NO_SUCH}
     gary(agent, "logs", "web/2")
-    assert commands.given[-1] == ("logs", {"app": SHOP, "service": "web", "index": "2", "follow": False, "tail": None})
+    asked = {"app": SHOP, "service": "web", "index": "2", "follow": False, "tail": None, "previous": False}
+    assert commands.given[-1] == ("logs", asked)
     result = gary(agent, "restart", "web")
     assert (result.exit_code, "gary restart shop/web" in result.stderr) == (4, True)
 

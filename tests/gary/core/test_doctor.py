@@ -369,7 +369,7 @@ def test_without_an_agent_it_tells_what_can_be_seen(tmp_path: Path) -> None:
     state_dir = tmp_path / "state"
     state_dir.mkdir(mode=0o755)
     settings = {"GARY_STATE_DIR": str(state_dir), "GARY_DOCKER_HOST": f"unix://{tmp_path}/docker.sock"}
-    result = _gary(tmp_path / "s", "--json", **settings)
+    result = _gary(state_dir / "agent.sock", "--json", **settings)
     findings = {finding["check"]: finding for finding in json.loads(result.stdout)["findings"]}
     assert result.exit_code == 1
     assert list(findings) == ["agent", "settings", "engine docker", "engine process", "disk", "privacy"]
