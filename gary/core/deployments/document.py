@@ -111,6 +111,8 @@ WRITES_PER_CHANGE = 512
 CHANGE_SIZE_BYTES = 256 * 1024
 GONE_GUEST = b""
 """In place of what was said of a guest that is gone."""
+_DEPTH_MAX = 256
+"""Of a fact. All members must refuse the same facts, and where ``RecursionError`` comes depends on their Python."""
 _UNREADABLE = (ValueError, TypeError, LookupError, RecursionError, specs.SpecError, msgpack.UnpackException)
 """What reading a value raises that is no fact."""
 
@@ -507,7 +509,19 @@ def _pack(value: object) -> bytes:
 
 
 def _unpack(raw: bytes) -> Any:
-    return msgpack.unpackb(raw, strict_map_key=True)
+    value = msgpack.unpackb(raw, strict_map_key=True)
+    if len(raw) > _DEPTH_MAX and _depth(value) > _DEPTH_MAX:  # Each level takes a byte at least.
+        raise ValueError("nested too deeply")
+    return value
+
+
+def _depth(value: object) -> int:
+    """How many lists and maps are nested in each other."""
+    depth, level = 0, [value]
+    while containers := [one for one in level if isinstance(one, list | dict)]:
+        depth += 1
+        level = [inner for one in containers for inner in (one.values() if isinstance(one, dict) else one)]
+    return depth
 
 
 def _spec(key: str, raw: bytes) -> tuple[Generation, Spec | None]:

@@ -346,10 +346,12 @@ def test_any_bytes_in_any_register_are_a_fact_or_counted(writes: list[tuple[str,
     ("name", "key", "value"),
     [
         ("promises", f"{B}/web/1", msgpack.packb(PROMISE_FIELDS)[:-4] + NESTED),
+        ("promises", f"{B}/web/1", msgpack.packb(PROMISE_FIELDS)[:-4] + b"\x81\xa1a\x91" * 128 + b"\xc0"),
         ("members", B, b"\x92" + NESTED + msgpack.packb(B)),
         ("removed", "x" * 100, msgpack.packb(True)),
         ("specs", f"{'中' * 32}.1.{B}", encode(spec())),
     ],
+    ids=["deep promise", "promise just too deep", "deep membership", "long key", "wide key"],
 )
 def test_what_is_too_deep_or_too_long_for_a_fact_is_counted(name: str, key: str, value: bytes) -> None:
     liar, honest = Copy(B), Copy(A)
