@@ -1,4 +1,4 @@
-"""Linux calls that some builds of Python lack, made through the C library.
+"""Linux calls that Python lacks, in all builds or in some, made through the C library.
 
 Python offers a call only if the C library on the machine that built it had that call. Portable builds, such as those of
 conda-forge and older ones of uv, are made with very old libraries. These functions use the library of the host on every
@@ -16,6 +16,7 @@ from typing import Final
 
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
+_IN_ATTRIB: Final = 0x4
 _MFD_CLOEXEC: Final = 1
 _SYS_PIDFD_OPEN: Final = 434
 """The same on amd64 and arm64. glibc has a function for it only since 2.36."""
@@ -40,6 +41,24 @@ def pidfd_open(pid: int) -> int:
 def setns(descriptor: int, kind: int) -> None:
     """Move the calling thread, and no other, into the namespace that ``descriptor`` refers to."""
     _check_errno(_LIBC.setns(descriptor, kind))
+
+
+def syncfs(descriptor: int) -> None:
+    """Flush the file system that holds ``descriptor``. Linux reports its write errors from version 5.8 on."""
+    _check_errno(_LIBC.syncfs(descriptor))
+
+
+def open_inotify() -> int:
+    """A non-blocking descriptor for ``watch_attributes``."""
+    return _check_errno(_LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
+
+
+def watch_attributes(inotify: int, directory: Path) -> None:
+    """Make ``inotify`` readable when ``directory`` or one of its entries gets a mode or an owner.
+
+    The watch ends when the directory is removed. Adding it twice does no harm.
+    """
+    _check_errno(_LIBC.inotify_add_watch(inotify, _c_string(directory), _IN_ATTRIB))
 
 
 def spawn_session(

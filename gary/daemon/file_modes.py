@@ -9,7 +9,7 @@ import os
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 
-from gary.files.linux import open_inotify, watch_attributes
+from gary.syscalls import open_inotify, watch_attributes
 
 SETTLE_S = 1.0
 """The time that a recursive ``chmod`` gets to finish. If it takes longer, a second pass follows."""

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO, cast
 
 from gary.files.errors import LayingFailed
-from gary.files.linux import syncfs
+from gary.syscalls import syncfs
 
 PIECE_BYTES = 2**16
 DIRECTORIES_BYTES_MAX = 2**25

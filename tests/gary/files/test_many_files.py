@@ -10,8 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from gary import syscalls
 from gary.cli.files.trees import packed, survey
-from gary.files import archives, imprints, linux
+from gary.files import archives, imprints
 from gary.files.archives import FLUSHED_SINGLY_MAX, unpack
 from gary.files.imprints import imprint
 from gary.spec.data import TREE, UNKNOWN
@@ -52,7 +53,7 @@ def test_a_tree_is_durable_after_a_bounded_number_of_flushes(
     archive, copy = b"".join(packed(survey(filled(tmp_path / "site", count), 2**30), {})), tmp_path / "copy"
     flushes: list[set[str]] = []
     offsets: list[int] = []
-    fsync, syncfs = os.fsync, linux.syncfs
+    fsync, syncfs = os.fsync, syscalls.syncfs
 
     def flush_one(descriptor: int) -> None:
         flushes.append({Path(f"/proc/self/fd/{descriptor}").readlink().name})
