@@ -27,7 +27,7 @@ PROFILE := fast
 
 MAKEFLAGS += --no-print-directory
 .DEFAULT_GOAL := help
-.PHONY: help package wheel env demo test quick check soak lint long engines simulations seeds compiled format docs lock clean
+.PHONY: help package wheel env demo test quick check check-foreground check-background soak lint long engines simulations seeds compiled format docs lock clean
 
 help: ## List the targets
 	@sed -n 's/^\([a-z]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 13
@@ -51,15 +51,21 @@ test: $(STAMP) ## The quick tests and one end-to-end run; needs no root and no D
 
 quick: lint test ## Lint, types and the quick tests: run this before each commit
 
-# The tests on engines mostly wait, so the simulations run beside them at the lowest priority.
 check soak: export GARY_REQUIRE_ENGINES := 1
 check soak: export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
 check: $(STAMP) $(COMPOSE) ## Everything that CI runs; needs root and the packages that .ci/run installs
-	$(MAKE) --jobs=2 lint compiled
-	$(MAKE) test PROFILE=gary
-	$(MAKE) long
-	$(MAKE) --jobs=2 --output-sync=recurse engines simulations
-	$(MAKE) engines DOCKER=installed ON_ENGINES="old_docker and not soak"
+	@$(MAKE) --jobs=2 check-foreground check-background
+
+check-foreground:
+	@$(MAKE) lint
+	@$(MAKE) test PROFILE=gary
+	@$(MAKE) long
+	@$(MAKE) engines
+	@$(MAKE) engines DOCKER=installed ON_ENGINES="old_docker and not soak"
+
+# Virtual time needs only processor time, so it takes what the other tests leave. Its output comes at its end.
+check-background:
+	@output=$$(chrt --idle 0 $(MAKE) simulations 2>&1); status=$$?; echo "$$output"; exit $$status
 
 soak: $(STAMP) $(COMPOSE) ## What is too slow for CI: repetitions, all versions, fresh seeds; takes hours
 	$(PYTEST) -m soak --numprocesses 2 $(ARGS)
@@ -78,9 +84,9 @@ long: $(STAMP) ## The slower tests that need no engine, such as agents as proces
 engines: $(STAMP) ## The tests on real engines, on DOCKER: current, classic or installed; needs root
 	GARY_TEST_DOCKER=$(DOCKER) $(PYTEST) -m "$(ON_ENGINES)" --numprocesses 2 $(ARGS)
 
-simulations: $(STAMP) ## The long tests in virtual time and the known seeds, at the lowest priority
-	chrt --idle 0 $(PYTEST) -m "long and not soak" tests/simulations --numprocesses auto $(ARGS)
-	chrt --idle 0 $(MAKE) seeds FOR=0s
+simulations: compiled ## The long tests in virtual time, and the known seeds
+	$(PYTEST) -m "long and not soak" tests/simulations --numprocesses auto $(ARGS)
+	@$(MAKE) seeds FOR=0s
 
 seeds: $(STAMP) ## Random faults in virtual time: KNOWN seeds, then fresh ones for as long as FOR says
 	$(BIN)/python -m simulations seeds --compiled --fixed $(KNOWN) --fresh $(FOR)
@@ -117,7 +123,7 @@ $(STAMP): pyproject.toml docs/extending/grpc/pyproject.toml requirements.lock
 	@echo "Making the environment in $(VENV) with $(PYTHON); this takes about half a minute." >&2
 	@rm -rf $(VENV)
 	@$(PYTHON) -m venv $(VENV)
-	@$(BIN)/pip install --quiet --require-hashes --requirement requirements.lock
+	@$(BIN)/pip install --quiet --no-compile --require-hashes --requirement requirements.lock
 	@$(BIN)/pip install --quiet --no-deps --no-build-isolation --editable . --editable docs/extending/grpc
 	@touch $@
 

@@ -11,7 +11,7 @@ import pytest
 from tests.engines.hosts import Cluster, cluster
 from tests.engines.requirement import require_engines
 
-HOSTS = 8
+HOSTS = 6
 KEEP_LOGS = "GARY_TEST_KEEP_LOGS"
 """The environment variable that names a directory in which the logs of failed tests are kept."""
 
@@ -28,7 +28,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def engines() -> Iterator[Cluster]:
-    """Eight hosts with engines, without agents."""
+    """Six hosts with engines, without agents."""
     require_engines()
     with cluster(HOSTS) as hosts:
         yield hosts

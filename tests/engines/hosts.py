@@ -20,7 +20,8 @@ from tests.engines.engines import MACHINE_SETUP, Engine, EngineError, RunningCon
 from tests.engines.namespaces import NETWORK, Machine, Switch, address, run, workspace
 from tests.engines.releases import PRESENT, Release
 
-POLL_INTERVAL_S = 0.1
+POLL_INTERVAL_S = 0.2
+"""Listing containers costs an engine with the containerd store much processor time."""
 JOIN_TIMEOUT_S = 20.0
 TAKE_OVER_TIMEOUT_S = 20.0
 """For what a dead host kept. It takes some 4 s; the rest is for a busy machine."""

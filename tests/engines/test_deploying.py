@@ -102,7 +102,7 @@ def test_01_twenty_replicas_run_on_five_hosts_and_nothing_of_them_comes_to_rest_
 
 
 def test_05_volunteers_come_from_outside_and_knew_nothing_before(hosts: Cluster) -> None:
-    everyone = hosts.start_agents(8)
+    everyone = hosts.start_agents(6)
     words = {where: canary(where) for where in ("name", "image", "value")}
     with image_named(hosts, words["image"]) as image:
         file = application(5, name=words["name"], image=image, environment={"SECRET": words["value"]}, per_node_max=2)

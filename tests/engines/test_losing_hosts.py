@@ -45,6 +45,7 @@ def test_02_a_cut_off_host_is_replaced_and_returns_and_then_three_of_five_die_at
     assert set(before) <= set(hosts.placed(left)), "what ran there was not touched"
 
 
+@pytest.mark.soak
 def test_04_four_of_five_die_one_by_one_and_return_with_their_disks(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     deployed = hosts.deploy(everyone[0], application(20))

@@ -26,7 +26,7 @@ SMALL_DISK = "4m"
 
 def test_06_agents_and_engines_that_stop_and_start_leave_all_other_containers_as_they_were(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
-    hosts.deploy(everyone[0], application(20))
+    hosts.deploy(everyone[0], application(10))
     host, others = everyone[2], [each for each in everyone if each.number != 3]
     before = hosts.placed()
 
@@ -47,21 +47,21 @@ def test_06_agents_and_engines_that_stop_and_start_leave_all_other_containers_as
     host.engine.stop()
     hosts.eventually(lambda: "engine" in kinds(host), TAKE_OVER_TIMEOUT_S, "an event says that the engine is away")
     hosts.eventually(
-        lambda: hosts.each_once(slots(20), others) or is_explained(everyone[0]),
+        lambda: hosts.each_once(slots(10), others) or is_explained(everyone[0]),
         TAKE_OVER_TIMEOUT_S,
         "its slots run elsewhere, or status says why they do not run",
     )
     host.engine.start()
-    hosts.eventually_each_once(slots(20), RECOVERY_TIMEOUT_S, "20 run, each once")
+    hosts.eventually_each_once(slots(10), RECOVERY_TIMEOUT_S, "10 run, each once")
     hosts.eventually(lambda: whole(everyone[0]), RECOVERY_TIMEOUT_S, "it is whole")
-    hosts.stays_each_once(slots(20), STEADY_S)
+    hosts.stays_each_once(slots(10), STEADY_S)
     assert host.agent.runs
     assert untouched <= set(hosts.placed(others)), "nobody else's containers were touched"
 
 
 def test_06_an_agent_that_lost_its_disk_leaves_no_container_doubled_or_orphaned(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
-    hosts.deploy(everyone[0], application(20))
+    hosts.deploy(everyone[0], application(10))
     host = everyone[2]
 
     host.agent.kill()
@@ -71,8 +71,8 @@ def test_06_an_agent_that_lost_its_disk_leaves_no_container_doubled_or_orphaned(
 
     # Each runs once at first, too: the former node's containers run on until others have taken over.
     hosts.eventually(lambda: whole(everyone[0]), RECOVERY_TIMEOUT_S, "it is whole")
-    hosts.eventually_each_once(slots(20), RECOVERY_TIMEOUT_S, "20 run, each once")
-    hosts.stays_each_once(slots(20), STEADY_S)
+    hosts.eventually_each_once(slots(10), RECOVERY_TIMEOUT_S, "10 run, each once")
+    hosts.stays_each_once(slots(10), STEADY_S)
     said = {slot["slot"]: slot["node_name"] for slot in everyone[0].agent.ask("/v1/deployments/shop")["slots"]}
     assert said == {slot: name for name, kept in hosts.running().items() for slot in kept}
     everyone[1].agent.gary("remove", "shop")

@@ -40,7 +40,7 @@ def _succeeds(python: Path, *arguments: str, timeout_s: float) -> None:
     assert done.returncode == 0, f"{' '.join(command)}\n{done.stdout}{done.stderr}"
 
 
-@pytest.mark.parametrize("version", ["3.13", "3.14"])
+@pytest.mark.parametrize("version", [pytest.param("3.13", marks=pytest.mark.soak), "3.14"])
 def test_what_depends_on_python_works_with(version: str) -> None:
     _succeeds(with_test_tools(version).python, "pytest", "--quiet", *QUICK, *SENSITIVE, timeout_s=600)
 

@@ -44,6 +44,8 @@ from simulations.run import Run
 from simulations.scenarios.model import Hosts, Scenario
 from tests.simulations.support import Safely, app, cluster_of, growth, settled
 
+pytestmark = pytest.mark.long
+
 CANARY = "canary-d4b2f7"
 
 

@@ -89,7 +89,9 @@ def test_no_timer_goes_off_for_nothing_and_none_is_kept_that_is_over() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("options", [("--for", "40s", "--faults"), ("mixed-versions",)])
+@pytest.mark.parametrize(
+    "options", [("--for", "40s", "--faults"), pytest.param(("mixed-versions",), marks=pytest.mark.soak)]
+)
 def test_equal_seeds_give_equal_traces_whatever_the_hash_seed(options: tuple[str, ...]) -> None:
     options = (*options, "--nodes", "7", "--deployments", "2", "--seed")
     first = trace_in_a_process("1", *options, "5")
@@ -100,7 +102,11 @@ def test_equal_seeds_give_equal_traces_whatever_the_hash_seed(options: tuple[str
 @pytest.mark.long
 @pytest.mark.parametrize(
     "options",
-    [("--for", "60s", "--faults", "--deployments", "3"), ("mixed-versions", "--deployments", "3"), ("registry-loss",)],
+    [
+        ("--for", "60s", "--faults", "--deployments", "3"),
+        pytest.param(("mixed-versions", "--deployments", "3"), marks=pytest.mark.soak),
+        ("registry-loss",),
+    ],
 )
 def test_the_compiled_form_gives_the_same_trace(options: tuple[str, ...]) -> None:
     require_c_compiler()
@@ -109,7 +115,7 @@ def test_the_compiled_form_gives_the_same_trace(options: tuple[str, ...]) -> Non
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(1, 9))
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 9))])
 def test_all_kinds_of_faults_are_survived_and_once_they_are_over_all_is_whole(seed: int) -> None:
     scenario = Scenario(
         name="bad day",

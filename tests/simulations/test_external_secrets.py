@@ -18,6 +18,8 @@ from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import SEEDS, Safely, app, asked, cluster_of, growth, settled
 
+pytestmark = pytest.mark.long
+
 seeds = pytest.mark.parametrize("seed", SEEDS)
 NAME, DOCUMENT = "DB.password", "secret.DB.password"
 FILE = File(FileKind.SECRET, "password", "/run/secrets/password", external=NAME)

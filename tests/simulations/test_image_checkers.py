@@ -19,6 +19,8 @@ from simulations.scenarios.reader import ScenarioError
 from tests.simulations.content import answer, source_of
 from tests.simulations.support import app, settled
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def cluster() -> Cluster:

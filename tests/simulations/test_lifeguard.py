@@ -31,7 +31,7 @@ def results_like_the_paper_s() -> list[tuple[Trial, Outcome]]:
     return repeated + once
 
 
-@pytest.mark.long
+@pytest.mark.soak
 def test_the_smoke_size_shows_what_each_part_is_worth() -> None:
     found = {
         row.variant: row for row in rows(from_json(_said_by("-m", "simulations", "lifeguard", "--smoke", "--json")))

@@ -21,6 +21,8 @@ from tests.simulations.test_private_networks import all_reach, keeper_of
 from tests.simulations.test_supply import ONE
 from tests.simulations.test_upgrading_gary import change, deploy, formats_of, refusal
 
+pytestmark = pytest.mark.long
+
 SECOND = "0.2.0"
 DATA = Mount(MountType.VOLUME, "data", "/data")
 SHOP = Spec(

@@ -15,6 +15,8 @@ from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import SEEDS, cluster_of, growth, settled
 
+pytestmark = pytest.mark.long
+
 seeds = pytest.mark.parametrize("seed", SEEDS)
 SHOP = Spec("shop", (Service("db", image="db"), Service("web", image="web", replicas=3)))
 

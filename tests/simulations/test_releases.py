@@ -23,6 +23,8 @@ from simulations.scenarios.library import Changes, find
 from simulations.scenarios.model import Scenario
 from tests.simulations.support import app, runs, settled
 
+pytestmark = pytest.mark.long
+
 REPOSITORY = Path(__file__).parents[2]
 
 # What ships

@@ -31,6 +31,8 @@ from simulations.scenarios.library import Changes, find
 from simulations.scenarios.model import Deployments, Expect, Hosts, Planned, Scenario, Where
 from simulations.trace import Head, Mark, TraceError, decode
 
+pytestmark = pytest.mark.long
+
 DRAWING = (("run", "--report"), ("growth", "--plots"), ("tradeoff", "--plots"), ("lifeguard", "--plots"))
 SMALL = ("--nodes", "6", "--deployments", "1", "--for", "20s")
 TOML = """\
@@ -322,7 +324,6 @@ def test_a_damaged_trace_is_refused_with_the_line(
 # Sweeps
 
 
-@pytest.mark.long
 def test_a_sweep_goes_on_where_it_was_and_reports_all(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     scenario, into = tmp_path / "mine.toml", tmp_path / "sweep"
     scenario.write_text(TOML)
@@ -344,7 +345,6 @@ def test_a_sweep_goes_on_where_it_was_and_reports_all(tmp_path: Path, capsys: py
     Balance((into / "report.html").read_text())
 
 
-@pytest.mark.long
 def test_a_sweep_runs_on_a_dask_cluster_as_well(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     scenario, into = tmp_path / "mine.toml", tmp_path / "sweep"
     scenario.write_text(TOML)

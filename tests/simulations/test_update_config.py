@@ -20,6 +20,8 @@ from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import Safely, cluster_of, growth, is_whole, settled
 
+pytestmark = pytest.mark.long
+
 BESIDE = Update(order=Order.START_FIRST)
 BACK = Update(failure_action=FailureAction.ROLLBACK)
 BEHAVIOURS = {

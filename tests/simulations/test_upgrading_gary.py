@@ -22,6 +22,8 @@ from simulations.releases.archive import releases
 from simulations.releases.release import format_of
 from tests.simulations.support import Safely, app, runs
 
+pytestmark = pytest.mark.long
+
 OLD = "0.1.0"
 from_each_release = pytest.mark.parametrize("old", releases())
 
