@@ -71,7 +71,7 @@ soak: $(STAMP) $(COMPOSE) ## What is too slow for CI: repetitions, all versions,
 	$(PYTEST) -m soak --numprocesses 2 $(ARGS)
 	$(MAKE) engines DOCKER=classic
 	$(MAKE) engines DOCKER=installed
-	$(MAKE) seeds KNOWN=0 FOR=30m
+	$(MAKE) seeds FOR=30m
 
 lint: $(STAMP) ## Format, lint and types
 	$(BIN)/ruff format --check .
@@ -84,9 +84,9 @@ long: $(STAMP) ## The slower tests that need no engine, such as agents as proces
 engines: $(STAMP) ## The tests on real engines, on DOCKER: current, classic or installed; needs root
 	GARY_TEST_DOCKER=$(DOCKER) $(PYTEST) -m "$(ON_ENGINES)" --numprocesses 2 $(ARGS)
 
-simulations: compiled ## The long tests in virtual time, and the known seeds
+simulations: compiled ## The long tests in virtual time, and the first known seeds
 	$(PYTEST) -m "long and not soak" tests/simulations --numprocesses auto $(ARGS)
-	@$(MAKE) seeds FOR=0s
+	@$(MAKE) seeds KNOWN=16 FOR=0s
 
 seeds: $(STAMP) ## Random faults in virtual time: KNOWN seeds, then fresh ones for as long as FOR says
 	$(BIN)/python -m simulations seeds --compiled --fixed $(KNOWN) --fresh $(FOR)

@@ -47,7 +47,6 @@ def settled_members(hosts: Cluster, host: Host, name: str) -> set[str]:
     return hosts.eventually(settled, TAKE_OVER_TIMEOUT_S, f"{host} knows its fellows, and all is whole")
 
 
-@pytest.mark.old_docker
 def test_01_twenty_replicas_run_on_five_hosts_and_nothing_of_them_comes_to_rest_on_a_sixth(hosts: Cluster) -> None:
     words = {where: canary(where) for where in ("name", "image", "command", "value", "label", *PLACES)}
     everyone = hosts.start_agents(6, labels=lambda host: ["role=spare" if host.number == 6 else "role=worker"])

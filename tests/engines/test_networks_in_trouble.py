@@ -140,6 +140,7 @@ def test_connections_outlive_agents_and_names_come_back_with_engines_and_after_a
     hosts.eventually(lambda: is_answered(other), REPAIR_TIMEOUT_S, "the router's firewall is repaired")
 
 
+@pytest.mark.soak
 def test_twenty_replicas_that_end_on_one_host_are_all_reached_by_name(hosts: Cluster) -> None:
     last, *others = hosts.start_agents(3)
     services = {"client": service(last, *SLEEP), "web": anywhere(*answering("hostname"), replicas=20)}

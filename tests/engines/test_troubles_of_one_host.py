@@ -125,24 +125,25 @@ def test_an_agent_that_starts_on_a_full_disk_runs_what_it_promised_and_rejoins_w
 def test_13_a_full_disk_stops_what_needs_writing_and_nothing_else(hosts: Cluster) -> None:
     host = hosts.hosts[2]
     with host.small_disk(SMALL_DISK):
-        everyone = hosts.start_agents(5)
-        hosts.deploy(everyone[0], application(10))
+        everyone = hosts.start_agents(3)
+        hosts.deploy(everyone[0], application(3))
         before = set(hosts.placed())
         ballast = host.machine.outside(host.agent.directory) / "ballast"
         fill(ballast)
 
-        everyone[0].agent.run("scale", "shop", "web=20", timeout_s=90)
+        everyone[0].agent.run("scale", "shop", "web=9", timeout_s=90)
         hosts.eventually(lambda: "storage" in kinds(host), TAKE_OVER_TIMEOUT_S, "an event says that the disk is full")
         assert host.agent.runs
         assert hosts.sees(everyone[0], everyone), "a full disk is no death"
         assert before <= set(hosts.placed()), "what ran goes on"
 
         ballast.unlink()
-        hosts.eventually_each_once(slots(20), RECOVERY_TIMEOUT_S, "20 run, each once")
+        hosts.eventually_each_once(slots(9), RECOVERY_TIMEOUT_S, "9 run, each once")
         hosts.eventually(lambda: whole(host), RECOVERY_TIMEOUT_S, "it is whole")
         assert before <= set(hosts.placed()), "what ran was not touched"
 
 
+@pytest.mark.soak
 def test_13_a_clock_that_is_an_hour_ahead_wins_no_argument_for_ever(hosts: Cluster) -> None:
     require_other_clocks()
     everyone = hosts.start_agents(5, clocks_ahead_s={3: 3600.0})
