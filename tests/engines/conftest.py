@@ -18,6 +18,11 @@ KEEP_LOGS = "GARY_TEST_KEEP_LOGS"
 _failed = pytest.StashKey[bool]()
 
 
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """The tour's application takes minutes. If it began last, the other workers would have nothing to do."""
+    items.sort(key=lambda item: item.path.name != "test_orders.py")
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
     report = yield
