@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from simulations.releases.archive import read
+from tests.archives import extract_all
 
 REPOSITORY = Path(__file__).parents[2]
 INSTALLED = REPOSITORY / "build" / "releases"
@@ -80,7 +81,7 @@ def former_python(candidates: Sequence[str] = PYTHONS) -> str:
 def _install(commit: str, directory: Path) -> None:
     tree = _run(["git", "-C", str(REPOSITORY), "archive", "--format=tar", commit])
     with tarfile.open(fileobj=io.BytesIO(tree)) as archive:
-        archive.extractall(directory, filter="data")
+        extract_all(archive, directory)
     versions = directory / "build" / "versions.txt"
     versions.parent.mkdir()
     pinned = re.findall(r"^[a-z0-9][a-z0-9._-]*==[^\\\n]+", (directory / "requirements.lock").read_text(), re.MULTILINE)

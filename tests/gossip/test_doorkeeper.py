@@ -8,6 +8,7 @@ import os
 import resource
 import socket
 import struct
+from array import array
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
@@ -71,6 +72,20 @@ def test_a_source_is_a_host_or_the_network_in_which_one_may_have_any_address(rem
 # -- at a door
 
 LEFT_BEHIND_MAX = 5
+
+
+def may_filter_packets() -> bool:
+    """Recent kernels let only privileged users attach a filter to a TCP socket."""
+    attach_filter, accept_all = 26, array("B", struct.pack("@HBBI", 6, 0, 0, 0xFFFF))
+    with socket.socket() as probe:
+        try:
+            probe.setsockopt(socket.SOL_SOCKET, attach_filter, struct.pack("@HP", 1, accept_all.buffer_info()[0]))
+        except PermissionError:
+            return False
+    return True
+
+
+needs_filters = pytest.mark.skipif(not may_filter_packets(), reason="this user may not attach filters to TCP sockets")
 
 
 @dataclass
@@ -157,6 +172,7 @@ async def door(waiting_max: int, host: str = "127.0.0.1") -> AsyncIterator[Door]
                 sock.close()
 
 
+@needs_filters
 async def test_when_too_many_wait_the_oldest_are_hung_up_on() -> None:
     async with door(waiting_max=40) as it:
         knocked = await it.crowd(40)
@@ -291,6 +307,7 @@ async def test_only_doors_that_are_watched_are_kept() -> None:
 
 
 @pytest.mark.parametrize(("at", "flooding", "honest"), [("127.0.0.1", "127.0.0.1", "127.0.0.2"), ("::1", "::1", "")])
+@needs_filters
 def test_who_was_too_many_is_shut_out_until_seen_out(at: str, flooding: str, honest: str) -> None:
     async def test(loop: ClockAhead) -> None:
         async with door(waiting_max=40, host=at) as it:

@@ -92,7 +92,7 @@ def main(commit: str) -> None:
     _, sources = unpack(tree)
     (version,) = re.findall(r'^__version__ = "([0-9.]+)"$', sources["gary/__init__.py"], re.MULTILINE)
     with tempfile.TemporaryDirectory() as directory, tarfile.open(fileobj=io.BytesIO(tree)) as archive:
-        archive.extractall(directory, filter="data")
+        extract_all(archive, directory)
         asked = json.dumps(public_names(sources))
         command = [sys.executable, "-P", surface.__file__]
         said = subprocess.check_output(command, input=asked, env={"PYTHONPATH": directory}, text=True)

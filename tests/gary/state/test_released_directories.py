@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from simulations.releases.archive import releases
+from tests.archives import extract_all
 from tests.gary.state.asking import answers
 
 PACKED = sorted(Path(__file__).parent.glob("*/*.tar.xz"))
@@ -31,7 +32,7 @@ def differences(said: Any, now: Any, where: str = "") -> Iterator[str]:
 @pytest.mark.parametrize("packed", PACKED, ids=lambda path: f"{path.parent.name} {path.name.partition('.')[0]}")
 def test_a_directory_of_a_release_opens_whole(tmp_path: Path, packed: Path) -> None:
     with tarfile.open(packed) as archive:
-        archive.extractall(tmp_path, filter="data")
+        extract_all(archive, tmp_path)
     said = json.loads(packed.with_suffix("").with_suffix(".json").read_text())
     now = json.loads(json.dumps(answers(tmp_path, said.pop("asked at"))))
     assert list(differences(said, now)) == []
