@@ -19,8 +19,10 @@ import sys
 import tarfile
 import tempfile
 from collections.abc import Iterator
+from pathlib import Path
 
 from simulations.releases.archive import PACKAGES, Sources, path_of, unpack
+from tests.archives import extract_all
 from tests.releases import surface
 from tests.releases.recorded import HERE
 
@@ -92,7 +94,7 @@ def main(commit: str) -> None:
     _, sources = unpack(tree)
     (version,) = re.findall(r'^__version__ = "([0-9.]+)"$', sources["gary/__init__.py"], re.MULTILINE)
     with tempfile.TemporaryDirectory() as directory, tarfile.open(fileobj=io.BytesIO(tree)) as archive:
-        extract_all(archive, directory)
+        extract_all(archive, Path(directory))
         asked = json.dumps(public_names(sources))
         command = [sys.executable, "-P", surface.__file__]
         said = subprocess.check_output(command, input=asked, env={"PYTHONPATH": directory}, text=True)
