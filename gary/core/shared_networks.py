@@ -12,8 +12,9 @@ from collections.abc import Callable, Iterator, Mapping
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.deployments.addresses import Guest
-from gary.core.deployments.connections import Shared, SharedNetwork, guests
+from gary.core.deployments.connections import Shared, SharedNetwork
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.network_services import guests
 from gary.core.deployments.proofs import proof_of_instance
 from gary.core.deployments.state import State
 from gary.core.enrolment import Enrolment

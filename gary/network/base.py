@@ -108,7 +108,8 @@ class PrivateNetwork:
     first address of the first one is the engine's gateway, the second one this host's router, which answers for names,
     too. ``names``: what each name stands for, in lower case, sorted. ``is_internal``: nothing of it reaches the world
     outside. ``clients``: containers of this host to which more is to be said. ``ingress``: the host's ports that lead
-    into this network.
+    into this network. ``hosts``: the address of each container in the network with its canonical name, for reverse
+    lookups; that name is among ``names``.
     """
 
     id: str
@@ -119,6 +120,7 @@ class PrivateNetwork:
     is_internal: bool = False
     clients: tuple[Client, ...] = ()
     ingress: tuple[Ingress, ...] = ()
+    hosts: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -92,6 +92,8 @@ def _addresses(network: PrivateNetwork) -> Iterator[str]:
         yield from port.replicas
     for client in network.clients:
         yield client.address
+    for address, _ in network.hosts:
+        yield address
 
 
 def _check_peer(peer: Peer) -> None:

@@ -78,7 +78,9 @@ class MemoryNetwork:
         """What ``answer_names`` makes of the host."""
         present, told = self._present(), {network.id: network for network in networks}
         named = tuple(
-            replace(one, names=told[one.id].names, clients=told[one.id].clients) if one.id in told else one
+            replace(one, names=told[one.id].names, clients=told[one.id].clients, hosts=told[one.id].hosts)
+            if one.id in told
+            else one
             for one in present.networks
         )
         return replace(present, networks=named or tuple(networks))

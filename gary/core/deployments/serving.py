@@ -1,0 +1,33 @@
+"""Which container of a slot gets its traffic."""
+
+from __future__ import annotations
+
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.reconciler import COMPLETED
+from gary.core.deployments.state import Promise, PromiseState, State
+from gary.identity import NodeId, Slot
+
+
+def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:
+    """The promise that the others are to connect to: a healthy one before one that takes precedence.
+
+    While a slot is handed over, the old container serves until the new one is healthy. But nobody is to write to a
+    second set of data, while the one that counts is not healthy. A container serves while its agent is away.
+    """
+    there = [promise for promise in state.standing.get(slot, ()) if is_reachable(state, view, promise.node)]
+    if not state.has_data(slot):
+        there.sort(key=lambda promise: not serves(promise))
+    return next(iter(there), None)
+
+
+def is_reachable(state: State, view: ClusterView, node: NodeId) -> bool:
+    """Whether what that node runs can be reached: its agent is there, or about to come back."""
+    return (node in view.alive or node in view.awaited) and not state.is_gone(node)
+
+
+def serves(promise: Promise) -> bool:
+    """Healthy by its promiser's last word. After a restart of its agent it is soon told if that no longer holds.
+
+    A promise is also healthy when its container has completed, but then nothing listens.
+    """
+    return promise.state is PromiseState.HEALTHY and promise.reason != COMPLETED
