@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import errno
 import socket
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from ipaddress import IPv4Interface, IPv4Network
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from gary.network.base import NetworkFailed, NetworkSettings
+from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork
 from gary.network.commands import ip, run
 
 HostPort: TypeAlias = tuple[str, int]
@@ -56,6 +56,10 @@ class HostIngress:
         self._held: dict[HostPort, socket.socket] = {}
         self._is_clean = False
         """Whether there is nothing in the host, not even of an earlier agent."""
+
+    async def publish(self, networks: Sequence[PrivateNetwork]) -> None:
+        """Open the ingress ports of these networks, and no others. Raises ``NetworkFailed``."""
+        await self.set_up([(port.protocol, port.host_port) for network in networks for port in network.ingress])
 
     async def set_up(self, ports: Collection[HostPort]) -> None:
         """Have these ports, and no others, lead to the router. The cable is there. Raises ``NetworkFailed``."""
