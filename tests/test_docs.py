@@ -21,7 +21,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 from typer.main import get_command
 
-from gary import __version__, formats
+from gary import formats
 from gary.api.routes import ROUTES
 from gary.cli.app import app
 from gary.cli.demo.cluster import free_ports
@@ -114,7 +114,7 @@ def test_the_versions_of_formats_are_those_of_the_code() -> None:
         "simulations/trace.py": trace.FORMAT,
         "simulations/result.py": result.FORMAT,
     }
-    assert f"| {formats.READS} | {__version__.rpartition('.')[0]} |" in text
+    assert f"| {formats.READS} | {formats.INTRODUCED_IN[formats.READS]} |" in text
 
 
 def test_every_page_can_be_reached_from_the_readme() -> None:

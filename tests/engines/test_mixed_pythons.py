@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from simulations.releases.archive import releases
 from tests.engines.applications import SLEEP, slots
 from tests.engines.hosts import JOIN_TIMEOUT_S, Cluster, Host, in_parallel
 from tests.engines.networked import DEPLOY_TIMEOUT_S, Inside, answering, anywhere, reaches, service
@@ -28,8 +29,8 @@ def test_hosts_with_python_3_13_and_3_14_work_in_a_cluster_that_a_release_founde
 ) -> None:
     require_programs("micromamba")
     old, middle, new = everyone = hosts.hosts[:3]
-    releases = released("0.2.0"), *in_parallel(with_python, ("3.13", "3.14"))
-    in_parallel(lambda pair: pair[0].agent.start(release=pair[1]), zip(everyone, releases, strict=True))
+    versions = released(releases()[-1]), *in_parallel(with_python, ("3.13", "3.14"))
+    in_parallel(lambda pair: pair[0].agent.start(release=pair[1]), zip(everyone, versions, strict=True))
     # The root and the first two certificates are the release's. Python 3.13 issues the third.
     middle.agent.gary("join", "--token", old.agent.invite())
     new.agent.gary("join", "--token", middle.agent.invite())

@@ -11,7 +11,9 @@ from typing import Any
 
 import pytest
 
+from gary import formats
 from simulations.releases.archive import releases
+from simulations.releases.release import format_of
 from tests.engines.agents import AgentError
 from tests.engines.applications import application, slots
 from tests.engines.clients import Client, Counting, asking, web_page
@@ -100,7 +102,7 @@ def test_the_newest_release_is_upgraded_with_all_its_features_at_work_and_no_use
         assert f"h3 has Gary {NEWEST}" in second.agent.run("upgrade", "--finish").talk
         change(first, PRESENT)
         change(third, PRESENT)
-        finish_and_try_to_go_back(hosts, everyone, former)
+        finish_and_try_to_go_back(hosts, everyone, NEWEST)
         eventually_settled(hosts, everyone, shop)
         touched = [happening for happening in watch.history() if happening.slot in SHOP_SLOTS]
         assert not touched, f"{touched}\n{hosts.report()}"
@@ -117,7 +119,7 @@ def test_an_older_release_is_upgraded_in_one_step(hosts: Cluster, version: str) 
         assert everyone[0].agent.run("upgrade", "--finish").exit_code != 0, "not before all are upgraded"
         restart(host, PRESENT)
         hosts.eventually(lambda: all(hosts.sees(one, everyone) for one in everyone), SETTLED_WITHIN_S, "all see all")
-    finish_and_try_to_go_back(hosts, everyone, former)
+    finish_and_try_to_go_back(hosts, everyone, version)
     late = everyone[-1].agent
     hosts.eventually(lambda: late.ask("/v1/deployments/jobs")["state"] == "whole", SETTLED_WITHIN_S, "it is back")
     assert hosts.placed() == running
@@ -172,14 +174,18 @@ def test_a_host_that_dies_during_an_upgrade_is_replaced_and_returns_upgraded(hos
             eventually_settled(hosts, everyone, [*spared, *moved])
 
 
-def finish_and_try_to_go_back(hosts: Cluster, everyone: Sequence[Host], former: Release) -> None:
-    """End the upgrade. The former version then refuses to start on the last host, and the present one goes on."""
+def finish_and_try_to_go_back(hosts: Cluster, everyone: Sequence[Host], version: str) -> None:
+    """End the upgrade. ``version`` then starts on the last host only if it reads the format. This one goes on."""
     assert everyone[0].agent.gary("upgrade", "--finish")["has_ended"]
     late = everyone[-1].agent
     hosts.eventually(lambda: late.ask("/v1/upgrade")["has_ended"], SETTLED_WITHIN_S, "all have heard of it")
     late.stop()
-    with pytest.raises(AgentError, match="a later version of Gary has written here"):
-        late.start(release=former)
+    if format_of(version) < formats.READS:
+        with pytest.raises(AgentError, match="a later version of Gary has written here"):
+            late.start(release=released(version))
+    else:
+        late.start(release=released(version))
+        late.stop()
     with first_served():
         late.start(release=PRESENT)
 

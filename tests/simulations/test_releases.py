@@ -166,7 +166,19 @@ def from_the_first_release() -> Scenario:
     return replace(scenario, hosts=hosts, deployments=deployments)
 
 
-@pytest.mark.parametrize("scenario", [mixed_versions, pytest.param(from_the_first_release, marks=pytest.mark.soak)])
+def from_the_second_release() -> Scenario:
+    """Likewise, with hosts of 0.2.0, which read an earlier format."""
+    scenario = mixed_versions()
+    return replace(scenario, hosts=tuple(replace(group, release="0.2.0") for group in scenario.hosts))
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        mixed_versions,
+        *(pytest.param(one, marks=pytest.mark.soak) for one in (from_the_first_release, from_the_second_release)),
+    ],
+)
 def test_while_hosts_are_upgraded_all_checks_hold(scenario: Callable[[], Scenario]) -> None:
     assert Run(scenario()).to_the_end().findings == []
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary import formats
+from gary import __version__, formats
 from gary.core.agent import Agent
 from gary.core.effects import Effect
 from gary.core.messages import Invitation
@@ -26,13 +26,14 @@ pytestmark = pytest.mark.long
 
 OLD = "0.1.0"
 from_each_release = pytest.mark.parametrize("old", releases())
+from_each_earlier_format = pytest.mark.parametrize("old", [one for one in releases() if format_of(one) < formats.READS])
 
 
 def cluster_of(count: int, upgraded: int = 0, seed: int = 1, *, old: str = OLD) -> Cluster:
     """``count`` hosts of the release ``old`` that know each other; the first ``upgraded`` have been upgraded."""
     cluster = Cluster(count, seed)
     for host in cluster.hosts:
-        host.release = old
+        host.release, host.version = old, __version__
     cluster.form()
     for host in cluster.hosts[:upgraded]:
         change(cluster, host, "")
@@ -178,7 +179,7 @@ def test_an_application_that_uses_what_is_new_runs_on_upgraded_nodes_alone_until
     assert cluster.run_until(lambda: bool(old[0].storage.load().documents), 60.0)
 
 
-@from_each_release
+@from_each_earlier_format
 def test_an_upgrade_ends_when_all_nodes_are_there_and_not_before(old: str) -> None:
     cluster = cluster_of(3, upgraded=2, old=old)
     deploy(cluster.hosts[0], cluster)
@@ -198,7 +199,30 @@ def test_an_upgrade_ends_when_all_nodes_are_there_and_not_before(old: str) -> No
         change(cluster, cluster.hosts[1], old)
 
 
-@from_each_release
+def test_nodes_with_an_older_version_of_the_same_format_are_listed_and_can_always_come_back() -> None:
+    cluster = cluster_of(3, upgraded=2, old="0.3.0")
+    desk, _, last = cluster.hosts
+    assert [node["is_upgraded"] for node in cluster.answer(desk, "upgrade")["nodes"]] == [True, True, False]
+    assert "n2 has Gary 0.3.0" in refusal(cluster, desk, "finish", {})
+    change(cluster, last, "")
+    assert cluster.answer(desk, "finish")["has_ended"] is True
+    change(cluster, last, "0.3.0")
+
+
+@pytest.mark.parametrize(
+    ("versions", "upgraded"),
+    [(("0.10.0", "0.9.0"), [True, False]), (("0.4.0", "0.4.0.1"), [False, True]), (("0.4.0", "next"), [True, True])],
+)
+def test_versions_are_compared_by_their_numbers(versions: tuple[str, str], upgraded: list[bool]) -> None:
+    cluster = Cluster(2, seed=1)
+    for host, version in zip(cluster.hosts, versions, strict=True):
+        host.version = version
+    cluster.form()
+    cluster.run(2.0)
+    assert [node["is_upgraded"] for node in cluster.answer(cluster.hosts[0], "upgrade")["nodes"]] == upgraded
+
+
+@from_each_earlier_format
 def test_who_joins_a_cluster_that_is_being_upgraded_does_not_end_that(old: str) -> None:
     cluster = cluster_of(2, upgraded=1, old=old)
     guest = cluster.add()

@@ -41,9 +41,11 @@ class UpgradeCommands:
         here = self._node
         reads = readers(here.swim, here.cluster)
         latest = max(reads.values())
-        nodes = [
-            self._describe(member, reads[member.node], latest) for member in here.swim.members() if member.node in reads
-        ]
+        nodes = [self._describe(member, reads[member.node]) for member in here.swim.members() if member.node in reads]
+        # Several versions may read the same format.
+        newest = max(_numbers(node["version"]) for node in nodes)
+        for node in nodes:
+            node["is_upgraded"] = node["format"] == latest and _numbers(node["version"]) in ((), newest)
         nodes.sort(key=lambda node: (node["name"], node["node"]))
         return {
             "settled": here.upgrade.settled,
@@ -52,7 +54,7 @@ class UpgradeCommands:
             "nodes": nodes,
         }
 
-    def _describe(self, member: Member, format: int, latest: int) -> Json:
+    def _describe(self, member: Member, format: int) -> Json:
         cluster = self._node.cluster
         profile = cluster.profile(member.node)
         return {
@@ -61,7 +63,6 @@ class UpgradeCommands:
             "status": member.status.value,
             "version": "" if profile is None else profile.version,
             "format": format,
-            "is_upgraded": format == latest,
             "self": member.node == self._node.node,
         }
 
@@ -70,6 +71,12 @@ def readers(swim: Swim, cluster: Cluster) -> dict[NodeId, int]:
     """The latest format that each node of the cluster reads, this one's among them; 0 if that is not known."""
     there = (member.node for member in swim.members() if member.status is not Status.LEFT)
     return {node: cluster.reads(node) for node in there if node not in cluster.expelled}
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    """``(0, 10, 1)`` for ``0.10.1``. Empty for a version of any other form, which is not compared."""
+    parts = version.split(".")
+    return tuple(map(int, parts)) if all(part.isdecimal() for part in parts) else ()
 
 
 def _described(node: Json) -> str:

@@ -15,7 +15,7 @@ from gary.formats import FIRST, READS
 from gary.storage.base import AppendChanges, DeleteRecord, Need, PutRecord, PutSnapshot, Stored, StoredDocument, Table
 from gary.storage.sqlite import FILE_NAME, SqliteStorage
 from simulations.releases.archive import releases
-from simulations.releases.release import Release, release_of
+from simulations.releases.release import Release, format_of, release_of
 
 STARTED = [PutRecord(Table.NODE, "epoch", b"2")]
 """An agent's first write."""
@@ -73,6 +73,7 @@ def test_both_versions_use_one_directory_in_turn(tmp_path: Path, release: Releas
     assert last == Stored(records, {"d": StoredDocument(b"12", ())}, needed=release.reads)
 
 
+@pytest.mark.parametrize("release", [one for one in releases() if format_of(one) < READS], indirect=True)
 @pytest.mark.parametrize("damage", ["", "UPDATE record SET copy = NULL"])
 def test_a_release_is_refused_in_plain_words_where_more_is_needed(
     tmp_path: Path, release: Release, former: ModuleType, damage: str
