@@ -159,7 +159,7 @@ class LinuxNetwork:
         """Do all that can be done, and give what has failed. Nothing passes unfiltered: the firewall comes first."""
         plan, failures = self._plan, []
         layout = [(network.id, network.subnets, bool(network.ingress)) for network in plan.sound.networks]
-        ports = [(port.protocol, port.host_port) for network in plan.sound.networks for port in network.ingress]
+        ports = [(one.id, to.protocol, to.host_port, to.port) for one in plan.sound.networks for to in one.ingress]
         steps: Sequence[tuple[Callable[[], Awaitable[None]], object]] = (
             (self._set_firewall, plan.firewall),
             (self._guard_bridges, layout),
@@ -167,7 +167,7 @@ class LinuxNetwork:
             (self._set_devices, layout),
             (self._tell_peers, (layout, plan.sound.peers)),
             (self._plug_in_all, plan),
-            (partial(self._ingress.set_up, ports), ports),
+            (partial(self._ingress.publish, plan.sound.networks), ports),
         )
         for number, (step, given) in enumerate(steps):
             if self._done.get(number) != given:
@@ -222,7 +222,8 @@ class LinuxNetwork:
         self._lost = lost
 
     async def _guard_bridges(self) -> None:
-        await guard(self._namespace.name, [bridge(network.id) for network in self._plan.sound.networks])
+        bridges = [bridge(network.id) for network in self._plan.sound.networks]
+        await guard(self._namespace.name, bridges, self._settings.mtu)
 
     async def _set_devices(self) -> None:
         wanted = self._plan.sound

@@ -24,7 +24,6 @@ from tests.gary.network.hosts import PATIENCE_S, Agent, Container, Host, hosts
 
 pytestmark = pytest.mark.engine
 
-IP_RECVERR = 11
 VIRTUAL = "10.130.31.250"
 
 
@@ -179,18 +178,6 @@ def test_a_udp_client_that_goes_on_asking_finds_another_replica(pair: Pair) -> N
             assert client.recvfrom(4) == (b"ping", (VIRTUAL, 53))
 
 
-def test_who_sends_more_than_the_tunnel_takes_is_told(pair: Pair) -> None:
-    """Containers of an engine that knows nothing of the tunnel take whole Ethernet frames to be good everywhere."""
-    with pair.containers[0].datagrams() as client, pair.containers[1].datagrams(53) as served:
-        client.connect((pair.containers[1].address, 53))
-        client.setsockopt(socket.IPPROTO_IP, IP_RECVERR, 1)
-        client.send(bytes(1472))
-        with pytest.raises(OSError, match="Message too long"):
-            client.recv(1)
-        client.send(bytes(1472))  # which the kernel now divides
-        assert served.recv(2000) == bytes(1472)
-
-
 def test_a_port_that_a_firewall_shuts_is_found_out(pair: Pair) -> None:
     pair.hosts[1].machine.run(["iptables", "--append", "INPUT", "-p", "udp", "--dport", "51820", "--jump", "DROP"])
     assert list(pair.hosts[0].agent.carried(pair.wanted()).values()) == [0]
@@ -319,7 +306,6 @@ def test_host_ports_work_whatever_the_engine_does_to_the_firewall(pair: Pair, en
         engine.start()
         assert answers()
         here.machine.run(["iptables", "--flush", "FORWARD"])
-        assert not answers(timeout_s=1)
         assert here.agent.apply(wanted) == ""
         assert answers()
 
