@@ -13,7 +13,7 @@ from gary.core.deployments.placement import Room, suits, supports, unmet_constra
 from gary.core.deployments.state import PromiseState, State
 from gary.core.engines import Engines
 from gary.identity import DeploymentId, NodeId
-from gary.spec import Mode, Service
+from gary.spec import Mode, Service, has_template
 from gossip import Layered, Status, Swim
 
 VANISHED_TOGETHER_S = 15.0
@@ -316,8 +316,21 @@ class Cluster:
         behind = self._behind(state.format) if state.format > formats.FIRST else frozenset[NodeId]()
         entries = {name: self._entries(service) for name, service in state.services.items() if service.entries}
         return ClusterView(
-            self._node, self.alive, self._left, eligible, draining, behind, awaited=self._awaited, entries=entries
+            self._node,
+            self.alive,
+            self._left,
+            eligible,
+            draining,
+            behind,
+            awaited=self._awaited,
+            entries=entries,
+            node_names=self._node_names(state),
         )
+
+    def _node_names(self, state: State) -> dict[NodeId, str]:
+        if not any(has_template(service) for spec in state.specs.values() for service in spec.services):
+            return {}
+        return {node: self.display_name(node) for node in (self._node, *state.members)}
 
     def _entries(self, service: Service) -> tuple[NodeId, ...]:
         """The live nodes that ought to answer at the service's ports, and can."""

@@ -26,6 +26,7 @@ from gary.core.shared_networks import SharedNetworks
 from gary.core.trust.keys import wireguard_public
 from gary.identity import DeploymentId, NodeId, service_of
 from gary.network.base import Peer, PrivateNetwork, Taken, Wanted
+from gary.runtime.base import Attachment
 from gary.spec.networks import PRIVATE
 from gossip import Swim
 
@@ -79,6 +80,10 @@ class Networking:
         """The networks whose names were to be answered for while it was too early for more."""
         self._tenants: set[DeploymentId] = set()
         """The deployments that may have something in this host's network."""
+        self._connected: set[tuple[str, str]] = set()
+        """The network and the address of each container that the host's network was last set up for."""
+        self._unconnected: set[DeploymentId] = set()
+        """The deployments with a container that waits for that."""
         self._is_awake = False
         self._is_due = False
         self._is_busy = False
@@ -128,6 +133,12 @@ class Networking:
             for node, parts in state.allocation.subnets(network).items():
                 found.setdefault(node, []).extend(parts)
         return found
+
+    def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
+        is_ready = all((one.network, one.address) in self._connected for one in attachments)
+        if not is_ready:
+            self._unconnected.add(deployment)
+        return is_ready
 
     def look_soon(self) -> None:
         """Something may have changed of what they say, or of whom they are spread over."""
@@ -219,6 +230,10 @@ class Networking:
     def _settle(self, wanted: Wanted, again_s: float, failure: str) -> None:
         """All was done that could be, and is looked at again later."""
         self._is_busy, self._made = False, wanted
+        self._connected = {(network.id, client.address) for network in wanted.networks for client in network.clients}
+        waiting, self._unconnected = self._unconnected, set()
+        for id in sorted(waiting & self._deployments.keys()):
+            self._evaluate(id)
         if failure != self.failure:
             self.failure = failure
             self._events.tell("network", failure or "the private networks are as they ought to be again")

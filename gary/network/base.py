@@ -10,6 +10,7 @@ contract suite that every implementation passes.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -19,6 +20,8 @@ from typing import Final, Protocol
 
 ENTRY_POINT_GROUP = "gary.networks"
 KEY_SIZE_BYTES = 32
+LABEL_LENGTH_MAX: Final = 63
+"""The longest part of a DNS name between two dots."""
 MTU_MIN = 1280
 SEARCH_DOMAIN: Final = "gary.internal"
 """Containers are given it to search in: with some settings the engine passes on only names that have a dot."""
@@ -33,6 +36,19 @@ def network_at(device: str) -> str:
     """The id of the network of which a host's device is the bridge; empty: of none."""
     found = re.fullmatch(r"gary-([0-9a-f]{8})", device)
     return found[1] if found else ""
+
+
+def default_host_name(container: str) -> str:
+    """The hostname of the container with that name, if it is in a private network and its service sets none.
+
+    It is the container's name where that is a valid hostname. Underscores become hyphens, and a name that is too long
+    ends with a hash.
+    """
+    name = container.replace("_", "-")
+    if len(name) <= LABEL_LENGTH_MAX:
+        return name
+    digest = hashlib.blake2b(container.encode(), digest_size=6).hexdigest()
+    return f"{name[: LABEL_LENGTH_MAX - len(digest) - 1]}-{digest}"
 
 
 def gateway_of(subnet: str) -> str:
@@ -74,11 +90,12 @@ class VirtualAddress:
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """A container of this host that is told more, or other names, than its network has.
+    """A container of this host, with the DNS answers that are for it alone.
 
-    ``address``: its own in that network. ``names``: how it alone calls others; they come before the network's.
-    ``networks``: the ids of the other networks that it is in, whose names it hears, too. ``resolvers``: who knows other
-    names; none: those of the host.
+    ``address``: its own in that network. ``names``: they come before those of its networks, also if they have no
+    address. If the first address of a name is one of the container's own, it stays first in the answer. ``networks``:
+    the ids of its other networks, whose names it resolves too. ``resolvers``: its name servers for all other names;
+    none: those of the host.
     """
 
     address: str
@@ -107,7 +124,7 @@ class PrivateNetwork:
     ``addresses``: the range of the whole network, as ``10.130.16.0/20``. ``subnets``: this host's parts of it. The
     first address of the first one is the engine's gateway, the second one this host's router, which answers for names,
     too. ``names``: what each name stands for, in lower case, sorted. ``is_internal``: nothing of it reaches the world
-    outside. ``clients``: containers of this host to which more is to be said. ``ingress``: the host's ports that lead
+    outside. ``clients``: the containers of this host. ``ingress``: the host's ports that lead
     into this network. ``hosts``: the address of each container in the network with its canonical name, for reverse
     lookups; that name is among ``names``.
     """

@@ -68,7 +68,7 @@ def _check_network(network: PrivateNetwork) -> None:
     for subnet in network.subnets:
         if not IPv4Network(subnet).subnet_of(whole) or IPv4Network(subnet).num_addresses < 4:
             raise ValueError(f"{subnet} is no usable part of {whole}")
-    for address in _addresses(network):
+    for address in dict.fromkeys(_addresses(network)):
         if IPv4Address(address) not in whole:
             raise ValueError(f"{address} is not in {whole}")
     for port in network.ingress:
@@ -77,9 +77,9 @@ def _check_network(network: PrivateNetwork) -> None:
     for client in network.clients:
         for address in client.resolvers:
             ip_address(address)
-        for _, addresses in client.names:  # which may be anybody's
-            for address in addresses:
-                IPv4Address(address)
+    answers = dict.fromkeys(addresses for client in network.clients for _, addresses in client.names)
+    for address in dict.fromkeys(address for addresses in answers for address in addresses):  # of any network
+        IPv4Address(address)
 
 
 def _addresses(network: PrivateNetwork) -> Iterator[str]:

@@ -308,6 +308,7 @@ class DockerRuntime:
             for attachment in () if self._is_podman else request.attachments[:1]:
                 await self._provide_network(docker, attachment)
                 docker_networks.attach(body, attachment, search_domains())
+                docker_networks.give_host_name(body, request.name)
             if service.mac_address:
                 docker_networks.give_mac_address(body, service.mac_address, version)
             if service.pre_stop:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Any, Final
 
-from gary.network.base import bridge, gateway_of, router_of
+from gary.network.base import bridge, default_host_name, gateway_of, router_of
 from gary.runtime.base import Attachment
 
 LABEL_NETWORK: Final = "gary.network"
@@ -54,6 +54,12 @@ def attach(body: dict[str, Any], attachment: Attachment, host_domains: Sequence[
     domains = [attachment.search, *(one for one in body["HostConfig"].get("DnsSearch", host_domains) if one != ".")]
     body["HostConfig"] |= {"NetworkMode": name, "Dns": [router_of(attachment.subnet)], "DnsSearch": domains}
     body["NetworkingConfig"] = {"EndpointsConfig": {name: endpoint(attachment)}}
+
+
+def give_host_name(body: dict[str, Any], container: str) -> None:
+    """Give the container a hostname that other hosts can derive. They cannot know the engine's default, its id."""
+    if not body["HostConfig"].get("UTSMode"):
+        body.setdefault("Hostname", default_host_name(container))
 
 
 def give_mac_address(body: dict[str, Any], address: str, api_version: tuple[int, int]) -> None:

@@ -58,7 +58,7 @@ from gary.spec.model import (
 from gary.spec.networks import needs_network, shared_network
 from gary.spec.pins import Origin, Pin, Variant
 from gary.spec.restarts import restarted, with_restarts_of
-from gary.spec.templates import on_host
+from gary.spec.templates import has_template, on_host
 
 __all__ = [
     "DEFAULT_NETWORK",
@@ -109,6 +109,7 @@ __all__ = [
     "from_json",
     "from_stored_json",
     "has_home",
+    "has_template",
     "is_choosy",
     "needed_format",
     "needs",

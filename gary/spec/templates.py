@@ -33,9 +33,14 @@ def host_name(written: str) -> str:
     return written
 
 
+def has_template(service: Service) -> bool:
+    """Whether the containers of ``service`` may differ in the hostname that it gives them."""
+    return "{{" in service.hostname
+
+
 def on_host(service: Service, application: str, index: str, node: str, host: str) -> Service:
     """``service`` with the host name of one container. ``index``: its slot's last part; ``host``: its node's name."""
-    if "{{" not in service.hostname:
+    if not has_template(service):
         return service
     filled = TEMPLATE.sub(lambda match: _MEANINGS[match[1]], service.hostname).format(
         application=application, service=service.name, slot=index[:12], node=node, host=host

@@ -71,7 +71,9 @@ def test_endpoints_shows_the_names_that_containers_hear_also_at_a_member_that_ru
     (made,) = (one for host in cluster.hosts for one in network_of(host).applied.networks)
     for host in cluster.hosts:
         answer = cluster.answer(host, "endpoints", {"app": "shop"})
-        assert {row["name"]: tuple(row["addresses"]) for row in answer["names"]} == dict(made.names)
+        assert {row["name"]: tuple(row["addresses"]) for row in answer["names"]} == {
+            name: addresses for name, addresses in made.names if not name.endswith(".shop_default")
+        }
         assert ["db", "default", *dict(made.names)["db"]] in shown(render.endpoints(answer))
 
 

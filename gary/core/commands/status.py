@@ -93,7 +93,7 @@ class StatusCommands:
         def answer(reports: Mapping[NodeId, Json]) -> None:
             state, view = deployment.state, deployment.view()
             ports = views.endpoints(state, view, self._node.cluster.display_name, reports)
-            command.responder.end({**ports, "names": networks.names(deployment.id, state, view)})
+            command.responder.end({**ports, "names": networks.names(state, view)})
 
         self._with_reports(deployment, answer)
 

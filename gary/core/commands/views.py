@@ -27,6 +27,7 @@ from gary.core.deployments.assignment import (
 from gary.core.deployments.assignment import keeping as keeping_of
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.homes import home_of
+from gary.core.deployments.network_services import guest_applications
 from gary.core.deployments.networks import is_internal
 from gary.core.deployments.reconciler import ENDED_CLEANLY, PAUSED, Slate
 from gary.core.deployments.state import Promise, PromiseState, Role, State
@@ -220,9 +221,10 @@ def network(state: State, view: ClusterView, names: Naming) -> Json:
     """What there is to say of a network that applications share; nothing of an application."""
     if not state.is_network:
         return {}
-    addresses = state.allocation.addresses(DEFAULT_NETWORK)
+    addresses, applications = state.allocation.addresses(DEFAULT_NETWORK), guest_applications(state)
     containers = [
         {
+            "application": applications.get(guest.application_id),
             "service": guest.service,
             "address": addresses.get((guest.node, guest.slot), ""),
             "node": guest.node,

@@ -123,7 +123,8 @@ class Guest:
     """A node's own statement about a network that applications share: "This container of one of them is there".
 
     ``slot``: see ``guest_slot``. ``service`` and ``aliases``: how others may call it. ``has_virtual``: its service's
-    name stands for an address that never changes.
+    name stands for an address that never changes. ``application``: the name of its application. ``host_name``: its
+    hostname, unless that is among the aliases. Nodes before Gary 0.4 state neither of the two.
     """
 
     node: NodeId
@@ -132,6 +133,13 @@ class Guest:
     aliases: tuple[str, ...] = ()
     is_healthy: bool = False
     has_virtual: bool = True
+    application: str = ""
+    host_name: str = ""
+
+    @property
+    def application_id(self) -> str:
+        """The first characters of its application's id."""
+        return self.slot.partition(".")[0]
 
 
 def guest_slot(application: DeploymentId, slot: Slot) -> Slot:

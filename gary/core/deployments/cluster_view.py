@@ -33,6 +33,7 @@ class ClusterView:
     not, that have data of the deployment from before, and have not said in the document of which slots. ``awaited``:
     nodes that are not alive, while their hosts are: their containers run on, and their agents may be back soon.
     ``entries``: for each service that says which nodes are to answer at its ports, the live ones that are, sorted.
+    ``node_names``: the names of the nodes that keep slots, if a hostname of the deployment has a template.
     """
 
     node: NodeId
@@ -44,6 +45,7 @@ class ClusterView:
     owners: frozenset[NodeId] = frozenset()
     awaited: frozenset[NodeId] = frozenset()
     entries: Mapping[str, tuple[NodeId, ...]] = field(default_factory=dict)
+    node_names: Mapping[NodeId, str] = field(default_factory=dict)
 
     @property
     def entry_nodes(self) -> frozenset[NodeId]:

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from gary.core.deployments.addresses import guest_slot
+from gary.core.deployments.client_names import ClientNames
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.network_services import Connected, services_in
 from gary.core.deployments.networks import (
@@ -18,7 +19,7 @@ from gary.core.deployments.networks import (
     is_internal,
 )
 from gary.core.deployments.seats import seat, seats
-from gary.core.deployments.service_names import link_names, network_names
+from gary.core.deployments.service_names import zone
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.network.base import SEARCH_DOMAIN, Client, Ingress, PrivateNetwork, VirtualAddress
@@ -65,12 +66,6 @@ class _Site:
         """Empty: it has none there yet."""
         return self.state.allocation.addresses(self.name).get((node, self.slot), "")
 
-    def services(self, view: ClusterView) -> Mapping[str, Connected]:
-        """The services of the container's own application that are there, by name."""
-        own = self.slot.partition(".")[0] if self.state.is_network else ""
-        found = services_in(self.state, view, self.name)
-        return {one.service.name: one for key, one in found.items() if not own or key.startswith(f"{own}.")}
-
 
 def _sites(id: DeploymentId, state: State, slot: Slot, service: Service, shared: Shared) -> list[_Site]:
     """The networks of ``service`` of which something is known here, those with a way out first."""
@@ -110,38 +105,38 @@ def private_networks(
     """The deployment's networks that are on this host, as they are to be. ``clients``: those of all deployments."""
     here = [network for network in state.networks if view.node in state.allocation.subnets(network)]
     services = {network: services_in(state, view, network) for network in here}
+    zones = {network: zone(state, view, network, services[network]) for network in here}
     return tuple(
         PrivateNetwork(
             id=network_id(id, network),
             addresses=str(state.allocation.ranges[network]),
             subnets=state.allocation.subnets(network)[view.node],
-            names=tuple(sorted(network_names(services[network], network).items())),
+            names=zones[network].names,
             virtual=tuple(
-                VirtualAddress(one.virtual, one.healthy) for one in services[network].values() if one.virtual
+                VirtualAddress(one.virtual, one.available) for one in services[network].values() if one.virtual
             ),
             is_internal=is_internal(state, network),
             clients=tuple(client for there, client in clients if there == network_id(id, network)),
             ingress=tuple(_ingress(state, view, network, services[network])),
+            hosts=zones[network].hosts,
         )
         for network in here
     )
 
 
 def clients(id: DeploymentId, state: State, view: ClusterView, shared: Shared) -> Iterator[tuple[str, Client]]:
-    """The deployment's containers of this node that are in several networks, have names of their own for others, or ask
-    other name servers than the host does; each once for each of its networks, whose id comes with it.
-    """
+    """The deployment's containers on this node, each once for each of its networks, with that network's id."""
+    names = ClientNames(id, state, view, {name: network.state for name, network in shared.items()})
     kept = (promise.slot for promise in state.promises_of(view.node))
     versions = [(slot, one) for slot in kept for one in seats(state, view.node, slot).values()]
     for slot, service in versions:
         if service is None:
             continue
         sites = [site for site in _sites(id, state, slot, service, shared) if site.address(view.node)]
-        links = tuple(link_names(service, [site.services(view) for site in sites])) if service.links else ()
+        own = names.of(slot, service)
         for site in sites:
             others = tuple(other.network for other in sites if other is not site)
-            if others or links or service.dns:
-                yield site.network, Client(site.address(view.node), links, others, service.dns)
+            yield site.network, Client(site.address(view.node), own, others, service.dns)
 
 
 def _ingress(state: State, view: ClusterView, network: str, services: Mapping[str, Connected]) -> Iterator[Ingress]:

@@ -32,6 +32,7 @@ A reader keeps, passes on and respects what it does not know: further fields of 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -275,6 +276,8 @@ class Draft:
     def connect(self, guest: Guest) -> None:
         assert guest.node == self._node
         said = [guest.service, list(guest.aliases), guest.is_healthy, guest.has_virtual, self._breaks]
+        if guest.application:
+            said += [guest.application, guest.host_name]
         self._writes[GUESTS, f"{guest.node}/{guest.slot}"] = _pack(said)
 
     def disconnect(self, slot: Slot) -> None:
@@ -633,9 +636,16 @@ def _guests(key: str, raw: bytes) -> tuple[Guest, ...]:
     node, _, slot = key.partition("/")
     if raw == GONE_GUEST:
         return ()
-    service, aliases, is_healthy, has_virtual, *_ = _unpack(raw)
+    service, aliases, is_healthy, has_virtual, *further = _unpack(raw)
     names = (_network_name(service), tuple(_network_name(alias) for alias in aliases))
-    return (Guest(_node(node), _slot(slot), *names, is_healthy is True, has_virtual is True),)
+    application, host_name = [*further[1:], "", ""][:2]  # The first is the number of the node's breaks.
+    later = (_name_or_nothing(application, NAME), _name_or_nothing(host_name, HOST_NAME).lower())
+    return (Guest(_node(node), _slot(slot), *names, is_healthy is True, has_virtual is True, *later),)
+
+
+def _name_or_nothing(value: object, pattern: re.Pattern[str]) -> str:
+    """For a field that older nodes do not read: if it made a fact unreadable, members would disagree on the fact."""
+    return value if isinstance(value, str) and pattern.fullmatch(value) else ""
 
 
 def _network_name(value: object) -> str:

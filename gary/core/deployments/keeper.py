@@ -22,6 +22,7 @@ from gary.core.deployments.assignment import (
     relieved,
 )
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.container_names import container_name
 from gary.core.deployments.dependencies import STARTED, awaited, awaited_before_start, is_start_awaited
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.homes import HOMES_SINCE, after_others, home_of, places, uses_data
@@ -620,7 +621,7 @@ class Keeper:
         due = (
             Stop(miswired, "its network has changed") if miswired else self._overlaps.next_operation(slot, present, now)
         )
-        if isinstance(due, Start) and self._node.supply.check(self._id, service):
+        if isinstance(due, Start) and self._may_start(service, wired):
             self._busy.add(slot)
             self._node.supply.launch(runtime, self._request(state, slot, service, state.effective))
         elif isinstance(due, Stop):
@@ -700,7 +701,11 @@ class Keeper:
         assert promise is not None
         if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):
             return True
-        return not self._node.supply.check(self._id, service)
+        return not self._may_start(service, self._wiring(state, slot, service))
+
+    def _may_start(self, service: Service, wired: Wiring) -> bool:
+        """Whether this host has the container's image and files, and answers its first DNS query."""
+        return self._node.supply.check(self._id, service) and self._node.networks.check(self._id, wired.attachments)
 
     def _wiring(self, state: State, slot: Slot, service: Service) -> Wiring:
         return wiring(self._id, self._node, state, slot, service)
@@ -735,7 +740,7 @@ class Keeper:
     def _request(self, state: State, slot: Slot, service: Service, generation: Generation) -> StartRequest:
         fingerprint = specs.fingerprint(service)
         labels = Labels(self._id, slot, str(generation), fingerprint, self._node.node)
-        name = f"{state.name}-{service.name}-{index_of(slot)[:12]}-{self._node.node[:6]}-{fingerprint[:6]}"
+        name = container_name(state.name, slot, self._node.node, fingerprint)
         host = self._node.cluster.display_name(self._node.node)
         named = specs.on_host(service, state.name, index_of(slot), self._node.node, host)
         request = StartRequest(name, state.name, labels, named, index_of(slot))

@@ -26,7 +26,7 @@ from gary.core.mail import Mail
 from gary.core.retained_data import RetainedData
 from gary.core.upgrade import Upgrade
 from gary.identity import DeploymentId, Generation, NodeId
-from gary.runtime.base import StartRequest
+from gary.runtime.base import Attachment, StartRequest
 from gary.spec import Service
 
 
@@ -51,6 +51,9 @@ class PrivateNetworks(Protocol):
 
     def guests(self, network: DeploymentId) -> Collection[Guest]:
         """The containers here that are in that shared network, or are to be."""
+
+    def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
+        """Whether this host's network is set up for a container. If not, the deployment is evaluated when it is."""
 
     def look_soon(self) -> None:
         """A deployment may want other networks than before."""

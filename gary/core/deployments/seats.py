@@ -20,7 +20,7 @@ _VERSIONS_REMEMBERED_MAX = 256
 def seat(slot: Slot, service: Service | None) -> Slot:
     if service is None or not may_overlap(service):
         return slot
-    return f"{slot}{_MARK}{_version(service)}"
+    return f"{slot}{_MARK}{version(service)}"
 
 
 def slot_at(seat: Slot) -> Slot:
@@ -45,5 +45,6 @@ def seats(state: State, node: NodeId, slot: Slot) -> dict[Slot, Service | None]:
 
 
 @lru_cache(_VERSIONS_REMEMBERED_MAX)
-def _version(service: Service) -> str:
+def version(service: Service) -> str:
+    """The first characters of the service's fingerprint."""
     return specs.fingerprint(service)[:6]

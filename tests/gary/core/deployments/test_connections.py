@@ -6,7 +6,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 from gary.core.deployments.connections import attachments
 from gary.core.deployments.state import Home, PromiseState
-from gary.network.base import Client, Ingress, VirtualAddress
+from gary.network.base import Ingress, VirtualAddress
 from gary.spec import Mount, MountType, Partition
 from gary.spec.model import Alias, EndpointMode, Network, Port
 from tests.gary.core.deployments.hosts import NET, Host, application, assert_sound, settle
@@ -25,7 +25,7 @@ def test_a_name_stands_for_healthy_replicas_alone() -> None:
     names = dict(found.names)
     (address,) = names["db"]
     assert found.virtual == (VirtualAddress(address, (one, two, three)),)
-    assert names == {
+    assert {name: found for name, found in names.items() if "shop" not in name} == {
         "db": (address,),
         "tasks.db": (one, two, three),
         "db.1": (one,),
@@ -39,6 +39,7 @@ def test_a_name_stands_for_healthy_replicas_alone() -> None:
     found = hosts[0].network([A, B])
     assert found.virtual == (VirtualAddress(address, (two,)),)
     assert dict(found.names)["db.1"] == (one,), "who asks for this one wants no other"
+    hosts[0].drop("db/1")
     assert hosts[0].network([A]).virtual == (VirtualAddress(address, ()),)
 
 
@@ -64,7 +65,7 @@ def test_nobody_is_led_to_a_second_set_of_data() -> None:
     write(home.copy, lambda draft: draft.settle(Home(A, "db/1", 0, 1, ("data",), "host-1")))
     home.promise("db/1", PromiseState.FAILING)
     settle([home, second])
-    assert home.network().virtual[0].replicas == ()
+    assert home.network().virtual[0].replicas == (home.addresses()["db/1"],)
 
 
 def in_two_networks() -> tuple[Host, Host]:
@@ -85,8 +86,8 @@ def test_each_network_has_the_names_and_addresses_of_its_own_services() -> None:
     one, other = in_two_networks()
     assert_sound([one, other])
     back, front = (one.networks()[name] for name in ("back", "front"))
-    assert {name for name, _ in back.names if "." not in name} == {"db", "web", "store"}
-    assert {name for name, _ in front.names if "." not in name} == {"web", "proxy", "site"}
+    assert {name for name, _ in back.names if name.isalpha()} == {"db", "web", "store"}
+    assert {name for name, _ in front.names if name.isalpha()} == {"web", "proxy", "site"}
     assert dict(front.names)["tasks.web"] == (one.addresses("front")["web/1"], other.addresses("front")["web/2"])
     assert dict(back.names)["tasks.web"] == (one.addresses("back")["web/1"], other.addresses("back")["web/2"])
     assert (back.is_internal, front.is_internal) == (True, False)
@@ -163,11 +164,13 @@ def test_with_dnsrr_a_name_stands_for_the_healthy_replicas() -> None:
 
 
 def test_who_is_in_several_networks_hears_the_names_of_all() -> None:
-    one, other = in_two_networks()
+    one, _ = in_two_networks()
     back, front = (one.networks()[name] for name in ("back", "front"))
-    assert back.clients == (Client(one.addresses("back")["web/1"], networks=(front.id,)),)
-    assert front.clients == (Client(one.addresses("front")["web/1"], networks=(back.id,)),)
-    assert [client.address for client in other.networks()["front"].clients] == [other.addresses("front")["web/2"]]
+    db, web = (one.addresses("back")[slot] for slot in ("db/1", "web/1"))
+    assert {client.address: client.networks for client in back.clients} == {db: (), web: (front.id,)}
+    assert {client.address: client.networks for client in front.clients} == {
+        one.addresses("front")["web/1"]: (back.id,)
+    }
 
 
 def test_a_link_is_a_name_that_one_service_alone_has_for_another_in_a_network_of_both() -> None:
@@ -182,17 +185,11 @@ def test_a_link_is_a_name_that_one_service_alone_has_for_another_in_a_network_of
     host.claim()
     found = host.networks()
     (client,) = found["front"].clients
-    assert client.names == (("database", dict(found["middle"].names)["db"]),)
+    assert dict(client.names)["database"] == dict(found["middle"].names)["db"]
+    assert "nobody" not in dict(client.names)
     assert client.resolvers == ("192.0.2.53",)
     assert client.names in [other.names for other in found["middle"].clients]
-    assert [client.address for client in found["back"].clients] == [host.addresses("back")["db/1"]]
-
-
-def test_who_needs_nothing_of_its_own_is_no_client() -> None:
-    (host,) = application([A], service("db"))
-    host.keep("db/1")
-    host.claim()
-    assert host.network().clients == ()
+    assert not [other for other in found["back"].clients if "database" in dict(other.names)]
 
 
 # Ports of all members
