@@ -274,10 +274,11 @@ def networks(answer: Answer) -> RenderableType:
 
 def guests(answer: Answer) -> RenderableType:
     """The containers in a network that applications share."""
-    table = TextTable("SERVICE", "ADDRESS", "NODE", "HEALTHY")
+    table = TextTable("APPLICATION", "SERVICE", "ADDRESS", "NODE", "HEALTHY")
     for row in _rows(_mapping(answer.get("network")), "containers"):
         node = _cell(row.get("node_name") or _short(row.get("node")))
-        table.add(_cell(row.get("service")), _cell(row.get("address")), node, "yes" if row.get("healthy") else "no")
+        application, healthy = _cell(row.get("application")) or "-", "yes" if row.get("healthy") else "no"
+        table.add(application, _cell(row.get("service")), _cell(row.get("address")), node, healthy)
     return table
 
 
@@ -540,10 +541,13 @@ def endpoints(answer: Answer) -> RenderableType:
 
 
 def names(answer: Answer) -> RenderableType:
-    """What containers hear when they ask for a name."""
-    table = TextTable("NAME", "NETWORK", "ADDRESSES", prose=("ADDRESSES",))
-    for row in _rows(answer, "names"):
-        table.add(_cell(row.get("name")), _cell(row.get("network")), ", ".join(_list(row.get("addresses"))) or "-")
+    """What each name resolves to. A shared network has a column of applications in place of that of networks."""
+    rows = _rows(answer, "names")
+    is_shared = any("applications" in row for row in rows)
+    table = TextTable("NAME", "APPLICATION" if is_shared else "NETWORK", "ADDRESSES", prose=("ADDRESSES",))
+    for row in rows:
+        whose = ", ".join(_list(row.get("applications"))) if is_shared else _cell(row.get("network"))
+        table.add(_cell(row.get("name")), whose or "-", ", ".join(_list(row.get("addresses"))) or "-")
     return table
 
 

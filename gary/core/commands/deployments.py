@@ -206,7 +206,8 @@ class DeploymentCommands:
         if not state.is_network or state.effective is None:
             message = f"{deployment.name!r} is an application, and no network"
             raise CommandError(ErrorCode.CONFLICT, message, "'gary network ls' lists the networks")
-        command.responder.end({"name": deployment.name, "key": state.effective.instance})
+        services = networks.shared_services(state, deployment.view())
+        command.responder.end({"name": deployment.name, "key": state.effective.instance, "services": services})
 
     # Writing a generation. It is told to others once it is durable.
 

@@ -24,12 +24,12 @@ from gary.core.deployments.service_names import (
     network_names,
     numbered_name,
     promised_host_names,
-    qualified_name,
     with_domain,
 )
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, Slot
 from gary.spec import DEFAULT_NETWORK, Service
+from gary.spec.name_clashes import qualified_name
 
 OWN_NAME_ADDRESSES_MAX: Final = 16
 """A container's own service name has at most so many addresses, since each container has its own list."""

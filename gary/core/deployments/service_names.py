@@ -27,6 +27,7 @@ from gary.core.deployments.state import State
 from gary.identity import Slot, index_of
 from gary.network.base import LABEL_LENGTH_MAX
 from gary.spec import Service
+from gary.spec.name_clashes import qualified_name
 
 _NAME_LENGTH_MAX: Final = 253
 
@@ -92,11 +93,6 @@ def network_names(services: Iterable[Connected], hosts: HostNames, network: str)
         **_grouped(numbered),
         **_with_tasks(plain),
     }
-
-
-def qualified_name(application: str, service: str) -> str:
-    """The name that Swarm would give the service, as ``shop_web``."""
-    return f"{application}_{service}"
 
 
 def numbered_name(service: str, slot: Slot) -> str:

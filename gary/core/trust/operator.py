@@ -130,12 +130,13 @@ class Operator:
             found = {**found, "holders": same} if same else found
         else:
             cargo.check_can_stay()
-        spec, notes = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
+        spec, notes, present = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
         *_, answer = self._of_deployer(found, DEPLOY, app, name, {**arguments, "spec": spec})
         pinned = {one["image"]: one["pin"]["origin"] for one in spec["services"].values() if "pin" in one}
         more = {
             "images": [{"name": image, "origin": pinned[image]} for image in sorted(pinned)],
             "notes": [*answer.get("notes", ()), *resolved.get("notes", ()), *notes],
+            "warnings": [*answer.get("warnings", ()), *_clash_warnings(spec, present)],
         }
         return {**answer, **{key: entries for key, entries in more.items() if entries}}
 
@@ -159,10 +160,10 @@ class Operator:
         app = pseudonym(name, self.cluster)
         if operation == DEPLOY:
             spec = self._with_secrets(arguments["spec"])
-            spec, notes = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
+            spec, notes, present = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
             (holders,) = self._ask("holders", {"app": app})
             for item in self._of_deployer(holders, DEPLOY, app, name, {**arguments, "spec": spec}):
-                yield {**item, "notes": [*item.get("notes", ()), *notes]} if notes else item
+                yield _with_remarks(item, notes=notes, warnings=_clash_warnings(spec, present))
             return
         try:
             yield from self._ask(operation, {**arguments, "app": app})
@@ -209,40 +210,45 @@ class Operator:
             raise CommandError(error.code, message, error.hint.replace("APP", document)) from error
         return str(answer.get("origin", ""))
 
-    def _with_networks(self, spec: Mapping[str, Any], *, is_planned: bool) -> tuple[Mapping[str, Any], list[str]]:
-        """``spec`` with the keys of the networks that it shares with other applications, and what was done for that.
+    def _with_networks(
+        self, spec: Mapping[str, Any], *, is_planned: bool
+    ) -> tuple[Mapping[str, Any], list[str], dict[str, object]]:
+        """``spec`` with the keys of its shared networks, notes on what was done, and the services in each network.
 
-        Those that are missing are made, unless the deploy is only ``is_planned``.
+        Networks that are missing are made, unless the deploy is only ``is_planned``.
         """
         networks = spec.get("networks")
         if not isinstance(networks, list | tuple):
-            return spec, []
-        known, notes = [], []
+            return spec, [], {}
+        known, notes, present = [], [], {}
         for network in networks:
             name = network.get("external_name") if isinstance(network, Mapping) else None
             if not isinstance(name, str) or not name:
                 known.append(network)
                 continue
-            key = self._key_of_network(name)
+            found = self._network(name)
+            key = str(found.get("key", ""))
+            if found.get("services"):
+                present[name] = found["services"]
             if not key:
                 notes.append(
                     f"the network {name!r}, which applications share, {'would be' if is_planned else 'was'} made"
                 )
             if not key and not is_planned:
                 self._make_network(name, is_internal=network.get("internal") is True)
-                key = self._key_of_network(name)
+                key = str(self._network(name).get("key", ""))
             known.append({**network, "key": key})
-        return {**spec, "networks": known}, notes
+        return {**spec, "networks": known}, notes, present
 
-    def _key_of_network(self, name: str) -> str:
-        """Empty: there is no such network."""
+    def _network(self, name: str) -> Mapping[str, Any]:
+        """Its ``key`` and its ``services``. Empty: there is no such network."""
         try:
             *_, answer = self._about_deployment(name, "network", {})
         except CommandError as error:
             if error.code is not ErrorCode.NOT_FOUND:
                 raise
-            return ""
-        return str(answer.get("key", ""))
+            return {}
+        return answer
 
     def _make_network(self, name: str, *, is_internal: bool) -> None:
         from gary.spec import shared_network, to_json
@@ -397,6 +403,21 @@ def _name_in(operation: str, arguments: Mapping[str, Any]) -> str:
         return str(arguments.get("app") or "")
     spec = arguments.get("spec")
     return str(spec.get("name") or "") if isinstance(spec, Mapping) else ""
+
+
+def _with_remarks(answer: Mapping[str, Any], **remarks: list[str]) -> Mapping[str, Any]:
+    """``answer`` with further entries in some of its lists."""
+    return {**answer, **{kind: [*answer.get(kind, ()), *added] for kind, added in remarks.items() if added}}
+
+
+def _clash_warnings(spec: Mapping[str, Any], present: Mapping[str, object]) -> list[str]:
+    """For a spec that a node has accepted."""
+    if not present:
+        return []
+    from gary.spec import from_json
+    from gary.spec.name_clashes import clash_warnings
+
+    return clash_warnings(from_json(spec), present)
 
 
 def _external_files(spec: Mapping[str, Any]) -> list[dict[str, Any]]:
