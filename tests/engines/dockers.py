@@ -6,18 +6,16 @@
 from __future__ import annotations
 
 import os
-import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.engines.namespaces import run
+from tests.engines.debian_packages import suite
 from tests.engines.releases import REPOSITORY, once
 
 VARIABLE = "GARY_TEST_DOCKER"
 UNPACKED = REPOSITORY / "build" / "docker"
 SUITE = "forky"
 PACKAGES = ("docker.io", "docker-cli", "docker-buildx", "containerd", "tini-static")
-DOWNLOAD_TIMEOUT_S = 600.0
 _PROGRAMS = ("usr/sbin", "usr/bin", "usr/libexec/docker/cli-plugins")
 
 
@@ -59,36 +57,6 @@ def unpacked() -> Path:
 
 
 def _unpack() -> None:
-    """Apt gets a state directory of its own, so nothing is installed and the machine's package lists stay as they are.
-
-    The programs use the machine's libraries and its runc.
-    """
-    state = UNPACKED / "apt"
-    for directory in ("lists/partial", "sources.list.d"):
-        (state / directory).mkdir(parents=True)
-    (state / "status").touch()
-    keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
-    (state / "sources.list").write_text(f"deb [signed-by={keyring}] {debian_mirror()} {SUITE} main\n")
-    options = {
-        "Dir::Etc::SourceList": state / "sources.list",
-        "Dir::Etc::SourceParts": state / "sources.list.d",
-        "Dir::State::Lists": state / "lists",
-        "Dir::State::status": state / "status",
-        "Dir::Cache": state,
-        "APT::Sandbox::User": "root",
-        "APT::Update::Error-Mode": "any",
-    }
-    apt = ["env", f"--chdir={state}", "apt-get", "-qq", *(f"--option={key}={value}" for key, value in options.items())]
-    run([*apt, "update"], timeout_s=DOWNLOAD_TIMEOUT_S)
-    run([*apt, "download", *PACKAGES], timeout_s=DOWNLOAD_TIMEOUT_S)
-    for package in sorted(state.glob("*.deb")):
-        run(["dpkg-deb", "--extract", str(package), str(UNPACKED)], timeout_s=DOWNLOAD_TIMEOUT_S)
-    shutil.rmtree(state)
-
-
-def debian_mirror() -> str:
-    """Where this machine gets Debian's main packages."""
-    query = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Created-By: Packages", "Label: Debian"]
-    mirrors = run(query).split()
-    assert mirrors, "apt knows no mirror of Debian: run 'apt-get update'"
-    return mirrors[0]
+    """The programs use the machine's libraries and its runc."""
+    with suite(SUITE) as debian:
+        debian.unpack(UNPACKED, *PACKAGES)

@@ -1,0 +1,71 @@
+"""Packages of another Debian suite, unpacked from the mirror that this machine uses."""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from tests.engines.namespaces import run
+
+DOWNLOAD_TIMEOUT_S = 600.0
+_KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
+
+
+class Suite:
+    """The package lists of a suite. Its methods raise ``CommandError``."""
+
+    def __init__(self, state: Path) -> None:
+        self._state = state
+
+    def update(self) -> None:
+        self._apt("apt-get", "update")
+
+    def dependencies(self, package: str) -> list[str]:
+        """The names of the packages on which ``package`` depends directly."""
+        fields = (line.split() for line in self._apt("apt-cache", "depends", package).splitlines())
+        return [words[1] for words in fields if words[0] == "Depends:"]
+
+    def unpack(self, root: Path, *packages: str) -> None:
+        """Put the files of ``packages`` below ``root``. No dependency is added, and no script runs."""
+        self._apt("apt-get", "download", *packages)
+        for package in sorted(self._state.glob("*.deb")):
+            run(["dpkg-deb", "--extract", str(package), str(root)], timeout_s=DOWNLOAD_TIMEOUT_S)
+            package.unlink()
+
+    def _apt(self, program: str, *words: str) -> str:
+        options = {
+            "Dir::Etc::SourceList": self._state / "sources.list",
+            "Dir::Etc::SourceParts": self._state / "sources.list.d",
+            "Dir::State::Lists": self._state / "lists",
+            "Dir::State::status": self._state / "status",
+            "Dir::Cache": self._state,
+            "APT::Sandbox::User": "root",
+            "APT::Update::Error-Mode": "any",
+        }
+        flags = [f"--option={key}={value}" for key, value in options.items()]
+        command = ["env", f"--chdir={self._state}", "LC_ALL=C", program, "-qq", *flags, *words]
+        return run(command, timeout_s=DOWNLOAD_TIMEOUT_S)
+
+
+@contextlib.contextmanager
+def suite(name: str) -> Iterator[Suite]:
+    """Apt gets a state directory of its own, so nothing is installed and the machine's package lists do not change."""
+    with tempfile.TemporaryDirectory() as directory:
+        state = Path(directory)
+        for below in ("lists/partial", "sources.list.d"):
+            (state / below).mkdir(parents=True)
+        (state / "status").touch()
+        (state / "sources.list").write_text(f"deb [signed-by={_KEYRING}] {debian_mirror()} {name} main\n")
+        made = Suite(state)
+        made.update()
+        yield made
+
+
+def debian_mirror() -> str:
+    """Where this machine gets Debian's main packages."""
+    query = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Created-By: Packages", "Label: Debian"]
+    mirrors = run(query).split()
+    assert mirrors, "apt knows no mirror of Debian: run 'apt-get update'"
+    return mirrors[0]

@@ -1,0 +1,36 @@
+"""The real network keeps the contract on Debian 13's kernel, with the kernel's WireGuard.
+
+The other tests use the kernel of their machine, and ``wireguard-go`` where that has no WireGuard.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+from tests.engines.requirement import require_engines, require_packages
+from tests.gary.network import test_contract
+from tests.gary.network.guest import PACKAGES, SHARED, run_in_guest
+
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
+
+TIMEOUT_S = 3600.0
+
+
+def test_the_contract_holds_with_the_wireguard_of_debians_kernel(tmp_path: Path) -> None:
+    require_engines()
+    require_packages(*PACKAGES)
+    tests = f"{test_contract.__file__}::{test_contract.TestLinux.__name__}"
+    command = [sys.executable, "-m", "pytest", "--verbose", "--color=no", f"--junit-xml={SHARED}/report.xml", tests]
+
+    outcome = run_in_guest(command, {"GARY_REQUIRE_ENGINES": "1"}, tmp_path, TIMEOUT_S)
+
+    assert outcome.exit_code == 0, outcome.console
+    cases = ElementTree.parse(tmp_path / "report.xml").iter("testcase")
+    passed = {case.attrib["name"].partition("[")[0] for case in cases if case.find("skipped") is None}
+    assert passed == {name for name in dir(test_contract.TestLinux) if name.startswith("test_")}, outcome.console
+    assert "wireguard" in outcome.modules
+    assert "tun" not in outcome.modules, "wireguard-go, which needs this module, must not have run"
