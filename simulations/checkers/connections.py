@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 
 from gary.core.effects import CreateContainer, Effect, StartContainer
+from gary.network.base import default_host_name
 from gary.network.memory import MemoryNetwork
 from gary.runtime.base import Attachment, Container, ContainerState, StartRequest
 from simulations.checkers.base import Checker
@@ -24,6 +25,8 @@ class _Connected:
     host: MemoryNetwork
     container: Container
     request: StartRequest
+    is_released: bool
+    """Its host runs a released Gary, which may not know all of today's names."""
 
     @property
     def places(self) -> Mapping[str, Attachment]:
@@ -42,6 +45,11 @@ class _Connected:
     def name(self) -> str:
         """What this container alone is called."""
         return f"{self.service}.{self.request.index}"
+
+    @property
+    def host_name(self) -> str:
+        """What ``hostname`` prints in it."""
+        return (self.request.service.hostname or default_host_name(self.request.name)).lower()
 
     def reaches(self, target: str) -> str:
         """The address of the container that answers when this one connects to ``target``; empty: none does."""
@@ -92,7 +100,7 @@ class Connections(Checker):
                 request = self._requests.get((host.name, container.name))
                 is_there = request is not None and request.attachments and container.state is ContainerState.RUNNING
                 if is_there and request is not None and host.private_network is not None:
-                    yield _Connected(host.private_network, container, request)
+                    yield _Connected(host.private_network, container, request, bool(host.release))
 
 
 def _shared_addresses(connected: Sequence[_Connected]) -> Iterator[str]:
@@ -112,6 +120,15 @@ def _unreached(one: _Connected, fellows: Sequence[_Connected]) -> Iterator[str]:
             yield f"{one.title} does not reach {other.title} by its name"
         if own and not any(map(one.reaches, one.resolves(other.service))):
             yield f"{one.title} reaches nobody as {other.service}"
+        if own and not one.is_released and not any(map(one.reaches, one.resolves(other.host_name))):
+            yield f"{one.title} reaches nobody by the hostname of {other.title}"
+    addresses = {place.address for place in one.request.attachments}
+    if not one.is_released and addresses.isdisjoint(one.resolves(one.service)[:1]):
+        yield f"{one.title} does not get its own address first as {one.service}"
+    # A container always finds itself. Without this a lone service's virtual address could lead nowhere unnoticed.
+    network = one.host.network_of(one.request.attachments[0].address)
+    if network is None or not any(map(one.reaches, dict(network.names).get(one.service, ()))):
+        yield f"the address of {one.service} leads nowhere from {one.title}"
 
 
 def _known(one: _Connected, fellows: Sequence[_Connected], strangers: Sequence[_Connected]) -> Iterator[str]:

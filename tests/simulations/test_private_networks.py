@@ -193,7 +193,11 @@ def test_the_checker_sees_who_is_not_reached_and_who_should_not_be() -> None:
     before = [host.applied for host in hosts]
     for host in hosts:
         host.applied = replace(host.applied, networks=tuple(replace(one, names=()) for one in host.applied.networks))
-    assert any("does not reach" in said for said in checker.judge(cluster))
+    for complaint in ("does not reach", "by the hostname", "leads nowhere"):
+        assert any(complaint in said for said in checker.judge(cluster)), complaint
+    for host, applied in zip(hosts, before, strict=True):
+        host.applied = replace(applied, networks=tuple(replace(one, clients=()) for one in applied.networks))
+    assert any("its own address first" in said for said in checker.judge(cluster))
     all_names = tuple({name: given for host in before for one in host.networks for name, given in one.names}.items())
     for host, applied in zip(hosts, before, strict=True):
         host.applied = replace(applied, networks=tuple(replace(one, names=all_names) for one in applied.networks))

@@ -15,6 +15,7 @@ from urllib.parse import parse_qs, urlencode, urlsplit
 
 import pytest
 
+from gary.network.base import default_host_name
 from gary.runtime import docker_api as api
 from gary.runtime.base import Attachment, Container, ContainerState, Health, Labels, NetworkRuntime, StartRequest
 from gary.runtime.docker import DockerRuntime
@@ -64,6 +65,7 @@ class TestNetworks:
         assert "nameserver 127.0.0.11" in said
         assert "search gary.internal" in said
         assert inspected(engine, started)["HostConfig"]["Dns"] == ["10.131.16.33"]
+        assert inspected(engine, started)["Config"]["Hostname"] == default_host_name(first.name)
 
         await runtime.keep_networks(["0a1b2c3d"])
         await runtime.keep_networks([])

@@ -1,0 +1,220 @@
+"""What names resolve to in running clusters: before services are healthy, and where applications share a network."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from ipaddress import IPv4Address, IPv4Network
+from typing import Any
+
+import pytest
+
+from gary.cli import render
+from gary.core.effects import CreateContainer, Effect, StartContainer
+from gary.network.base import default_host_name
+from gary.runtime.base import ContainerState, StartRequest
+from gary.runtime.memory import Behaviour
+from gary.spec import Healthcheck, Mode, Network, Order, Service, Spec, Update, to_json
+from gary.spec.model import Alias
+from simulations.checkers.base import Checker
+from simulations.cluster import Cluster
+from simulations.host import Host
+from tests.simulations.support import cluster_of, deployed, is_whole, settled
+from tests.simulations.test_network_operation import shown
+
+PROXY = (Network("proxy", external_name="proxy"),)
+CHECKED = Healthcheck(("CMD", "true"))
+
+
+class Containers(Checker):
+    """Asks for names on behalf of containers. ``unnamed``: those that started before they could resolve themselves."""
+
+    name = about = "containers"
+    watches = (CreateContainer, StartContainer)
+
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__()
+        self.unnamed: list[str] = []
+        self._cluster = cluster
+        self._requests: dict[str, tuple[Host, StartRequest]] = {}
+        cluster.watch(self)
+
+    def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
+        assert isinstance(effect, CreateContainer | StartContainer)
+        request = effect.request
+        self._requests[request.name] = host, request
+        own = {place.address for place in request.attachments}
+        if isinstance(effect, StartContainer) and own.isdisjoint(
+            self._resolved(host, request, request.service.name)[:1]
+        ):
+            self.unnamed.append(request.name)
+
+    def running(self, who: str) -> list[tuple[Host, StartRequest]]:
+        """``who``: as ``shop-web-1``."""
+        now, live = self._cluster.clock.now, self._cluster.live()
+        names = (one.name for host in live for one in host.engine.present(now) if one.state is ContainerState.RUNNING)
+        return [self._requests[name] for name in names if name.startswith(f"{who}-")]
+
+    def host_name(self, who: str) -> str:
+        ((_, request),) = self.running(who)
+        return request.service.hostname or default_host_name(request.name)
+
+    def reached(self, who: str, name: str) -> set[str]:
+        """The containers that answer at the addresses which ``who`` gets for ``name``."""
+        ((host, request),) = self.running(who)
+        assert host.private_network is not None
+        ends = {
+            host.private_network.reaches(place.address, target)
+            for target in self._resolved(host, request, name)
+            for place in request.attachments
+            if IPv4Address(target) in IPv4Network(place.addresses)
+        }
+        others = (other for _, other in self._requests.values())
+        return {one.name.rsplit("-", 2)[0] for one in others if ends & {place.address for place in one.attachments}}
+
+    def _resolved(self, host: Host, request: StartRequest, name: str) -> Sequence[str]:
+        assert host.private_network is not None
+        return host.private_network.names(request.attachments[0].address, name)
+
+
+def networked(hosts: int = 3) -> tuple[Cluster, Containers]:
+    """Containers of the image ``slow`` become healthy after 20 s."""
+    cluster = cluster_of(hosts, 1, has_private_networks=True)
+    for host in cluster.hosts:
+        host.engine.behave("slow", Behaviour(healthy_after_s=20.0))
+    return cluster, Containers(cluster)
+
+
+def service(name: str, *networks: str, **fields: Any) -> Service:
+    return Service(name, networks=networks, **{"image": "img", **fields})
+
+
+def shared(name: str, *services: Service) -> Spec:
+    return Spec(name, services, networks=PROXY)
+
+
+BLOG = shared("blog", service("db", "proxy", aliases=(Alias("store"),)), service("web", "proxy"))
+DB_NAMES = ("db", "store", "tasks.db", "db.1")
+
+
+@pytest.mark.parametrize("networks", [("wiki",), ("proxy",), ("proxy", "wiki")])
+def test_an_applications_own_service_wins_also_while_it_has_no_replica(networks: tuple[str, ...]) -> None:
+    cluster, containers = networked()
+    settled(cluster, BLOG)
+    db = service("db", *networks, aliases=(Alias("store"),))
+    settled(cluster, shared("docs", db, service("app", "proxy", "wiki")))
+    for name in DB_NAMES:
+        assert containers.reached("docs-app-1", name) == {"docs-db-1"}, name
+        assert containers.reached("blog-web-1", name) == {"blog-db-1"}, name
+    assert containers.reached("docs-app-1", "blog_db") == {"blog-db-1"}
+    assert containers.reached("docs-app-1", "web") == {"blog-web-1"}
+    cluster.answer(cluster.hosts[0], "scale", {"app": "docs", "services": {"db": 0}})
+    cluster.run(5.0)
+    assert [containers.reached("docs-app-1", name) for name in DB_NAMES] == [set()] * len(DB_NAMES)
+
+
+def test_a_container_in_no_network_of_its_own_service_does_not_get_another_applications() -> None:
+    cluster, containers = networked()
+    settled(cluster, BLOG)
+    docs = shared("docs", service("db", "wiki", aliases=(Alias("store"),)), service("app", "proxy"))
+    warnings = deployed(cluster, cluster.hosts[1], docs)["warnings"]
+    assert len(warnings) == 2
+    assert all("has no address for app" in warning and "use blog_db" in warning for warning in warnings)
+    cluster.run(5.0)
+    assert [containers.reached("docs-app-1", name) for name in DB_NAMES] == [set()] * len(DB_NAMES)
+
+
+def test_namesakes_in_a_shared_network_can_be_told_apart_by_containers_and_by_people() -> None:
+    cluster, containers = networked()
+    settled(cluster, shared("front", service("traefik", "proxy")))
+    settled(cluster, BLOG)
+    shop = shared("shop", service("web", "proxy"))
+    for answer in (
+        cluster.answer(cluster.hosts[1], "deploy", {"spec": to_json(shop), "dry_run": True}),
+        deployed(cluster, cluster.hosts[1], shop),
+    ):
+        (warning,) = answer["warnings"]
+        assert "the name 'web' in the shared network 'proxy'" in warning
+        assert "use shop_web or blog_web instead" in warning
+    cluster.run(5.0)
+    assert containers.reached("front-traefik-1", "web") == {"shop-web-1", "blog-web-1"}
+    for app in ("shop", "blog"):
+        names = (f"{app}_web", f"tasks.{app}_web", f"{app}-web-1", containers.host_name(f"{app}-web-1"))
+        for name in (*names, f"{app}-web-1.proxy"):
+            assert containers.reached("front-traefik-1", name) == {f"{app}-web-1"}, name
+    status = cluster.answer(cluster.hosts[0], "status", {"app": "proxy"})
+    listed = sorted(row[:2] for row in shown(render.guests(status))[2:])
+    assert listed == [["blog", "db"], ["blog", "web"], ["front", "traefik"], ["shop", "web"]]
+    endpoints = cluster.answer(cluster.hosts[0], "endpoints", {"app": "proxy"})
+    whose = {row["name"]: row["applications"] for row in endpoints["names"]}
+    assert (whose["web"], whose["shop_web"]) == (["blog", "shop"], ["shop"])
+    assert ["shop_web", "shop"] in [row[:2] for row in shown(render.names(endpoints))]
+    assert deployed(cluster, cluster.hosts[1], shared("front", service("traefik", "proxy")))["warnings"] == []
+
+
+@pytest.mark.parametrize("networks", [("own", "proxy"), ("proxy",)])
+def test_peers_reach_each_other_before_they_are_healthy_and_other_applications_do_not(
+    networks: tuple[str, ...],
+) -> None:
+    cluster, containers = networked()
+    settled(cluster, shared("front", service("traefik", "proxy")))
+    peers = (service(name, *networks, image="slow", healthcheck=CHECKED) for name in ("left", "right"))
+    deployed(cluster, cluster.hosts[0], shared("quorum", *peers))
+    cluster.run(5.0)
+    for name in ("right", "quorum_right", "tasks.right", "right.1"):
+        assert containers.reached("quorum-left-1", name) == {"quorum-right-1"}, name
+    for name in ("right", "quorum_right", "tasks.right"):
+        assert containers.reached("front-traefik-1", name) == set(), name
+    assert cluster.run_until(lambda: containers.reached("front-traefik-1", "right") == {"quorum-right-1"}, 30.0)
+
+
+def test_a_container_resolves_its_own_name_from_its_start_also_beside_the_one_that_it_replaces() -> None:
+    cluster, containers = networked()
+    web = service("web", "own", "proxy", replicas=3, healthcheck=CHECKED, update=Update(Order.START_FIRST))
+    settled(cluster, shared("shop", web, service("db")))
+    deployed(cluster, cluster.hosts[0], shared("shop", replace(web, image="slow"), service("db", "own")))
+    assert cluster.run_until(lambda: any(len(containers.running(f"shop-web-{n}")) == 2 for n in (1, 2, 3)), 15.0)
+    cluster.run(3.0)
+    for index in (1, 2, 3):
+        for _, request in containers.running(f"shop-web-{index}"):
+            assert containers.reached("shop-db-1", default_host_name(request.name)) == {f"shop-web-{index}"}
+    assert cluster.run_until(lambda: is_whole(cluster, cluster.hosts[0]), 90.0, 1.0)
+    assert containers.unnamed == []
+
+
+def test_hostnames_resolve_from_every_host_with_templates_and_domains() -> None:
+    cluster, containers = networked()
+    services = (
+        service("plain_worker", domainname="Grid.example"),
+        service("filled", hostname="{{.Node.Hostname}}-{{.Task.Slot}}", domainname="grid.example"),
+        service("fixed", hostname="boss", aliases=(Alias("boss"),), domainname="grid.example"),
+    )
+    settled(cluster, Spec("grid", services))
+    everybody = [f"grid-{one.name}-1" for one in services]
+    assert len({containers.running(who)[0][0].name for who in everybody}) > 1
+    for asker in everybody:
+        for who in everybody:
+            for name in (containers.host_name(who), f"{containers.host_name(who)}.grid.example"):
+                assert containers.reached(asker, name) == {who}, name
+
+
+def test_nodes_of_the_last_release_share_a_network_with_present_ones_and_an_upgrade_replaces_nothing() -> None:
+    cluster = Cluster(3, 1, has_private_networks=True)
+    for host in cluster.hosts[1:]:
+        host.release = "0.3.0"
+    cluster.join_all()
+    assert cluster.run_until(cluster.sees_all, 30.0)
+    settled(cluster, shared("shop", service("web", "proxy", mode=Mode.GLOBAL)))
+
+    def applications(host: Host) -> list[str | None]:
+        status = cluster.answer(host, "status", {"app": "proxy"})
+        return [one.get("application") for one in status["network"]["containers"] if one["healthy"]]
+
+    assert [applications(host) for host in cluster.hosts] == [["shop"] * 3, [None] * 3, [None] * 3]
+    before = cluster.started()
+    for host in cluster.hosts:
+        host.release = "" if host.release else "0.3.0"
+        cluster.restart(host)
+        cluster.run(5.0)
+    assert [applications(host) for host in cluster.hosts] == [[None] * 3, ["shop"] * 3, ["shop"] * 3]
+    assert cluster.started() == before
