@@ -31,7 +31,6 @@ ONLY_IN = {
     "typer": ("gary/cli/",),
     "rich": ("gary/cli/", "simulations/"),
     "yaml": ("gary/compose/",),
-    "dnslib": ("gary/network/names.py",),
     "prometheus_client": ("gary/api/exposition.py",),
     "sqlite3": ("gary/storage/sqlite.py",),
     "nacl": ("gary/core/trust/keys.py",),

@@ -1,7 +1,7 @@
-"""Sockets that outlive the agent: systemd keeps them while it restarts, and with them the questions that arrive.
+"""Takes the DNS sockets that Gary 0.2 and 0.3 left in systemd's file descriptor store.
 
-Without that, containers that look up a name in that second wait for several. See sd_notify(3) and sd_listen_fds(3); the
-agent's unit needs ``FileDescriptorStoreMax=``. Where there is no systemd, nothing is kept.
+After an upgrade they still occupy port 53, and hold the queries that arrived during the restart. See sd_notify(3) and
+sd_listen_fds(3).
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ import fcntl
 import logging
 import os
 import socket
-from collections.abc import Sequence
 from typing import Final
 
 _log = logging.getLogger(__name__)
@@ -20,23 +19,19 @@ _FIRST: Final = 3
 _NAMESPACE_OF: Final = 0x894C  # SIOCGSKNS
 
 
-def keep(name: str, sockets: Sequence[socket.socket]) -> None:
-    """Have these kept under ``name``, and no others."""
-    try:
-        _tell(f"FDSTOREREMOVE=1\nFDNAME={name}")
-        if sockets:
-            _tell(f"FDSTORE=1\nFDNAME={name}", sockets)
-    except OSError as error:
-        _log.warning("containers will wait for names when this agent restarts: systemd cannot be told: %s", error)
+def take_stored_sockets(name: str, namespace: int) -> list[socket.socket]:
+    """The UDP and the TCP socket stored under ``name``, if both are in this network namespace; otherwise none.
 
-
-def kept(name: str, namespace: int) -> list[socket.socket]:
-    """The sockets of that name that an earlier agent had kept, if they are in this network namespace. Ask once."""
+    They are removed from the store, and later calls return none.
+    """
     if os.environ.get("LISTEN_PID") != str(os.getpid()):
         return []
-    names = os.environ.get("LISTEN_FDNAMES", "").split(":")
+    names = os.environ.pop("LISTEN_FDNAMES", "").split(":")
     found = [socket.socket(fileno=_FIRST + place) for place, each in enumerate(names) if each == name]
-    if all(_namespace_of(each) == namespace for each in found):
+    if found:
+        _remove_from_store(name)
+    found.sort(key=lambda each: each.type is socket.SOCK_STREAM)
+    if [each.type for each in found if _namespace_of(each) == namespace] == [socket.SOCK_DGRAM, socket.SOCK_STREAM]:
         return found
     for each in found:
         each.close()
@@ -52,9 +47,11 @@ def _namespace_of(inside: socket.socket) -> int:
         os.close(namespace)
 
 
-def _tell(message: str, sockets: Sequence[socket.socket] = ()) -> None:
-    address = os.environ.get("NOTIFY_SOCKET")
-    if address:
+def _remove_from_store(name: str) -> None:
+    address = os.environ.get("NOTIFY_SOCKET", "")
+    try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
             manager.connect(address.replace("@", "\0", 1) if address.startswith("@") else address)
-            socket.send_fds(manager, [message.encode()], [each.fileno() for each in sockets])
+            manager.send(f"FDSTOREREMOVE=1\nFDNAME={name}".encode())
+    except OSError as error:
+        _log.warning("cannot remove the DNS sockets of an earlier Gary from systemd's store: %s", error)

@@ -1,8 +1,8 @@
 """The real thing, on Linux: a router in a network namespace of the host, with one leg in each private network's bridge.
 
 It answers there for the containers of other hosts and passes packets on through a WireGuard tunnel. To the host's own
-firewall that is traffic within one bridge. All of it is the kernel's, so it goes on when the agent ends; whatever an
-agent finds that ought to be there stays as it is.
+firewall that is traffic within one bridge. All of it is the kernel's, and DNS has a process of its own, so it goes on
+when the agent ends; whatever an agent finds that ought to be there stays as it is.
 """
 
 from __future__ import annotations
@@ -10,9 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import shutil
-import socket
 import time
-from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -36,14 +34,13 @@ from gary.network.devices import (
     taken,
     wanted_devices,
 )
-from gary.network.dns import NameService, listening
+from gary.network.dns.names import Table
+from gary.network.dns.supervisor import DnsSupervisor, table
 from gary.network.echoes import largest_echo
 from gary.network.firewall import marked, marks, ruleset
 from gary.network.flows import end_connections, forget_flows
 from gary.network.guard import guard
 from gary.network.ingress import HostIngress
-from gary.network.keeping import keep, kept
-from gary.network.names import Names
 from gary.network.namespace import Namespace
 from gary.network.neighbours import is_here, rules, with_neighbours
 from gary.network.tunnel import Tunnel, host_links
@@ -63,14 +60,14 @@ class _Plan:
     sound: Wanted
     faults: Sequence[str]
     firewall: str
-    names: Names
+    names: Table
 
 
 def _plan(asked: Wanted) -> _Plan:
     sound, faults = checked(asked)
     neighbours = [peer for peer in sound.peers if is_here(peer)]
     sound = with_neighbours(sound, neighbours)
-    return _Plan(asked, sound, faults, ruleset(sound) + rules(sound, neighbours), Names(sound.networks))
+    return _Plan(asked, sound, faults, ruleset(sound) + rules(sound, neighbours), table(sound.networks))
 
 
 class LinuxNetwork:
@@ -82,11 +79,9 @@ class LinuxNetwork:
         self._tunnel = Tunnel(settings, self._namespace)
         self._bridges = BridgeWatch(self._plug_in_soon)
         self._ingress = HostIngress(settings)
-        self._names: NameService | None = None
+        self._dns = DnsSupervisor(self._namespace)
         self._entered = 0
         """The identity of the namespace that was last set up."""
-        self._earlier = True
-        """Whether there may be sockets of an earlier agent."""
         self._marks: frozenset[int] | None = None
         """Those of all replicas that the firewall knows; None: it may know some of an earlier agent."""
         self._lost: frozenset[str] = frozenset()
@@ -95,8 +90,6 @@ class LinuxNetwork:
         self._done: dict[int, object] = {}
         """What each step of the set-up was last given, since all of them were taken, at ``_repaired_at``."""
         self._repaired_at = 0.0
-        self._counted: Counter[str] = Counter()
-        """By name services that have ended."""
         self._plugged: tuple[Mapping[str, str], int] = {}, 0
         """What was last plugged in, and how often the host's devices had changed before."""
         self._turn = asyncio.Lock()
@@ -104,8 +97,8 @@ class LinuxNetwork:
 
     @property
     def questions(self) -> Mapping[str, int]:
-        """What the name service has counted, as ``NameService.counts`` says."""
-        return self._counted if self._names is None else self._counted + self._names.counts
+        """What the DNS server has counted."""
+        return self._dns.counts
 
     async def obstacles(self) -> Sequence[str]:
         found = [missing(program) for program in PACKAGES if shutil.which(program) is None]
@@ -153,7 +146,7 @@ class LinuxNetwork:
         self._bridges.close()
         self._ingress.close()
         await asyncio.gather(*self._plugging)
-        await self._stop_names()
+        await self._dns.close()
 
     async def _set_up(self) -> list[str]:
         """Do all that can be done, and give what has failed. Nothing passes unfiltered: the firewall comes first."""
@@ -183,29 +176,14 @@ class LinuxNetwork:
     async def _enter(self) -> None:
         """Have the namespace. Somebody may have removed the one that was there."""
         if not self._entered or self._entered != self._namespace.identity:
-            await self._stop_names()
+            if self._entered:
+                await self._dns.stop()
             self._done.clear()
             await self._namespace.make()
             self._entered = self._namespace.identity
 
     async def _serve_names(self) -> None:
-        names = self._plan.names
-        if self._names is None:
-            service = NameService(names)
-            await service.start(*await self._name_sockets())
-            self._names = service
-        self._names.names = names
-
-    async def _name_sockets(self) -> Sequence[socket.socket]:
-        """Those of an earlier agent, with the questions that wait there, or else new ones. One for UDP, one for TCP."""
-        earlier, self._earlier = self._earlier, False
-        sockets = kept(self._namespace.name, self._entered) if earlier else []
-        if {each.type for each in sockets} != {socket.SOCK_DGRAM, socket.SOCK_STREAM}:
-            for each in sockets:
-                each.close()
-            sockets = [*await self._namespace.inside(listening)]
-            keep(self._namespace.name, sockets)
-        return sorted(sockets, key=lambda each: each.type is socket.SOCK_STREAM)
+        await self._dns.serve(self._plan.names)
 
     async def _set_firewall(self) -> None:
         wanted = self._plan.sound
@@ -276,19 +254,12 @@ class LinuxNetwork:
     async def _take_down(self) -> None:
         """Leave nothing behind. The device goes first: open sockets of others would keep it alive in there."""
         self._bridges.close()
-        await self._stop_names()
+        await self._dns.stop()
         await self._ingress.take_down()
         await guard(self._namespace.name, ())
         if self._namespace.identity:
-            keep(self._namespace.name, ())
             await self._namespace.ip([f"link delete dev {name}" for name in sorted((await self._present()).links)])
             await self._namespace.remove()
-
-    async def _stop_names(self) -> None:
-        if self._names is not None:
-            await self._names.close()
-            self._counted += self._names.counts
-            self._names = None
 
 
 def _may_change_networks() -> bool:

@@ -37,13 +37,13 @@ class Namespace:
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self._path = _DIRECTORY / name
+        self.path = _DIRECTORY / name
 
     @property
     def identity(self) -> int:
         """Another number for each that ever had this name; 0: there is none."""
         try:
-            found = self._path.stat()
+            found = self.path.stat()
         except FileNotFoundError:
             return 0
         return found.st_ino if found.st_dev != _DIRECTORY.stat().st_dev else 0  # a file remains where one was unmounted
@@ -51,7 +51,7 @@ class Namespace:
     async def make(self) -> None:
         """Make it if it is not there, and set it up. Raises ``NetworkFailed``."""
         if not self.identity:
-            self._path.unlink(missing_ok=True)
+            self.path.unlink(missing_ok=True)
             await run("ip", "netns", "add", self.name)
         await self.inside(_set_up)
 
@@ -60,7 +60,7 @@ class Namespace:
 
     async def run(self, *command: str, stdin: str = "") -> str:
         """Run a command in it. Raises ``NetworkFailed``."""
-        return await run("nsenter", f"--net={self._path}", *command, stdin=stdin)
+        return await run("nsenter", f"--net={self.path}", *command, stdin=stdin)
 
     async def ip(self, lines: Iterable[str]) -> str:
         """``commands.ip`` in it."""
@@ -73,7 +73,7 @@ class Namespace:
         """
 
         def enter_and_call() -> T:
-            enter(self._path)
+            enter(self.path)
             return function()
 
         with ThreadPoolExecutor(1) as thread:  # no other work may ever come to it

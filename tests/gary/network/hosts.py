@@ -108,11 +108,15 @@ class Agent:
         self._machine = machine
         self._process: subprocess.Popen[str] | None = None
 
-    def start(self, manager: Path | None = None, kept: Sequence[int] = ()) -> None:
-        """``manager``: a socket where somebody listens as systemd does. ``kept``: files that it has kept."""
+    def start(self, manager: Path | None = None, kept: Sequence[int] = (), installed: Path = REPOSITORY) -> None:
+        """``manager``: a socket where somebody listens as systemd does. ``kept``: files that it has kept.
+        ``installed``: the directory from which the package ``gary`` is imported.
+        """
         agent = [sys.executable, "-m", "tests.gary.network.agent", encoded(self.settings)]
         environment = {
-            "PYTHONPATH": os.pathsep.join([str(REPOSITORY), *sys.path]),  # it starts in another directory
+            "PYTHONPATH": os.pathsep.join(
+                [str(installed), str(REPOSITORY), *sys.path]
+            ),  # it starts in another directory
             "NOTIFY_SOCKET": str(manager or ""),
             "LISTEN_FDNAMES": ":".join([self.settings.namespace] * len(kept)),
         }
@@ -134,10 +138,15 @@ class Agent:
 
     def kill(self) -> None:
         """As a crash does. What it started lives on."""
+        self.send_signal(signal.SIGKILL)
+        self.stop()
+
+    def send_signal(self, number: int) -> None:
         assert self._process is not None
         (agent,) = Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children").read_text().split()
-        os.kill(int(agent), signal.SIGKILL)
-        self.stop()
+        os.kill(int(agent), number)
+        if number != signal.SIGSTOP:
+            self._process.send_signal(signal.SIGCONT)  # nsenter stops when its child does
 
     def apply(self, wanted: Wanted | None) -> str:
         """What it says has failed, or nothing. None: what is in its way."""

@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import socket
 from base64 import b64decode, b64encode
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network
-from pathlib import Path
 
 import pytest
 from dnslib import RCODE, DNSRecord
 
-from gary.network.base import Ingress, NetworkSettings, Peer, PrivateNetwork, VirtualAddress, Wanted, bridge, router_of
+from gary.network.base import (
+    SEARCH_DOMAIN,
+    Ingress,
+    NetworkSettings,
+    Peer,
+    PrivateNetwork,
+    VirtualAddress,
+    Wanted,
+    bridge,
+    router_of,
+)
 from gary.network.devices import port
-from gary.network.names import SEARCH_DOMAIN
 from gary.network.testing import BLOG, SHOP, container, network, part
 from tests.engines.engines import IMAGE, Engine, image_archive
 from tests.engines.namespaces import address, run, workspace
@@ -129,25 +136,6 @@ def test_connections_outlive_the_agent_and_the_next_one(pair: Pair) -> None:
             host.agent.start()
         assert pair.hosts[0].agent.apply(pair.wanted()) == ""
         assert echoes(client, served)
-
-
-def test_who_asks_for_a_name_while_the_agent_restarts_is_answered(pair: Pair, tmp_path: Path) -> None:
-    agent, question = pair.hosts[0].agent, DNSRecord.question("db")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager, pair.containers[0].datagrams() as asking:
-        manager.bind(str(tmp_path / "manager"))
-        agent.kill()
-        agent.start(tmp_path / "manager")
-        assert agent.apply(pair.wanted()) == ""
-        assert manager.recv(100) == b"FDSTOREREMOVE=1\nFDNAME=gary"
-        said, kept, _, _ = socket.recv_fds(manager, 100, 3)
-        assert (said, len(kept)) == (b"FDSTORE=1\nFDNAME=gary", 2)
-        agent.kill()
-        asking.sendto(question.pack(), (router_of(network(SHOP, 1).subnets[0]), 53))
-        agent.start(tmp_path / "manager", kept)
-        assert agent.apply(pair.wanted()) == ""
-        assert str(DNSRecord.parse(asking.recv(512)).rr[0].rdata) == VIRTUAL
-        for number in kept:
-            os.close(number)
 
 
 def test_a_container_that_asks_in_floods_holds_up_nobody(pair: Pair) -> None:

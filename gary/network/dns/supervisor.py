@@ -1,0 +1,288 @@
+"""The agent's side of the DNS server: it starts or adopts the process, sends it tables, and restarts it if it dies.
+
+The agent holds the listening sockets too. Queries wait in them while one server replaces another, so none is lost.
+``process.py`` describes the protocol.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import logging
+import marshal
+import os
+import signal
+import socket
+import struct
+import sys
+import time
+from collections import Counter
+from collections.abc import Sequence
+from functools import cache
+from pathlib import Path
+from subprocess import DEVNULL
+from typing import Final
+
+from gary.network.base import SEARCH_DOMAIN, NetworkFailed, PrivateNetwork
+from gary.network.dns.names import NetworkRow, Table
+from gary.network.dns.process import LENGTH_SIZE_BYTES, PROCESS_NAME
+from gary.network.dns.server import COUNTERS, PORT
+from gary.network.keeping import take_stored_sockets
+from gary.network.namespace import Namespace
+from gary.syscalls import memfd_create
+
+_log = logging.getLogger(__name__)
+
+_CONTROL_ADDRESS: Final = "\0gary-dns"
+"""An abstract address belongs to a network namespace. So only root can reach it, and no file is left behind."""
+_PACKAGE: Final = Path(__file__).absolute().parent
+_PROGRAM: Final = (
+    "import sys; sys.path.append(sys.argv[1]); from gary.network.dns.process import main; main(*sys.argv[2:])"
+)
+_FILE_COUNT: Final = 5
+_COUNTERS_SIZE_BYTES: Final = 4096
+_TIMEOUT_S: Final = 10.0
+_RESTART_INTERVAL_S: Final = 1.0
+_BUFFER_SIZE_BYTES: Final = 4 << 20
+"""Room for the largest bursts of several containers. The kernel uses the memory only while messages wait."""
+_SO_SNDBUFFORCE: Final = 32
+_SO_RCVBUFFORCE: Final = 33
+
+
+def table(networks: Sequence[PrivateNetwork]) -> Table:
+    """What the server needs to know of these networks."""
+    return SEARCH_DOMAIN, [_row(network) for network in networks]
+
+
+def _row(network: PrivateNetwork) -> NetworkRow:
+    clients = {one.address: (dict(one.names), one.networks, one.resolvers) for one in network.clients}
+    return network.id, network.addresses, network.is_internal, dict(network.names), dict(network.hosts), clients
+
+
+class DnsSupervisor:
+    """Keeps one DNS server running for the router in ``namespace``, from the first ``serve`` until ``stop``."""
+
+    def __init__(self, namespace: Namespace) -> None:
+        self._namespace = namespace
+        self._frame = b""
+        """The last table, marshalled."""
+        self._files: list[int] = []
+        """The descriptors of the server's greeting. They outlast any one server."""
+        self._connection: socket.socket | None = None
+        self._pid = 0
+        self._counted: Counter[str] = Counter()
+        """Added to the shared counters: plus those of earlier namespaces, minus what earlier agents have reported."""
+        self._turn = asyncio.Lock()
+        self._restart: asyncio.Task[None] | None = None
+        self._restart_at = 0.0
+
+    @property
+    def counts(self) -> Counter[str]:
+        """The server's counters since this object was made."""
+        return self._counted + self._shared_counts()
+
+    async def serve(self, served: Table) -> None:
+        """Return when the server answers from this table. Raises ``NetworkFailed``."""
+        async with self._turn:
+            self._frame = marshal.dumps(served)
+            try:
+                await self._update()
+            except NetworkFailed as failure:
+                _log.warning("%s; trying again", failure)
+                await self._update()
+
+    async def stop(self) -> None:
+        """End the server. One that this agent never met ends by itself when the namespace is removed."""
+        async with self._turn:
+            await self._kill()
+            self._release()
+            for stored in take_stored_sockets(self._namespace.name, self._namespace.identity):
+                stored.close()
+
+    async def close(self) -> None:
+        """Leave the server running."""
+        async with self._turn:
+            self._disconnect()
+            self._release()
+
+    async def _update(self) -> None:
+        """Send the table, to a new server if need be. A server that fails is ended. Raises ``NetworkFailed``."""
+        try:
+            async with asyncio.timeout(_TIMEOUT_S):
+                if not self._files:
+                    await self._adopt()
+                if self._connection is None:
+                    await self._start()
+                if not await self._request(self._frame):
+                    raise ConnectionResetError("it has exited")
+        except OSError as error:
+            await self._kill()
+            silence = f"no response within {_TIMEOUT_S:g} s; if this repeats, kill the process {PROCESS_NAME}"
+            cause = self._last_error() or str(error) or silence
+            raise NetworkFailed(f"cannot update the DNS server: {cause}") from error
+        assert self._connection is not None
+        asyncio.get_running_loop().add_reader(self._connection, self._exited)
+
+    async def _adopt(self) -> None:
+        """Get the files from the server of an earlier agent, or else make them. Retire a server of another build."""
+        stored = take_stored_sockets(self._namespace.name, self._namespace.identity)
+        self._connection = await self._namespace.inside(_connect)
+        if self._connection is None:
+            self._files = await self._namespace.inside(lambda: _make_files(stored))
+            return
+        for each in stored:
+            each.close()
+        build, self._files = await self._read_greeting()
+        self._counted.subtract(self._shared_counts())
+        if build != _build():
+            await self._request(b"")
+            self._disconnect()
+
+    async def _start(self) -> None:
+        """``setsid`` takes the server out of the agent's session, where signals for the agent would reach it."""
+        self._connection, theirs = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        with theirs:
+            files = [theirs.fileno(), *self._files]
+            arguments = [_PACKAGE.parents[2], self._namespace.path, self._namespace.identity, _build(), *files]
+            command = ["setsid", "--fork", sys.executable, "-I", "-S", "-B", "-c", _PROGRAM, *map(str, arguments)]
+            starter = await asyncio.create_subprocess_exec(
+                *command, stdin=DEVNULL, stdout=DEVNULL, stderr=self._files[4], pass_fds=files, cwd="/"
+            )
+        await starter.wait()
+        _, copies = await self._read_greeting()
+        for descriptor in copies:
+            os.close(descriptor)
+
+    async def _read_greeting(self) -> tuple[str, list[int]]:
+        """The server's build and files. Raises ``OSError``."""
+        assert self._connection is not None
+        readable, loop = asyncio.Event(), asyncio.get_running_loop()
+        loop.add_reader(self._connection, readable.set)
+        try:
+            await readable.wait()
+        finally:
+            loop.remove_reader(self._connection)
+        greeting, files, _, _ = socket.recv_fds(self._connection, 1024, _FILE_COUNT)
+        if not greeting:
+            raise ConnectionResetError("it has exited")
+        for descriptor in files:
+            os.set_inheritable(descriptor, False)
+        pid, build = greeting.decode().split()
+        self._pid = int(pid)
+        return build, files
+
+    async def _request(self, frame: bytes) -> bytes:
+        """The server's reply. It is empty if the server has closed the connection. Raises ``OSError``."""
+        assert self._connection is not None
+        loop = asyncio.get_running_loop()
+        loop.remove_reader(self._connection)
+        await loop.sock_sendall(self._connection, len(frame).to_bytes(LENGTH_SIZE_BYTES) + frame)
+        return await loop.sock_recv(self._connection, 1)
+
+    def _exited(self) -> None:
+        _log.warning("the DNS server has exited and is restarted: %s", self._last_error() or "it was killed")
+        self._disconnect()
+        if self._restart is None:
+            self._restart = asyncio.create_task(self._restart_soon())
+
+    async def _restart_soon(self) -> None:
+        """If it fails, the agent's next repair of the network tries again."""
+        await asyncio.sleep(self._restart_at - time.monotonic())
+        async with self._turn:
+            self._restart, self._restart_at = None, time.monotonic() + _RESTART_INTERVAL_S
+            try:
+                await self._update()
+            except NetworkFailed as failure:
+                _log.warning("%s", failure)
+
+    async def _kill(self) -> None:
+        """The id is still the server's for as long as the server's end of the connection is open."""
+        if self._connection is not None and self._pid:
+            loop = asyncio.get_running_loop()
+            loop.remove_reader(self._connection)
+            with contextlib.suppress(OSError):  # It has exited, or does so once the kernel lets it.
+                if _is_open(self._connection):
+                    os.kill(self._pid, signal.SIGKILL)
+                async with asyncio.timeout(_TIMEOUT_S):
+                    await loop.sock_recv(self._connection, 1)
+        self._disconnect()
+
+    def _disconnect(self) -> None:
+        if self._connection is not None:
+            asyncio.get_running_loop().remove_reader(self._connection)
+            self._connection.close()
+        self._connection, self._pid = None, 0
+
+    def _release(self) -> None:
+        if self._restart is not None:
+            self._restart.cancel()
+        self._counted = self.counts
+        for descriptor in self._files:
+            os.close(descriptor)
+        self._files, self._frame, self._restart = [], b"", None
+
+    def _shared_counts(self) -> Counter[str]:
+        if not self._files:
+            return Counter()
+        values = struct.unpack_from(f"{len(COUNTERS)}Q", os.pread(self._files[3], _COUNTERS_SIZE_BYTES, 0))
+        return Counter(dict(zip(COUNTERS, values, strict=True)))
+
+    def _last_error(self) -> str:
+        """What servers have written to stderr since the last call."""
+        if not self._files:
+            return ""
+        stderr = self._files[4]
+        written = os.pread(stderr, os.fstat(stderr).st_size, 0)
+        os.ftruncate(stderr, 0)
+        os.lseek(stderr, 0, os.SEEK_SET)
+        return written.decode(errors="replace").strip()
+
+
+@cache
+def _build() -> str:
+    """Changes with the server's code, with the place where it is installed, and with Python."""
+    sources = [path.read_bytes() for path in sorted(_PACKAGE.glob("*.py"))]
+    return hashlib.sha256(repr((sys.version, _PACKAGE, sources)).encode()).hexdigest()[:16]
+
+
+def _is_open(connection: socket.socket) -> bool:
+    try:
+        return bool(connection.recv(1, socket.MSG_PEEK))
+    except BlockingIOError:
+        return True
+
+
+def _connect() -> socket.socket | None:
+    """A connection to the server of the calling thread's namespace, if there is one."""
+    connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    if connection.connect_ex(_CONTROL_ADDRESS) == 0:
+        return connection
+    connection.close()
+    return None
+
+
+def _make_files(stored: Sequence[socket.socket]) -> list[int]:
+    """The files for a server in the calling thread's namespace. ``stored``: its UDP and TCP sockets, if they exist."""
+    with contextlib.ExitStack() as stack:
+        udp, tcp = map(stack.enter_context, stored or (socket.socket(type=socket.SOCK_DGRAM), socket.socket()))
+        control = stack.enter_context(socket.socket(socket.AF_UNIX))
+        _enlarge_buffers(udp)
+        if not stored:
+            tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            udp.bind(("0.0.0.0", PORT))
+            tcp.bind(("0.0.0.0", PORT))
+        tcp.listen(socket.SOMAXCONN)
+        control.bind(_CONTROL_ADDRESS)
+        control.listen()
+        counters = memfd_create("counters")
+        os.ftruncate(counters, _COUNTERS_SIZE_BYTES)
+        return [udp.detach(), tcp.detach(), control.detach(), counters, memfd_create("stderr")]
+
+
+def _enlarge_buffers(udp: socket.socket) -> None:
+    for forced, limited in ((_SO_RCVBUFFORCE, socket.SO_RCVBUF), (_SO_SNDBUFFORCE, socket.SO_SNDBUF)):
+        try:
+            udp.setsockopt(socket.SOL_SOCKET, forced, _BUFFER_SIZE_BYTES)
+        except PermissionError:  # The root of a user namespace gets as much as the host allows everybody.
+            udp.setsockopt(socket.SOL_SOCKET, limited, _BUFFER_SIZE_BYTES)
