@@ -270,7 +270,7 @@ def test_metrics_in_the_reference_are_counted_somewhere() -> None:
         "agent": ("gary/core/**/*.py",),
         "node": ("gary/core/agent.py",),
         "content": ("gary/content/*.py", "gary/daemon/*.py"),
-        "names": ("gary/network/dns.py",),
+        "names": ("gary/network/dns/server.py",),
         "api": ("gary/api/server.py", "gary/api/connections.py"),
     }
     missing = []

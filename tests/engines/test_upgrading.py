@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from gary import formats
+from gary.network.dns.process import PROCESS_NAME
 from simulations.releases.archive import releases
 from simulations.releases.release import format_of
 from tests.engines.agents import AgentError
@@ -232,6 +233,9 @@ def restart(host: Host, release: Release) -> None:
     host.agent.stop()
     with first_served():
         host.agent.start(release=release)
+    if release is not PRESENT:  # The manual's step for going back while this version stays installed.
+        for pid in host.machine.run(["sh", "-c", f"pgrep -x {PROCESS_NAME} || true"]).split():
+            host.machine.run(["kill", pid])
 
 
 @contextlib.contextmanager
