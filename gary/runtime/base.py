@@ -155,6 +155,8 @@ class Attachment:
     ``network``: eight hexadecimal digits. ``addresses``: the range of the whole network; ``subnet``: this host's part.
     Its first address is the engine's gateway, and the second one the host's router, which answers questions for
     names. ``search``: the domain that makes a short name a whole one. ``is_internal``: the network has no way out.
+    ``reserved_names``: the engine must pass this container's queries for these names on to the router, even if another
+    container in this network has one of them as its hostname.
     """
 
     network: str
@@ -164,6 +166,7 @@ class Attachment:
     search: str
     mtu: int
     is_internal: bool = False
+    reserved_names: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

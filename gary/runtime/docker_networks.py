@@ -10,6 +10,7 @@ from gary.network.base import bridge, default_host_name, gateway_of, router_of
 from gary.runtime.base import Attachment
 
 LABEL_NETWORK: Final = "gary.network"
+_NO_CONTAINER: Final = "gary.invalid"
 _ENDPOINT_MAC_API: Final = (1, 44)
 
 
@@ -36,8 +37,13 @@ def creation(attachment: Attachment) -> dict[str, Any]:
 
 
 def endpoint(attachment: Attachment) -> dict[str, Any]:
-    """A container's place in the network."""
-    return {"IPAMConfig": {"IPv4Address": attachment.address}}
+    """A container's place in the network.
+
+    Docker answers for the hostnames of its own containers without asking the router. It does not look up the alias of a
+    link among them, and it forwards the query if the link's target does not exist.
+    """
+    links = [f"{_NO_CONTAINER}:{name}" for name in attachment.reserved_names]
+    return {"IPAMConfig": {"IPv4Address": attachment.address}} | ({"Links": links} if links else {})
 
 
 def joined(container: Mapping[str, Any]) -> Collection[str]:

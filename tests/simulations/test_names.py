@@ -106,6 +106,8 @@ def test_an_applications_own_service_wins_also_while_it_has_no_replica(networks:
     for name in DB_NAMES:
         assert containers.reached("docs-app-1", name) == {"docs-db-1"}, name
         assert containers.reached("blog-web-1", name) == {"blog-db-1"}, name
+    ((_, request),) = containers.running("docs-app-1")
+    assert [place.reserved_names for place in request.attachments] == [("app", "db", "store"), ()]
     assert containers.reached("docs-app-1", "blog_db") == {"blog-db-1"}
     assert containers.reached("docs-app-1", "web") == {"blog-web-1"}
     cluster.answer(cluster.hosts[0], "scale", {"app": "docs", "services": {"db": 0}})

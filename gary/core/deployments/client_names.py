@@ -129,14 +129,19 @@ class ClientNames:
         A container that shares no network with its application's ``db`` gets no address for it, rather than another
         application's.
         """
-        services = self._state.services
-        own = {*services, *(alias.name.lower() for service in services.values() for alias in service.aliases)}
+        own = short_names(self._state)
         found: list[str] = []
         for guest in (guest for shared in self._shared.values() for guest in shared.guests):
             found += (name for alias in (*guest.aliases, guest.host_name) if (name := alias.lower()) in own)
             if guest.service in own:
                 found += (guest.service, f"tasks.{guest.service}", numbered_name(guest.service, slot_at(guest.slot)))
         return found
+
+
+def short_names(state: State) -> set[str]:
+    """The names of an application's services and their aliases, which other applications may have too."""
+    aliases = (alias.name.lower() for service in state.services.values() for alias in service.aliases)
+    return {*state.services, *aliases}
 
 
 def _links(service: Service, parts: Sequence[_OwnPart]) -> Iterator[tuple[str, tuple[str, ...]]]:

@@ -11,7 +11,8 @@ from dataclasses import dataclass, replace
 
 from gary.core.deployments.addresses import Layout, networks_of
 from gary.core.deployments.allocation import is_occupied
-from gary.core.deployments.connections import attachments
+from gary.core.deployments.client_names import short_names
+from gary.core.deployments.connections import attachments, network_id
 from gary.core.deployments.homes import network_owner
 from gary.core.deployments.networks import NETWORKS_SINCE
 from gary.core.deployments.node import MemberNode
@@ -61,10 +62,14 @@ def wiring(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service
         return Wiring(missing=NO_NETWORKS if needs_network(service) else "")
     if reason := _occupied(id, here, state, service, may_move=True):
         return Wiring(missing=reason)
-    places = attachments(id, state, here.node, slot, service, networks.mtu, networks.shared(state))
+    shared = networks.shared(state)
+    places = attachments(id, state, here.node, slot, service, networks.mtu, shared)
     if len(places) < len(networks_of(service)):
         return Wiring(missing="it waits for an address in each of its networks")
-    return Wiring(places)
+    if not shared:
+        return Wiring(places)
+    ids, own = {network_id(one.id, DEFAULT_NETWORK) for one in shared.values()}, tuple(sorted(short_names(state)))
+    return Wiring(tuple(replace(one, reserved_names=own) if one.network in ids else one for one in places))
 
 
 def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service: Service, *, is_bound: bool) -> str:

@@ -92,6 +92,23 @@ class TestNetworks:
         again = await runtime.start(request)
         assert again.id == container.id, "what has ended joins no network twice"
 
+    async def test_the_engine_does_not_answer_a_reserved_name_with_another_containers_hostname(
+        self, bench: Bench
+    ) -> None:
+        runtime = bench.open()
+        own = Attachment("00000003", "10.135.16.0/20", "10.135.16.32/28", "10.135.16.34", "gary.internal", 1400)
+        shared = Attachment("00000004", "10.135.32.0/20", "10.135.32.32/28", "10.135.32.34", "gary.internal", 1400)
+        await runtime.start(replace(bench.request(network_mode="bridge", hostname="db"), attachments=(shared,)))
+        asking = bench.shell("timeout 1 nslookup -type=a db.; true", network_mode="bridge")
+        plain = replace(shared, address="10.135.32.35")
+        reserving = replace(plain, reserved_names=("db",))
+        answered = []
+        for index, places in enumerate([(plain,), (reserving,), (own, reserving)], 1):
+            started = await runtime.start(replace(bench.request(asking, index=index), attachments=places))
+            answered.append(shared.address.encode() in (await written(runtime, started)).get("stdout", b""))
+            await runtime.stop(started.id, 0)
+        assert answered == [True, False, False]
+
     async def test_a_network_whose_first_container_has_not_started_is_not_removed_on_older_news(
         self, engine: Engine, bench: Bench
     ) -> None:
