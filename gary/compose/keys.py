@@ -225,8 +225,8 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         ),
         "hostname": Honoured(
             "What each container calls itself, and a further name of the service in its private networks. With a "
-            "template it is a name of that container alone: `{{.Node.Hostname}}`, `.Node.ID`, `.Service.Name`, `.Service.ID`, "
-            "`.Task.Slot` (from 1), `.Task.Name`, `.Task.ID`."
+            "template it is a name of that container alone: `{{.Node.Hostname}}`, `.Node.ID`, `.Service.Name`, "
+            "`.Service.ID`, `.Task.Slot` (from 1), `.Task.Name`, `.Task.ID`."
         ),
         "domainname": Honoured("`HOSTNAME.DOMAINNAME` resolves in the application's private networks."),
         "extra_hosts": Honoured("Map or list, with `=` or `:`. `host-gateway` is the node that runs the container."),

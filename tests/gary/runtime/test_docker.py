@@ -99,7 +99,7 @@ class TestNetworks:
         own = Attachment("00000003", "10.135.16.0/20", "10.135.16.32/28", "10.135.16.34", "gary.internal", 1400)
         shared = Attachment("00000004", "10.135.32.0/20", "10.135.32.32/28", "10.135.32.34", "gary.internal", 1400)
         await runtime.start(replace(bench.request(network_mode="bridge", hostname="db"), attachments=(shared,)))
-        asking = bench.shell("timeout 1 nslookup -type=a db.; true", network_mode="bridge")
+        asking = bench.shell("nslookup -type=a db. & sleep 1", network_mode="bridge")
         plain = replace(shared, address="10.135.32.35")
         reserving = replace(plain, reserved_names=("db",))
         answered = []
