@@ -201,7 +201,7 @@ class Cluster:
             return agent
         entropy = rng.randbytes
         stored = host.storage.load()
-        identity, writes = boot(stored, entropy)
+        identity, writes = boot(stored, entropy, str(host.boots))
         if not identity.is_founded:
             seed = entropy(SEED_SIZE_BYTES)
             founded = notary.answer(found(seed, identity.node), rng)
@@ -294,6 +294,7 @@ class Cluster:
         if with_host and self.wire is not None and host.private_network is not None:
             self.wire.take_out(host.private_network)
         if with_host:
+            host.boots += 1
             host.files.lose(IN_MEMORY)
             host.engine.lose_power(self.clock.now)
 

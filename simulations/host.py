@@ -38,7 +38,7 @@ class Request:
 
 @dataclass(eq=False)
 class Host:
-    """``life`` grows with each start of the agent.
+    """``life`` grows with each start of the agent, and ``boots`` each time the host loses power.
 
     Of its disk: ``storage.failing`` makes it refuse; ``backup`` is an old copy of it; ``unwritten``: what it was given
     and does not have yet, which it will at ``written_at``. Of its engine: ``engine.go_down`` stops it; while it
@@ -78,6 +78,7 @@ class Host:
     vouches: bool = True
     policy: Policy = field(default_factory=Policy)
     machine: int = 0
+    boots: int = 0
     credentials: Credentials = NOTHING
     backup: MemoryStorage | None = None
     engine_hangs: bool = False

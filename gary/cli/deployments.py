@@ -19,6 +19,7 @@ from gary.cli.exits import AgentUnreachable, BadInput, NotWhole, reports_errors
 from gary.cli.naming import application, owners, telling_services_apart
 from gary.cli.options import App, AppInView, AsJson, Follow, client, example, split_replicas, split_source
 from gary.cli.release import release
+from gary.cli.remove import remove
 from gary.cli.terminal import print_json, say, show, working, wrapped
 from gary.errors import CommandError, ErrorCode
 
@@ -256,10 +257,10 @@ def restart(
     timeout_s: Timeout = WAIT_TIMEOUT_S,
     as_json: AsJson = False,
 ) -> None:
-    """Replace containers by new ones, one after the other.
+    """Replace containers by new ones, one replica of each service at a time.
 
-    As in an update, a replica waits until the one before it is healthy. A job that has finished runs again only if it
-    is named.
+    As in an update, a replica waits until the one before it is healthy. Different services restart at the same time. A
+    job that has finished runs again only if it is named.
     """
     app, service, index = split_source(what)
     agent, app = client(context), app.lower()
@@ -276,17 +277,6 @@ def restart(
     _tell_changes(answer, as_json, dry_run=False)
     if not detach:
         _wait(agent, answer, timeout_s, as_json, "")
-
-
-@reports_errors
-def remove(context: typer.Context, app: App, as_json: AsJson = False) -> None:
-    """Stop a deployment everywhere. Named volumes stay."""
-    with working(f"removing {app}"):
-        answer = client(context).call("remove", app=app)
-    if as_json:
-        print_json(answer)
-    else:
-        print(f"removed {answer.get('removed', app)}")
 
 
 @reports_errors

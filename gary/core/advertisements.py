@@ -19,7 +19,7 @@ CPU_STEP = 0.5
 EXACT_CONTAINERS = 8
 PROTOCOL = 1
 _PROFILES_REMEMBERED_MAX = 2048
-_LATER: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0)
+_LATER: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0)
 """What an older Gary does not say of itself."""
 
 
@@ -30,6 +30,7 @@ class Profile:
     the new one. ``reads``: the latest format that it reads; ``settled``: the one up to which it has heard that the
     cluster's upgrades have ended. ``keeps``: the deployments of whose slots it has data, though not their documents.
     ``tunnel_port``: where other hosts reach its containers; 0: it has no private networks. Gary 0.1 says none of these.
+    ``host_epoch``: see ``Boot``; since 0.4.
     """
 
     name: str
@@ -47,9 +48,13 @@ class Profile:
     settled: int = formats.FIRST
     keeps: tuple[DeploymentId, ...] = ()
     tunnel_port: int = 0
+    host_epoch: int = 0
 
 
 def encode_profile(profile: Profile) -> bytes:
+    optional = [list(map(bytes.fromhex, profile.keeps)), profile.tunnel_port, profile.host_epoch]
+    while optional and not optional[-1]:
+        optional.pop()
     packed: bytes = msgpack.packb(
         [
             profile.protocol,
@@ -65,8 +70,7 @@ def encode_profile(profile: Profile) -> bytes:
             profile.vouches,
             profile.reads,
             profile.settled,
-            *([list(map(bytes.fromhex, profile.keeps))] if profile.keeps or profile.tunnel_port else ()),
-            *([profile.tunnel_port] if profile.tunnel_port else ()),
+            *optional,
         ]
     )
     return packed
@@ -80,8 +84,8 @@ def decode_profile(body: bytes) -> Profile | None:
         protocol, name, key, room, cpus, memory, containers, containers_max, version, cell, vouches = fields[:11]
         if not is_key(key):
             return None
-        later: list[Any] = fields[11:15]
-        reads, settled, keeps, tunnel_port = (*later, *_LATER[len(later) :])
+        later: list[Any] = fields[11:16]
+        reads, settled, keeps, tunnel_port, host_epoch = (*later, *_LATER[len(later) :])
         return Profile(
             str(name)[:64],
             key,
@@ -98,6 +102,7 @@ def decode_profile(body: bytes) -> Profile | None:
             max(formats.FIRST, int(settled)),
             tuple(bytes(id).hex() for id in keeps),
             _port(tunnel_port),
+            int(host_epoch),
         )
     except (ValueError, TypeError, LookupError, OverflowError, RecursionError, msgpack.UnpackException):
         return None

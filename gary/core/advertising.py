@@ -66,7 +66,7 @@ class HeldDeployment(Protocol):
 
 class Advertising:
     """``key``: the public one of this node. ``deployments`` are those that it holds, as they change; ``publish`` makes
-    an advertisement known.
+    an advertisement known. ``host_epoch``: see ``Boot``.
     """
 
     def __init__(
@@ -81,7 +81,9 @@ class Advertising:
         emit: Callable[[Sequence[SetAlarm]], None],
         upgrade: Upgrade,
         retained_data: RetainedData,
+        host_epoch: int = 0,
     ) -> None:
+        self.host_epoch = host_epoch
         self.is_draining = False
         self._upgrade = upgrade
         self._retained_data = retained_data
@@ -160,6 +162,7 @@ class Advertising:
             settled=self._upgrade.settled,
             keeps=self._retained_data.deployments[:KEEPS_MAX],
             tunnel_port=self._settings.tunnel_port,
+            host_epoch=self.host_epoch,
         )
 
     def publish_soon(self) -> None:

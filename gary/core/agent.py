@@ -245,6 +245,8 @@ class Agent:
                 deployment.created(ended.slot, error, now)
             else:
                 deployment.operated(ended.slot, container, error, now)
+            if ended.container_id:
+                here.evaluate(deployment.id)  # Its shared networks hear that the container is gone.
         elif ended is not None:
             here.supply.look_soon(ended.deployment)
         here.orphans.look_soon()

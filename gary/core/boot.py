@@ -10,9 +10,11 @@ from gary.core.records import (
     has_standing,
     put_cluster,
     put_epoch,
+    put_host_boot,
     put_ids,
     put_peer,
     put_seed,
+    read_host_boot,
     read_node,
     read_peer_names,
     read_peers,
@@ -36,7 +38,8 @@ class Boot:
     """``key`` makes the node who it is. ``epoch`` is higher at each start. ``former``: the ids that this host had
     before its disk was lost. ``secret`` is the cluster's: it makes names into ids. ``is_founded``: the
     disk has a standing in the cluster; else ``trust.standing.founding_writes`` has to make one. ``unwritten``: what
-    the disk has refused of this start, with ``failure`` as its reason.
+    the disk has refused of this start, with ``failure`` as its reason. ``host_epoch``: the epoch of the first start
+    since the host booted; 0: no reboot is known. Containers that were reported in earlier epochs died with the host.
     """
 
     key: KeyPair
@@ -49,16 +52,18 @@ class Boot:
     peer_names: Mapping[NodeId, str] = field(default_factory=dict)
     unwritten: tuple[Write, ...] = field(default=(), repr=False)
     failure: str = ""
+    host_epoch: int = 0
 
     @property
     def node(self) -> NodeId:
         return node_id_of(self.key.public)
 
 
-def boot(stored: Stored, entropy: Callable[[int], bytes]) -> tuple[Boot, list[Write]]:
+def boot(stored: Stored, entropy: Callable[[int], bytes], boot_id: str = "") -> tuple[Boot, list[Write]]:
     """Who this node is now, and what must be durable before it says a word to anybody.
 
     A record that cannot be read counts as absent: the node then is a new one, and its peers treat it as such.
+    ``boot_id`` changes each time the host boots; empty: it is not known.
     """
     node = read_node(stored.records[Table.NODE])
     is_known = len(node.seed) == SEED_SIZE_BYTES and 0 < node.epoch < EPOCH_MAX
@@ -77,15 +82,28 @@ def boot(stored: Stored, entropy: Callable[[int], bytes]) -> tuple[Boot, list[Wr
         for id, address in read_peers(stored.records[Table.PEER]).items()
         if id != node_id_of(key.public)
     )
+    host_epoch = _host_epoch(stored, boot_id, epoch)
     writes: list[Write] = [
         put_seed(seed),
         put_epoch(epoch),
+        *([put_host_boot(boot_id, host_epoch, epoch)] if boot_id else []),
         *put_cluster(cluster, secret),
         put_ids((node_id_of(key.public), *former)),
         *([] if is_founded else [DeleteRecord(Table.TRUST, name) for name in sorted(trust)]),
     ]
     names = read_peer_names(stored.records[Table.NODE])
-    return Boot(key, epoch, cluster, secret, is_founded, former, peers, names), writes
+    return Boot(key, epoch, cluster, secret, is_founded, former, peers, names, host_epoch=host_epoch), writes
+
+
+def _host_epoch(stored: Stored, boot_id: str, epoch: int) -> int:
+    recorded = read_host_boot(stored.records[Table.NODE])
+    if recorded is None or not boot_id:
+        return 0
+    last_boot_id, host_epoch, last_epoch = recorded
+    if last_boot_id == boot_id:
+        return host_epoch if last_epoch < epoch else 0
+    # An older Gary keeps no record. If one ran in between, it may have started containers since the boot.
+    return epoch if last_epoch == epoch - 1 else 0
 
 
 def refused(identity: Boot, writes: Sequence[Write], error: StorageFailed) -> Boot:

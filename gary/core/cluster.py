@@ -65,6 +65,8 @@ class Cluster:
         self._awaited: frozenset[NodeId] = frozenset()
         self._given_up: frozenset[NodeId] = frozenset()
         self._silent: set[NodeId] = set()
+        self._returned: set[NodeId] = set()
+        """Nodes that are back from silence in a later epoch, and have not said yet whether their hosts rebooted."""
         self._vanished: dict[NodeId, float] = {}
         self._known_before: frozenset[NodeId] = frozenset()
         """Who was there before this one's restart: then they were all out of sight at once."""
@@ -105,6 +107,8 @@ class Cluster:
         if status is not Status.DEAD:
             self._await_nothing_of(node)
         if status in (Status.ALIVE, Status.SUSPECT):
+            if node in self._silent and self._introduced_in(node) < boot_epoch:
+                self._returned.add(node)
             self._silent.discard(node)
             self._missing.pop(node, None)
             self._forgotten.pop(node, None)
@@ -120,9 +124,11 @@ class Cluster:
         return NodeChange.WENT if was_alive else NodeChange.NONE
 
     def introduced(self, node: NodeId, profile: Profile) -> bool:
-        """What another node says of itself. Whether what it has to offer or can read changed."""
-        before = self._profiles.get(node)
+        """What another node says of itself. Whether its offer, its format or its ``host_epoch`` changed."""
+        before, host_epoch = self._profiles.get(node), self.host_epoch(node)
         self._profiles[node] = profile
+        if self._introduced_in(node) >= (self.alive.get(node) or 0):
+            self._returned.discard(node)
         self._owns(node, () if before is None else before.keeps, profile.keeps)
         if profile.room.accepting is (node in self._draining):
             self._draining ^= {node}
@@ -131,7 +137,13 @@ class Cluster:
         if node in self._unnamed:
             self._unnamed.discard(node)
             self._tell("member", f"{profile.name} is {Status.ALIVE.value}")
-        return before is None or (before.room, before.reads) != (profile.room, profile.reads)
+        is_same = before is not None and (before.room, before.reads) == (profile.room, profile.reads)
+        return not is_same or host_epoch != self.host_epoch(node)
+
+    def _introduced_in(self, node: NodeId) -> int:
+        """The boot epoch of its last advertisement."""
+        publication = self._swim.publication(node)
+        return 0 if publication is None else publication.version.epoch
 
     def _owns(self, node: NodeId, before: Sequence[DeploymentId], now: Sequence[DeploymentId]) -> None:
         if before == now:
@@ -176,6 +188,7 @@ class Cluster:
             if len(self._forgotten) > FORGOTTEN_MAX:
                 del self._forgotten[next(iter(self._forgotten))]
         self._silent.discard(node)
+        self._returned.discard(node)
         self._vanished.pop(node, None)
         self._known_before -= {node}
         profile = self._profiles.pop(node)
@@ -237,6 +250,18 @@ class Cluster:
     def is_silent(self, node: NodeId) -> bool:
         """Whether it is gone with its host, as far as anybody here has tried."""
         return node in self._silent
+
+    def host_epoch(self, node: NodeId) -> int:
+        """Its first boot epoch since its host booted; 0: no reboot is known.
+
+        A host that was silent counts as rebooted until its node says otherwise. It got no traffic before, either.
+        """
+        if node == self._node:
+            return self._advertising.host_epoch
+        if node in self._returned:
+            return self.alive.get(node) or 0
+        profile = self._profiles.get(node)
+        return 0 if profile is None else profile.host_epoch
 
     def knows(self, node: NodeId) -> bool:
         """Whether anybody has told of ``node`` since this agent's start, be it that it is dead."""
@@ -325,6 +350,7 @@ class Cluster:
             awaited=self._awaited,
             entries=entries,
             node_names=self._node_names(state),
+            host_epoch=self.host_epoch,
         )
 
     def _node_names(self, state: State) -> dict[NodeId, str]:

@@ -18,6 +18,7 @@ from gary.core.deployments.addresses import Guest
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.connections import Shared, clients, network_id, private_networks
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.drains import Wait
 from gary.core.deployments.state import State
 from gary.core.engines import Engines
 from gary.core.events import EventLog
@@ -84,15 +85,19 @@ class Networking:
         """The network and the address of each container that the host's network was last set up for."""
         self._unconnected: set[DeploymentId] = set()
         """The deployments with a container that waits for that."""
+        self._looks = 0
+        """How often it was worked out what the host's network ought to be."""
+        self._applied_looks = 0
+        """How many of these the host has carried out, or found nothing to do for."""
         self._is_awake = False
         self._is_due = False
         self._is_busy = False
         """Asking, or waiting until others have said who they are."""
 
     def occupied(self, deployment: DeploymentId) -> Collection[IPv4Network]:
-        others = (other.state for id, other in self._deployments.items() if id != deployment)
+        others = (other.network_state for id, other in self._deployments.items() if id != deployment)
         ranges = [state.allocation.ranges[network] for state in others for network in self._here(state)]
-        own = {network_id(deployment, network) for network in self._deployments[deployment].state.networks}
+        own = {network_id(deployment, network) for network in self._deployments[deployment].network_state.networks}
         return [*ranges, *(taken.addresses for taken in self._taken if taken.network not in own)]
 
     def _see_addresses(self, now: float) -> None:
@@ -140,6 +145,17 @@ class Networking:
             self._unconnected.add(deployment)
         return is_ready
 
+    def announce(self, state: State, until_s: float) -> Sequence[Wait]:
+        if not self.are_on:
+            return ()
+        looks = self._looks
+        waits: list[Wait] = [lambda: self._applied_looks > looks]
+        for network in self.shared(state).values():
+            deployment = self._deployments[network.id]
+            deployment.evaluate(self._clock.now)  # It states which of the containers here are healthy.
+            waits.append(deployment.when_heard(until_s))
+        return waits
+
     def look_soon(self) -> None:
         """Something may have changed of what they say, or of whom they are spread over."""
         self._is_due = True
@@ -158,8 +174,11 @@ class Networking:
             self._answer_names()
             return
         self._is_due = False
+        self._looks += 1
         wanted = self._wanted()
-        if wanted != self._made:
+        if wanted == self._made:
+            self._applied_looks = self._looks
+        else:
             self._is_busy = self._is_awake = True
             shaped, failed = partial(self._shaped, wanted), partial(self._settle, wanted, RETRY_S)
             self._questions.ask(ShapeNetwork(wanted), shaped, failed)
@@ -197,8 +216,13 @@ class Networking:
             self._questions.ask(AnswerNames(networks), self._wait, self._answers_no_names)
 
     def _hopeful_view(self, deployment: Deployment) -> ClusterView:
-        """The view in which all who have not been heard of yet still run what they promised."""
-        state, view = deployment.state, deployment.view()
+        """The view in which all who have not been heard of yet still run what they promised.
+
+        After a reboot of this host there is no such hope: the others may have lost power with it.
+        """
+        state, view = deployment.network_state, deployment.view()
+        if view.host_epoch(view.node) == view.alive[view.node]:
+            return view
         unheard = {node for node in state.members if self._is_unheard(node)}
         eligible = {service: set(nodes) for service, nodes in view.eligible.items()}
         for slot, promises in state.standing.items():
@@ -234,6 +258,7 @@ class Networking:
         waiting, self._unconnected = self._unconnected, set()
         for id in sorted(waiting & self._deployments.keys()):
             self._evaluate(id)
+        self._applied_looks = self._looks
         if failure != self.failure:
             self.failure = failure
             self._events.tell("network", failure or "the private networks are as they ought to be again")
@@ -253,7 +278,9 @@ class Networking:
         return self._networks(lambda deployment: deployment.view())
 
     def _networks(self, view_of: Callable[[Deployment], ClusterView]) -> tuple[PrivateNetwork, ...]:
-        held = [(id, deployment.state, view_of(deployment)) for id, deployment in sorted(self._deployments.items())]
+        held = [
+            (id, deployment.network_state, view_of(deployment)) for id, deployment in sorted(self._deployments.items())
+        ]
         told_more = [one for id, state, view in held for one in clients(id, state, view, self.shared(state))]
         return tuple(one for id, state, view in held for one in private_networks(state, view, id, told_more))
 
@@ -266,7 +293,7 @@ class Networking:
         """What each node has of these networks, in order."""
         subnets: dict[NodeId, list[str]] = {}
         for _, deployment in sorted(self._deployments.items()):
-            for node, parts in self._fellows(deployment.state).items():
+            for node, parts in self._fellows(deployment.network_state).items():
                 subnets.setdefault(node, []).extend(parts)
         return dict(sorted(subnets.items()))
 

@@ -150,6 +150,7 @@ class Node:
             self.emit,
             self.upgrade,
             self.retained_data,
+            boot.host_epoch,
         )
         self.cluster = Cluster(self.node, self.boot_epoch, self.swim, self.engines, self.advertising, self.events.tell)
         self.trust = Trust(self)
@@ -231,6 +232,9 @@ class Node:
         if epoch > EPOCH_RAISED_MAX:
             self.counters["epochs_refused"] += 1
             return
+        if self.advertising.host_epoch == self.boot_epoch:
+            self.advertising.host_epoch = epoch
+            self.advertising.publish_soon()
         self.boot_epoch = epoch
         self.cluster.live_in(epoch)
         self.persist([put_epoch(epoch)])
@@ -472,6 +476,7 @@ class Node:
         self.failures.keep_only(self.deployments)
         self.supply.drop(deployment)
         self.secrets.look_soon()
+        self.evaluate(deployment)  # Its shared networks hear that its containers are gone.
         waiting = [] if dropped.pending_deploy is None else [records.drop_waiting(deployment)]
         data = self.retained_data.remember(deployment, self._homes_to_remember(dropped.state))
         self.persist([DropDocument(deployment), *waiting, *data, *writes])

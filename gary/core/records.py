@@ -6,6 +6,7 @@
                  ids                all ids that this host has had, the present one first, with spaces between them
                  settled            the format that the cluster is settled on (``upgrade``)
                  peer_names         [[node, name], ...]: what the peers were called when they were last seen
+                 host_boot          [boot id, host epoch, epoch]: the kernel's boot in which the node last started
     peer         <node>             the address where it was last seen
     tombstone    <deployment>       [instance, ...]: those that are removed for ever
     trust        root               [public key, certificate] of the cluster's founding root
@@ -40,7 +41,7 @@ from gary.identity import DeploymentId, NodeId, Slot, is_node_id
 from gary.storage.base import DeleteRecord, PutRecord, Table, Write
 
 _SEED, _EPOCH, _CLUSTER, _SECRET, _IDS, _SETTLED = "seed", "epoch", "cluster", "secret", "ids", "settled"
-_PEER_NAMES = "peer_names"
+_PEER_NAMES, _HOST_BOOT = "peer_names", "host_boot"
 _HOMES, _FAILURE = "homes/", "failure/"
 _ROOT, _TLS, _ROOT_SECRET, _STATEMENT, _INVITATION = "root", "tls", "secret/", "statement/", "invitation/"
 
@@ -100,6 +101,22 @@ def drop_seed() -> Write:
 
 def put_epoch(epoch: int) -> Write:
     return _put(Table.NODE, _EPOCH, epoch)
+
+
+def read_host_boot(records: Records) -> tuple[str, int, int] | None:
+    """From the table ``node``: the boot id, the host epoch, and the epoch that wrote them."""
+    try:
+        value = unpack(records.get(_HOST_BOOT, b""))
+    except ValueError:
+        return None
+    match value:
+        case [str(boot_id), int(host_epoch), int(epoch), *_] if 0 <= host_epoch <= epoch:
+            return boot_id, host_epoch, epoch
+    return None
+
+
+def put_host_boot(boot_id: str, host_epoch: int, epoch: int) -> Write:
+    return _put(Table.NODE, _HOST_BOOT, [boot_id, host_epoch, epoch])
 
 
 def put_cluster(cluster: bytes, secret: bytes) -> list[Write]:

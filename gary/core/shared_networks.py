@@ -75,8 +75,8 @@ class SharedNetworks:
     def _guests(self) -> Iterator[tuple[DeploymentId, Network, Guest]]:
         """All of them, each with its network."""
         for id, deployment in sorted(self._deployments.items()):
-            state = deployment.state
-            if state.shared and not state.is_removed:
+            state = deployment.network_state
+            if state.shared:
                 slots = deployment.keeper.slots_here(state)
                 for network, guest in guests(id, state, deployment.view(), slots):
                     yield self._enrolment.id_of(network.external_name), network, guest

@@ -60,6 +60,7 @@ from gary.daemon.world import World
 from gary.errors import GaryError, StorageFailed, error_in
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
+from gary.runtime import linux
 from gary.runtime.base import Capacity, ContainerRuntime, NetworkRuntime, ProgramRuntime, load_runtime
 from gary.runtime.errors import EngineUnavailable, RuntimeFailure
 from gary.storage.base import Storage, Stored, Table
@@ -206,7 +207,7 @@ class Daemon:
     async def _boot(self) -> tuple[Boot, Stored]:
         """Who this node is: on a fresh disk a new one, in a cluster of its own."""
         stored = self._storage.load()
-        identity, writes = boot(stored, os.urandom)
+        identity, writes = boot(stored, os.urandom, _boot_id())
         if not identity.is_founded:
             seed = os.urandom(SEED_SIZE_BYTES)
             founded = await self._notary.ask(found(seed, identity.node))
@@ -605,3 +606,12 @@ async def _serve(config: AgentConfig) -> int:
     await daemon.finished.wait()
     await daemon.close()
     return 0
+
+
+def _boot_id() -> str:
+    """Empty where the kernel has none to show. Then a reboot looks like a restart of the agent."""
+    try:
+        return linux.boot()
+    except OSError as error:
+        _log.warning("cannot read the kernel's boot id: %s", error)
+        return ""

@@ -46,6 +46,8 @@ echo nameserver 127.0.0.1 > /run/docker/resolv.conf
 [ -e "$resolver" ] || touch "$resolver"
 mount --bind /run/docker/resolv.conf "$resolver"
 mount -t tmpfs tmpfs /run/netns
+cat /proc/sys/kernel/random/uuid > /run/boot_id
+mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 """
 _UNMOUNT_BELOW = 'findmnt --list --noheadings --output TARGET | grep "^$1/" | sort -r | xargs -r umount --lazy'
 

@@ -284,6 +284,8 @@ class _Networks(_Role):
     shared = staticmethod(lambda state: {})
     look_soon = staticmethod(lambda: None)
     lacking = staticmethod(lambda nodes: ())
+    announce = staticmethod(lambda state, until_s: ())
+    check = staticmethod(lambda deployment, attachments: True)
 
     @property
     def are_on(self) -> bool:

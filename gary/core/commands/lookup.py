@@ -7,8 +7,9 @@ from collections.abc import Iterable
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node import CommandedNode
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.removal import Removal
 from gary.errors import CommandError, ErrorCode
-from gary.identity import PSEUDONYM_MARK, DeploymentId, NodeId
+from gary.identity import PSEUDONYM_MARK, DeploymentId, NodeId, service_of
 
 INTRODUCTIONS_S = 5.0
 """So long a node may take to say what it holds. What it says later comes too late."""
@@ -65,12 +66,13 @@ class DeploymentLookup:
         """Who holds the deployment: this node (``here``) or others (``holders``). If neither, nobody does.
 
         Raises ``CommandError`` if there are holders and none is alive. Otherwise the operator would deploy it here, and
-        this node, which is no member, would see the spec.
+        this node, which is no member, would see the spec. A holder of a removed deployment adds how far that has come.
         """
         app = command.text("app")
         id = self._node.enrolment.id_of(app)
-        if id in self._node.deployments:
-            command.responder.end({"deployment": id, "here": True, "holders": []})
+        if (deployment := self._node.deployments.get(id)) is not None:
+            progress = {"removal": _progress(deployment.removal())} if deployment.state.is_removed else {}
+            command.responder.end({"deployment": id, "here": True, "holders": [], **progress})
             return
         elsewhere = self.elsewhere(app, id)
         match elsewhere.code:
@@ -130,6 +132,12 @@ def addressees(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Json]:
         }
         for node, profile in known
     ]
+
+
+def _progress(removal: Removal) -> list[Json]:
+    """The services that still have containers, each with the dependents that have to exit before it is stopped."""
+    services = sorted({service_of(promise.slot) for promise in removal.remaining})
+    return [{"service": service, "waits_for": removal.awaited(service)} for service in services]
 
 
 def no_such(app: str) -> CommandError:

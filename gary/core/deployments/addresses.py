@@ -124,7 +124,8 @@ class Guest:
 
     ``slot``: see ``guest_slot``. ``service`` and ``aliases``: how others may call it. ``has_virtual``: its service's
     name stands for an address that never changes. ``application``: the name of its application. ``host_name``: its
-    hostname, unless that is among the aliases. Nodes before Gary 0.4 state neither of the two.
+    hostname, unless that is among the aliases. ``boot_epoch``: that of its promise. Nodes before Gary 0.4 state none
+    of these three.
     """
 
     node: NodeId
@@ -135,6 +136,7 @@ class Guest:
     has_virtual: bool = True
     application: str = ""
     host_name: str = ""
+    boot_epoch: int = 0
 
     @property
     def application_id(self) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -34,6 +34,7 @@ class ClusterView:
     nodes that are not alive, while their hosts are: their containers run on, and their agents may be back soon.
     ``entries``: for each service that says which nodes are to answer at its ports, the live ones that are, sorted.
     ``node_names``: the names of the nodes that keep slots, if a hostname of the deployment has a template.
+    ``host_epoch(node)``: a node's first boot epoch since its host booted; 0: no reboot is known.
     """
 
     node: NodeId
@@ -46,6 +47,7 @@ class ClusterView:
     awaited: frozenset[NodeId] = frozenset()
     entries: Mapping[str, tuple[NodeId, ...]] = field(default_factory=dict)
     node_names: Mapping[NodeId, str] = field(default_factory=dict)
+    host_epoch: Callable[[NodeId], int] = field(default=lambda node: 0, compare=False, repr=False)
 
     @property
     def entry_nodes(self) -> frozenset[NodeId]:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from gary import spec as specs
 from gary.core import records
@@ -30,6 +31,7 @@ from gary.core.deployments.assignment import (
 )
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Document, Draft
+from gary.core.deployments.drains import Drains, Wait
 from gary.core.deployments.homes import HEARSAY, HOMES_SINCE, unclaimed, uses_data
 from gary.core.deployments.keeper import Keeper
 from gary.core.deployments.networks import NETWORKS_SINCE, claims, state_claims
@@ -39,15 +41,17 @@ from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.proofs import digest, is_proven, proof_of_instance, proofs
 from gary.core.deployments.reconciler import Containers
 from gary.core.deployments.recruitment import Placement, Recruitment
+from gary.core.deployments.removal import LOOK_AGAIN_S, Removal
 from gary.core.deployments.replication import Replication
 from gary.core.deployments.rollbacks import way_back
 from gary.core.deployments.secret_uptake import SecretUptake
 from gary.core.deployments.state import GONE, Move, Role, State
+from gary.core.deployments.stopping import NetworkState
 from gary.core.deployments.wake_up import WakeUp
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.messages import Acceptance, Dismissed, Gone, Invitation, OrphanQuery, Released, Snapshot, Sync, Without
 from gary.core.write_queue import After
-from gary.identity import DeploymentId, NodeId, Slot, rendezvous
+from gary.identity import DeploymentId, NodeId, Slot, rendezvous, service_of
 from gary.runtime.base import Container
 
 IDLE_MEMBER_S = 30.0
@@ -80,13 +84,16 @@ class Deployment:
         self.id = id
         self.pending_deploy = pending_deploy
         self.recruitment = Recruitment(id, here)
-        self.keeper = Keeper(id, here, lambda: self.replication.is_synced_with_all, self._when_heard)
+        self.keeper = Keeper(id, here, lambda: self.replication.is_synced_with_all, Drains(self._announce))
         self.replication = Replication(
             id, document, here, lambda: self.keeper.slots_here(self.state), now, is_restored=is_restored
         )
         self._node = here
         self._notices = Notices(here, document.state)
         self._uptake = SecretUptake(here)
+        self._network_state = NetworkState()
+        self._removed_at: float | None = None
+        """When this agent heard of the removal."""
         self._alarm_at = 0.0
         self._alarm_token = 0
         self._look_at = now
@@ -118,9 +125,16 @@ class Deployment:
         """How many writes are not durable yet. Simulations ask it of released versions, too, so the name stays."""
         return self.replication.unwritten
 
+    @property
+    def network_state(self) -> State:
+        """The state from which this host's networks are made: see ``stopping``."""
+        here = self._node
+        containers = (*here.engines.containers(self.id), *here.engines.living(self.id))
+        return self._network_state.of(self.state, here.node, here.boot_epoch, containers)
+
     def view(self) -> ClusterView:
         cluster, members, unheard = self._node.cluster, self.state.members, self.state.unheard
-        view, owners = cluster.view(self.state), cluster.owners(self.id)
+        view, owners = cluster.view(self.state.before_removal), cluster.owners(self.id)
         if not owners and not unheard:
             return view
         # Who has been a member has said in the document what it has.
@@ -331,9 +345,11 @@ class Deployment:
         wake_up = WakeUp(now + LOOK_S)
         state = self.state
         self._notices.consider(self.document)
+        if not state.is_removed:
+            self._removed_at = None  # The name may have been deployed anew.
         compare_at = self.replication.compare_if_due(now)
         if state.is_removed:
-            self._wind_up(state)
+            self._wind_up(now, wake_up)
         elif self.replication.is_leaving or self._is_gone(state):
             self.leave(now)
             self._finish_leaving(now)
@@ -514,10 +530,26 @@ class Deployment:
         if draft:
             self.write(draft, now)
 
-    def _when_heard(self, then: Callable[[], None]) -> None:
-        self.replication.when_durable(
-            self.document.replica.heads()[0], lambda: len(live_members(self.state, self.view())), lambda nodes: then()
-        )
+    # Planned stops
+
+    def _announce(self, until_s: float) -> Sequence[Wait]:
+        return self.when_heard(until_s), *self._node.networks.announce(self.network_state, until_s)
+
+    def when_heard(self, until_s: float) -> Wait:
+        """Wait, no longer than ``until_s``, for all live members to hold what the document says now."""
+        unheard = set(self.document.replica.heads())
+        for head in sorted(unheard):
+
+            def heard(nodes: tuple[NodeId, ...], head: bytes = head) -> None:
+                unheard.discard(head)
+
+            self.replication.when_durable(head, lambda: len(live_members(self.state, self.view())), heard)
+            self._node.clock.after(until_s - self._node.clock.now, partial(self._give_up_waiting, heard))
+        self.replication.check_waiting()
+        return lambda: not unheard
+
+    def _give_up_waiting(self, done: Callable[[tuple[NodeId, ...]], None], now: float) -> None:
+        self.replication.wait_no_longer(done)
 
     # Data from before
 
@@ -594,9 +626,30 @@ class Deployment:
 
     # Endings
 
-    def _wind_up(self, state: State) -> None:
-        """Removed: stop what runs, then leave nothing but a tombstone."""
-        nothing_is_left = self.keeper.stop_all(state)
+    def removal(self) -> Removal:
+        """How far the removal has come."""
+        cluster = self._node.cluster
+        holders = {self._node.node, *(node for node in cluster.responsible(self.id) if node in cluster.alive)}
+        return Removal(self.state.before_removal, holders)
+
+    def _wind_up(self, now: float, wake_up: WakeUp) -> None:
+        """Removed: stop what runs, in the order of ``removal``, then leave nothing but a tombstone."""
+        if self._removed_at is None:
+            self._removed_at = now
+        draft, waited_s = self.document.draft(), now - self._removed_at
+        for promise in self.removal().exited(self._node.node, self.keeper.slots_here(self.state.before_removal)):
+            draft.promise(promise)
+        if draft:
+            self.write(draft, now)
+        state, removal = self.state, self.removal()
+
+        def has_to_wait(slot: Slot) -> bool:
+            if not removal.awaited(service_of(slot)) or waited_s >= removal.patience_s(service_of(slot)):
+                return False
+            wake_up.by(now + LOOK_AGAIN_S)  # No evaluation follows when a member drops the document.
+            return True
+
+        nothing_is_left = self.keeper.stop_all(state, has_to_wait)
         self.replication.end_waiting()
         if nothing_is_left and not self.replication.unwritten:
             self._is_dropped = True

@@ -277,7 +277,7 @@ class Draft:
         assert guest.node == self._node
         said = [guest.service, list(guest.aliases), guest.is_healthy, guest.has_virtual, self._breaks]
         if guest.application:
-            said += [guest.application, guest.host_name]
+            said += [guest.application, guest.host_name, guest.boot_epoch]
         self._writes[GUESTS, f"{guest.node}/{guest.slot}"] = _pack(said)
 
     def disconnect(self, slot: Slot) -> None:
@@ -638,9 +638,10 @@ def _guests(key: str, raw: bytes) -> tuple[Guest, ...]:
         return ()
     service, aliases, is_healthy, has_virtual, *further = _unpack(raw)
     names = (_network_name(service), tuple(_network_name(alias) for alias in aliases))
-    application, host_name = [*further[1:], "", ""][:2]  # The first is the number of the node's breaks.
+    application, host_name, epoch = [*further[1:], "", "", ""][:3]  # The first is the number of the node's breaks.
     later = (_name_or_nothing(application, NAME), _name_or_nothing(host_name, HOST_NAME).lower())
-    return (Guest(_node(node), _slot(slot), *names, is_healthy is True, has_virtual is True, *later),)
+    boot_epoch = epoch if isinstance(epoch, int) else 0
+    return (Guest(_node(node), _slot(slot), *names, is_healthy is True, has_virtual is True, *later, boot_epoch),)
 
 
 def _name_or_nothing(value: object, pattern: re.Pattern[str]) -> str:

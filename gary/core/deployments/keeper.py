@@ -25,11 +25,12 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import container_name
 from gary.core.deployments.dependencies import STARTED, awaited, awaited_before_start, is_start_awaited
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
+from gary.core.deployments.drains import Drains
 from gary.core.deployments.homes import HOMES_SINCE, after_others, home_of, places, uses_data
 from gary.core.deployments.monitor import Monitor
 from gary.core.deployments.new_directories import mounts_new_directory
 from gary.core.deployments.node import MemberNode
-from gary.core.deployments.overlaps import Overlaps, WhenHeard
+from gary.core.deployments.overlaps import Overlaps
 from gary.core.deployments.placement import Room, after, per_node_max, refusal, requirement
 from gary.core.deployments.reconciler import (
     COMPLETED,
@@ -53,6 +54,7 @@ from gary.core.deployments.reconciler import (
     settles_at_s,
 )
 from gary.core.deployments.rollout import waits_for
+from gary.core.deployments.serving import serves
 from gary.core.deployments.state import Ending, Home, Promise, PromiseState, State
 from gary.core.deployments.successors import Successors, UpdateDelay, is_successor, wanted_fingerprint
 from gary.core.deployments.update_plan import is_job, restart_policy, starts_first
@@ -83,13 +85,14 @@ class Keeper:
     """
 
     def __init__(
-        self, id: DeploymentId, here: MemberNode, is_synced_with_all: Callable[[], bool], when_heard: WhenHeard
+        self, id: DeploymentId, here: MemberNode, is_synced_with_all: Callable[[], bool], drains: Drains
     ) -> None:
         self.slates: dict[Slot, Slate] = {}
         self._id = id
         self._node = here
         self._is_synced_with_all = is_synced_with_all
-        self._overlaps = Overlaps(when_heard)
+        self._overlaps = Overlaps()
+        self._drains = drains
         self._monitor = Monitor()
         self._busy: set[Slot] = set()
         """Slots with an operation under way."""
@@ -519,6 +522,8 @@ class Keeper:
         """
         boot_epoch = self._node.boot_epoch
         if container is not None and container.state is ContainerState.RUNNING:
+            if promise.boot_epoch < view.host_epoch(promise.node):  # It is another run than the one that was healthy.
+                return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, reason="")
             return replace(promise, boot_epoch=boot_epoch)
         if self._node.engines.away_since(self._runtime(state, promise)) is not None or not self._is_synced_with_all():
             return promise
@@ -589,14 +594,17 @@ class Keeper:
                 continue  # What this Gary does not understand it leaves as it is.
             if ready and self._node.engines.away_since(self._node.engines.runtime_for(service)) is None:
                 wanted[promise.slot] = Wanted(promise.slot, service, specs.fingerprint(service))
-                present = containers.get(promise.slot, ())
-                spared = self._overlaps.spared(state, promise, present, now, wake_up)
-                if not state.is_current(promise):
-                    spared += [c for c in present if is_successor(state, c)]
-                seen[promise.slot] = [c for c in present if c not in spared]
+                seen[promise.slot] = [c for c in containers.get(promise.slot, ()) if not _is_next(state, promise, c)]
+        draining = self._draining(state, view, wanted, unwanted, seen, now, wake_up)
+        seen = {slot: [c for c in present if c not in draining] for slot, present in seen.items()}
+        # Unless the new container runs already, it needs the address and the ports of the one that drains.
+        serving = {promise.slot for promise in state.promises_of(self._node.node) if serves(promise)}
+        held = {container.labels.slot for container in draining} - serving
         self._stop_the_miswired(state, wanted, containers)
         being_read = self._node.failures.being_read(self._id)
-        for operation in operations(wanted, unwanted, seen, self.slates, frozenset(self._busy | being_read), now):
+        for operation in operations(
+            wanted, unwanted, seen, self.slates, frozenset(self._busy | being_read | held), now
+        ):
             if isinstance(operation, Start) and self._waits(state, view, operation.slot, operation.service):
                 continue
             if not isinstance(operation, Start) or not self._has_to_state_home(state, operation.slot, durable_homes):
@@ -609,6 +617,28 @@ class Keeper:
         for slot in wanted:
             if slot in self._overlaps and slot not in self._busy and slot not in being_read:
                 self._operate_beside(state, slot, containers.get(slot, ()), now)
+
+    def _draining(
+        self,
+        state: State,
+        view: ClusterView,
+        wanted: Mapping[Slot, Wanted],
+        unwanted: frozenset[Slot],
+        containers: Containers,
+        now: float,
+        wake_up: WakeUp,
+    ) -> list[Container]:
+        """The containers that are to stop, and may still get traffic."""
+        surplus = [
+            container
+            for slot, present in containers.items()
+            for container in present
+            if slot in unwanted or (slot in wanted and container.labels.fingerprint != wanted[slot].fingerprint)
+        ]
+        for slot in self._slow_stops.keys() & {container.labels.slot for container in surplus} - self._busy:
+            self._slow_stops[slot] = now + SLOW_STOP_S  # It counts from the stop signal.
+            wake_up.by(now + SLOW_STOP_S)
+        return self._drains.draining(state, view, surplus, now, wake_up)
 
     def _operate_beside(self, state: State, slot: Slot, present: Sequence[Container], now: float) -> None:
         """Have the container run that starts before the promised one stops."""
@@ -646,11 +676,12 @@ class Keeper:
             return True
         return any(is_believed_healthy(promise, view) for promise in live_promises(state, view, slot))
 
-    def stop_all(self, state: State) -> bool:
-        """The deployment was removed: stop what runs. Returns whether nothing is left."""
+    def stop_all(self, state: State, has_to_wait: Callable[[Slot], bool]) -> bool:
+        """The deployment was removed: stop what runs, in its turn. Returns whether nothing is left."""
         containers: Sequence[Container] = self._node.engines.containers(self._id)
         for container in containers:
-            if container.labels.slot not in self._busy:
+            slot = container.labels.slot
+            if slot not in self._busy and not (container.state is ContainerState.RUNNING and has_to_wait(slot)):
                 self._perform(state, Stop(container, "the deployment was removed"))
         return not containers and not self.is_busy
 
@@ -798,6 +829,13 @@ def _container(state: State, containers: Containers, promise: Promise) -> Contai
     wanted = state.fingerprints.get((promise.generation, service_of(promise.slot)))
     matching = [c for c in containers.get(promise.slot, ()) if c.labels.fingerprint == wanted]
     return next((c for c in matching if c.state is ContainerState.RUNNING), next(iter(matching), None))
+
+
+def _is_next(state: State, promise: Promise, container: Container) -> bool:
+    """Whether ``container`` is to replace the promised one: it waits for that, or starts beside it."""
+    if state.is_current(promise) or container.labels.fingerprint != wanted_fingerprint(state, promise.slot):
+        return False
+    return is_successor(state, container) or starts_first(state, promise)
 
 
 def _grace_s(state: State, container: Container) -> float:

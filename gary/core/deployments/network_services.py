@@ -16,7 +16,7 @@ from gary.core.deployments.container_names import host_name
 from gary.core.deployments.dependencies import STARTED
 from gary.core.deployments.reconciler import PAUSED
 from gary.core.deployments.seats import seat, seats, slot_at, version
-from gary.core.deployments.serving import is_reachable, reachable, serves
+from gary.core.deployments.serving import may_run, reachable, serves
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
 from gary.spec import DEFAULT_NETWORK, Alias, EndpointMode, Network, Service
@@ -108,7 +108,8 @@ def _promised_services(
     replicas = _replicas(state, view, network, addresses)
     found = {}
     for name, service in state.services.items():
-        if network in networks_of(service):
+        # A replica of an earlier spec serves in its own networks until it is updated.
+        if network in networks_of(service) or any(one.is_healthy for one in replicas.get(name, ())):
             address = virtual.get(name, "") if service.endpoint_mode is EndpointMode.VIP else ""
             found[name] = Connected(state.name, service, tuple(replicas.get(name, ())), address)
     return found
@@ -165,7 +166,7 @@ def guest_applications(state: State) -> Mapping[str, str]:
 
 def _guest_replicas(state: State, view: ClusterView) -> Mapping[str, list[Replica]]:
     addresses = state.allocation.addresses(DEFAULT_NETWORK)
-    present = [guest for guest in state.guests if is_reachable(state, view, guest.node)]
+    present = [guest for guest in state.guests if may_run(state, view, guest)]
     # Of the containers of one slot the healthy ones count, if there are any.
     served = {slot_at(guest.slot) for guest in present if guest.is_healthy}
     seated = {
@@ -186,8 +187,10 @@ def guests(
     for slot in sorted({*slots, *(promise.slot for promise in state.promises_of(node))}, key=slot_order):
         promise, wanted = state.promise(node, slot), state.service(slot)
         present = None if promise is None else state.promised(promise)
+        seated_here, boot_epoch = seats(state, node, slot), 0 if promise is None else promise.boot_epoch
         for network in state.shared:
-            service = next((one for one in (wanted, present) if network.name in networks_of(one)), None)
+            versions = (wanted, present, *seated_here.values())
+            service = next((one for one in versions if network.name in networks_of(one)), None)
             if service is None:
                 continue
             # A container of an earlier spec may not be there yet.
@@ -195,10 +198,20 @@ def guests(
             is_second = state.has_data(slot) and reachable(state, view, slot) is not promise
             aliases = tuple(alias.name for alias in service.aliases if alias.network in ("", network.name))
             has_virtual = service.endpoint_mode is EndpointMode.VIP
-            for one, seated in seats(state, node, slot).items():
+            for one, seated in seated_here.items():
                 is_healthy = is_there and not is_second and one == seat(slot, present)
                 host = "" if seated is None else host_name(state.name, slot, node, seated, version(seated), view)
                 yield (
                     network,
-                    Guest(node, guest_slot(id, one), service.name, aliases, is_healthy, has_virtual, state.name, host),
+                    Guest(
+                        node,
+                        guest_slot(id, one),
+                        service.name,
+                        aliases,
+                        is_healthy,
+                        has_virtual,
+                        state.name,
+                        host,
+                        boot_epoch,
+                    ),
                 )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Network
 from typing import Protocol
@@ -54,6 +54,12 @@ class PrivateNetworks(Protocol):
 
     def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
         """Whether this host's network is set up for a container. If not, the deployment is evaluated when it is."""
+
+    def announce(self, state: State, until_s: float) -> Sequence[Callable[[], bool]]:
+        """An application has taken a container out of service: tell the members of its shared networks.
+
+        Returns the waits for them to hear of it, which end at ``until_s``, and for this host's rules to change.
+        """
 
     def look_soon(self) -> None:
         """A deployment may want other networks than before."""

@@ -1,31 +1,20 @@
 """Updates with ``order: start-first``: the time in which two containers of one slot run on this host.
 
 The promise stays with the old container until the new one is healthy. Then one write moves it, and with it the names
-and ports that lead to the slot. The old one serves on until the other members have heard of that.
+and ports that lead to the slot. The old one then drains (``drains``).
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import dataclass
 
 from gary.core.deployments.reconciler import Operation, Slate, Wanted, anew, failed, observe, operations, settles_at_s
-from gary.core.deployments.seats import may_overlap
-from gary.core.deployments.state import Promise, PromiseState, State
-from gary.core.deployments.update_plan import starts_first
+from gary.core.deployments.state import State
 from gary.core.deployments.wake_up import WakeUp
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
-
-DRAIN_S = 5.0
-"""So long the old container runs on after all have heard: hosts change their rules, and requests under way end."""
-HEARING_S_MAX = 30.0
-"""A live member that does not say that it has heard is waited for so long."""
-LOOK_AGAIN_S = 0.5
-
-WhenHeard = Callable[[Callable[[], None]], None]
-"""Calls back once all live members hold what the document says now."""
 
 
 @dataclass(slots=True)
@@ -38,22 +27,11 @@ class _Newcomer:
         return [one for one in present if one.labels.fingerprint == self.wanted.fingerprint]
 
 
-@dataclass(slots=True)
-class _Drain:
-    ends_at_s: float
-    is_heard: bool = False
-
-    def heard(self) -> None:
-        self.is_heard = True
-
-
 class Overlaps:
     """None of this is durable. After a restart it follows again from the promises and the containers."""
 
-    def __init__(self, when_heard: WhenHeard) -> None:
-        self._when_heard = when_heard
+    def __init__(self) -> None:
         self._newcomers: dict[Slot, _Newcomer] = {}
-        self._drains: dict[Slot, dict[str, _Drain]] = {}
         self._operated: dict[Slot, _Newcomer] = {}
         """Slots whose operation under way is about the new container."""
 
@@ -62,7 +40,6 @@ class Overlaps:
 
     def forget_outdated(self, state: State, node: NodeId) -> None:
         kept = {promise.slot for promise in state.promises_of(node)}
-        self._drains = {slot: drains for slot, drains in self._drains.items() if slot in kept}
         self._newcomers = {
             slot: one for slot, one in self._newcomers.items() if slot in kept and one.generation == state.effective
         }
@@ -102,31 +79,3 @@ class Overlaps:
         if newcomer is not None and error:
             newcomer.slate = failed(newcomer.slate, newcomer.wanted.service.restart, error, now)
         return newcomer is not None
-
-    def spared(
-        self, state: State, promise: Promise, present: Sequence[Container], now: float, wake_up: WakeUp
-    ) -> list[Container]:
-        """Those that stay beside the promised container: the next one, and the one before it while that drains."""
-        assert state.effective is not None
-        name, service = service_of(promise.slot), state.promised(promise)
-        promised, wanted = (state.fingerprints.get((one, name)) for one in (promise.generation, state.effective))
-        former = self._drains.pop(promise.slot, {})
-        is_serving = service is not None and may_overlap(service) and promise.state is PromiseState.HEALTHY
-        found = []
-        for container in (one for one in present if one.labels.fingerprint != promised):
-            if container.labels.fingerprint == wanted and starts_first(state, promise):
-                found.append(container)
-            elif is_serving and container.state is ContainerState.RUNNING:
-                drain = former.get(container.id) or self._begin_drain(now)
-                if drain.is_heard:
-                    drain = replace(drain, ends_at_s=min(drain.ends_at_s, now + DRAIN_S))
-                self._drains.setdefault(promise.slot, {})[container.id] = drain
-                if now < drain.ends_at_s:
-                    wake_up.by(drain.ends_at_s if drain.is_heard else now + LOOK_AGAIN_S)
-                    found.append(container)
-        return found
-
-    def _begin_drain(self, now: float) -> _Drain:
-        drain = _Drain(now + HEARING_S_MAX)
-        self._when_heard(drain.heard)
-        return drain

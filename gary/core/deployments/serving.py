@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from gary.core.deployments.addresses import Guest
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.reconciler import COMPLETED
 from gary.core.deployments.state import Promise, PromiseState, State
@@ -14,10 +15,15 @@ def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:
     While a slot is handed over, the old container serves until the new one is healthy. But nobody is to write to a
     second set of data, while the one that counts is not healthy. A container serves while its agent is away.
     """
-    there = [promise for promise in state.standing.get(slot, ()) if is_reachable(state, view, promise.node)]
+    there = [one for one in state.standing.get(slot, ()) if may_run(state, view, one)]
     if not state.has_data(slot):
         there.sort(key=lambda promise: not serves(promise))
     return next(iter(there), None)
+
+
+def may_run(state: State, view: ClusterView, report: Promise | Guest) -> bool:
+    """Whether the reported container can be reached. One from before its host's boot has died with the host."""
+    return is_reachable(state, view, report.node) and report.boot_epoch >= view.host_epoch(report.node)
 
 
 def is_reachable(state: State, view: ClusterView, node: NodeId) -> bool:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cached_property
 from itertools import islice
@@ -240,6 +240,15 @@ class State:
     def is_removed(self) -> bool:
         return bool(self.specs or self.removed) and self.effective is None
 
+    @property
+    def before_removal(self) -> State:
+        """As if its last instance had not been removed. The containers of that one may still be stopping."""
+        return self._revived if self.is_removed and self.specs else self
+
+    @cached_property
+    def _revived(self) -> State:
+        return replace(self, removed=self.removed - {max(self.specs, key=lambda one: one.order).instance})
+
     @cached_property
     def clock(self) -> int:
         """The highest hybrid logical clock in it, or that a member may give to a rollback without being heard here."""
@@ -372,6 +381,12 @@ class State:
     def _in_use(self) -> tuple[Spec, ...]:
         """The specs that are wanted, or at which something is still kept, the latest one last."""
         kept = {promise.generation for promises in self.standing.values() for promise in promises}
+        # With ``start-first`` the old container runs on after the promise has moved.
+        kept.update(
+            trial.replaces
+            for trial in self.trials
+            if trial.stage is Stage.OPEN and any(one.node == trial.node for one in self.standing.get(trial.slot, ()))
+        )
         generations = self.specs.keys() & {*kept, self.effective}
         return tuple(self.specs[one] for one in sorted(generations, key=lambda one: one.order))
 

@@ -115,3 +115,22 @@ def test_any_bytes_on_the_disk_make_a_node(records: dict[str, bytes]) -> None:
     storage = MemoryStorage()
     storage.write(writes)
     assert boot(storage.load(), entropy)[0].epoch == made.epoch + 1
+
+
+@pytest.mark.parametrize(
+    ("boot_ids", "host_epochs"),
+    [
+        pytest.param(("a", "a", "b", "b", "c"), [0, 0, 3, 3, 5], id="reboots"),
+        pytest.param(("", "a", "a"), [0, 0, 0], id="upgraded from a version without the record"),
+        pytest.param(("a", "", "b", "c"), [0, 0, 0, 4], id="such a version ran in between"),
+    ],
+)
+def test_the_host_epoch_is_that_of_the_first_start_after_a_reboot(
+    boot_ids: tuple[str, ...], host_epochs: list[int]
+) -> None:
+    storage, found = MemoryStorage(), []
+    for boot_id in boot_ids:
+        made, writes = boot(storage.load(), entropy, boot_id)
+        storage.write(writes)
+        found.append(made.host_epoch)
+    assert found == host_epochs

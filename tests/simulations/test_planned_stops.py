@@ -1,0 +1,96 @@
+"""A replica is out of service on all hosts before it gets its stop signal."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary.core.deployments.drains import DRAIN_S, HEARING_S_MAX
+from gary.spec import DEFAULT_NETWORK, EndpointMode, Order, Service, Spec, Update
+from tests.simulations.support import is_whole
+from tests.simulations.traffic import EDGE, Traffic, traffic_of
+
+FRONT = Spec("front", (Service("proxy", image="proxy", replicas=3, networks=("edge",)),), networks=(EDGE,))
+
+
+def shop(**more: Any) -> Spec:
+    web = Service("web", image="web:1", replicas=2, networks=(DEFAULT_NETWORK, "edge"))
+    return Spec("shop", (replace(web, **more),), networks=(EDGE,))
+
+
+def command(traffic: Traffic, operation: str, **arguments: Any) -> None:
+    traffic.cluster.answer(traffic.one("web/1").host, operation, {"app": "shop", **arguments})
+
+
+STOPS: dict[str, Callable[[Traffic, Spec], object]] = {
+    "update": lambda traffic, spec: traffic.deploy(replace(spec, services=(replace(spec.services[0], image="web:2"),))),
+    "restart": lambda traffic, spec: command(traffic, "restart"),
+    "scale down": lambda traffic, spec: command(traffic, "scale", services={"web": 1}),
+    "leave": lambda traffic, spec: traffic.cluster.post(traffic.one("web/2").host, "leave", {}),
+}
+
+
+@pytest.mark.parametrize(
+    ("stop", "spec"),
+    [
+        *(pytest.param(stop, shop(), id=stop) for stop in STOPS),
+        pytest.param("update", shop(endpoint_mode=EndpointMode.DNSRR), id="dnsrr"),
+        pytest.param("update", shop(replicas=1, update=Update(order=Order.START_FIRST)), id="start-first"),
+    ],
+)
+def test_no_host_leads_to_a_replica_when_it_gets_its_stop_signal(stop: str, spec: Spec) -> None:
+    traffic = traffic_of(FRONT, spec, hosts=4)
+    assert len(traffic.routed_by(traffic.one("web/1"))) >= 3
+    STOPS[stop](traffic, spec)
+    for _ in range(150):
+        traffic.cluster.run(0.1)
+        proxy = next(traffic.running("proxy/1"))
+        assert proxy.host.agent is None or proxy.reaches("web")
+    signals = [signal for signal in traffic.signals if signal.slot.startswith("web/")]
+    assert signals
+    assert not any(signal.routed_by for signal in signals)
+
+
+def test_a_slow_member_of_the_shared_network_alone_is_waited_for() -> None:
+    traffic = traffic_of(FRONT, replace(shop(), resilience=1), hosts=4)
+    members = [traffic.one(slot).host for slot in ("web/1", "web/2")]
+    slow = next(one.host for one in traffic.running() if one.host not in members)
+    slow.timing.write_s = (4.0, 4.0)
+    began_s = traffic.cluster.clock.now
+    command(traffic, "scale", services={"web": 1})
+    assert traffic.cluster.run_until(lambda: bool(traffic.signals), 20.0)
+    assert traffic.signals[0].at_s - began_s >= 4.0 + DRAIN_S
+
+
+def test_a_member_that_never_acknowledges_delays_the_stop_for_a_bounded_time() -> None:
+    traffic = traffic_of(shop())
+    members = [traffic.one(slot).host for slot in ("web/1", "web/2")]
+    next(host for host in traffic.cluster.hosts if host not in members).timing.write_s = (600.0, 600.0)
+    traffic.cluster.post(members[0], "scale", {"app": "shop", "services": {"web": 1}})
+    assert traffic.cluster.run_until(lambda: bool(traffic.signals), HEARING_S_MAX + 1.0)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        pytest.param(shop(replicas=1), shop(replicas=1, image="web:2"), id="one replica"),
+        pytest.param(shop(), shop(replicas=0), id="scaled to 0"),
+        pytest.param(shop(), shop(image="web:2", update_parallelism=0), id="all at once"),
+    ],
+)
+def test_there_is_no_wait_if_no_other_replica_serves(before: Spec, after: Spec) -> None:
+    traffic = traffic_of(before)
+    traffic.deploy(after)
+    traffic.cluster.run(0.8)
+    assert len(traffic.signals) == before.services[0].replicas
+
+
+def test_a_drain_adds_little_more_than_its_fixed_time_to_each_step_of_an_update() -> None:
+    traffic = traffic_of(shop())
+    began_s = traffic.cluster.clock.now
+    traffic.deploy(shop(image="web:2"))
+    assert traffic.cluster.run_until(lambda: is_whole(traffic.cluster, traffic.cluster.hosts[0]), 20.0)
+    assert DRAIN_S <= traffic.signals[0].at_s - began_s <= DRAIN_S + 0.5

@@ -1,0 +1,148 @@
+"""A container keeps its networks until it exits, and a removal stops services in the reverse order of their start."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary.core.deployments.removal import SLACK_S
+from gary.spec import DEFAULT_NETWORK, Constraint, Dependency, Network, Order, Service, Spec, Update
+from simulations.releases.archive import releases
+from tests.simulations.traffic import EDGE, Traffic, traffic_of
+
+STOP_S = 5.0
+QUEUE = Spec("queue", (Service("broker", image="broker", networks=("edge",)),), networks=(EDGE,))
+DB = Service("db", image="db", networks=("store",))
+WORKER = Service(
+    "worker",
+    image="worker",
+    networks=(DEFAULT_NETWORK, "edge", "store"),
+    links=(("database", "db"),),
+    dns=("10.0.0.53",),
+    depends_on=(Dependency("db"),),
+)
+ELSEWHERE = replace(WORKER, networks=(DEFAULT_NETWORK,), links=(), dns=())
+
+
+def shop(*services: Service) -> Spec:
+    used = {network for service in services for network in service.networks}
+    return Spec("shop", services, networks=tuple(one for one in (EDGE, Network("store")) if one.name in used))
+
+
+def remove(traffic: Traffic) -> None:
+    traffic.cluster.answer(traffic.one("db/1").host, "remove", {"app": "shop"})
+
+
+STOPS: dict[str, Callable[[Traffic], object]] = {
+    "scale down": lambda traffic: traffic.deploy(shop(DB, replace(WORKER, replicas=0))),
+    "dropped": lambda traffic: traffic.deploy(shop(DB)),
+    "update": lambda traffic: traffic.deploy(shop(DB, ELSEWHERE)),
+    "start-first": lambda traffic: traffic.deploy(shop(DB, replace(ELSEWHERE, update=Update(order=Order.START_FIRST)))),
+    "leave": lambda traffic: traffic.cluster.post(traffic.one("worker/1").host, "leave", {}),
+    "remove": remove,
+}
+
+
+def on(host: int, service: Service) -> Service:
+    return replace(service, constraints=(Constraint("node.hostname", True, f"n{host}"),))
+
+
+@pytest.mark.parametrize("stop", STOPS)
+def test_a_container_reaches_all_that_it_did_until_it_exits(stop: str) -> None:
+    traffic = traffic_of(QUEUE, shop(DB, WORKER), hosts=4, stop_s=STOP_S)
+    worker, db, broker = (traffic.one(slot) for slot in ("worker/1", "db/1", "broker/1"))
+    assert worker.host not in (db.host, broker.host)
+    network, began_s = worker.host.private_network, traffic.cluster.clock.now
+    assert network is not None
+    STOPS[stop](traffic)
+    while traffic.runs(worker):
+        assert worker.reaches("db") == worker.reaches("database") == db.addresses
+        assert worker.reaches("broker") == broker.addresses
+        clients = [client for one in network.applied.networks for client in one.clients]
+        assert [one.resolvers for one in clients if one.address in worker.addresses] == [WORKER.dns] * 3
+        assert traffic.cluster.clock.now < began_s + 30.0
+        traffic.cluster.run(0.1)
+    assert traffic.cluster.clock.now >= began_s + STOP_S
+
+
+def test_a_service_answers_in_a_network_that_the_file_has_dropped_until_it_is_updated() -> None:
+    db = replace(DB, replicas=2)
+    traffic = traffic_of(shop(db, replace(WORKER, networks=("store",))), stop_s=STOP_S)
+    worker = traffic.one("worker/1")
+    traffic.deploy(shop(replace(db, networks=()), ELSEWHERE))
+    traffic.cluster.run(STOP_S)
+    assert worker.reaches("db") == traffic.one("db/2").addresses
+
+
+# Removing
+
+
+def chain(**api: Any) -> Spec:
+    """``web`` on n2 needs ``api`` on n1, which needs ``db`` on n0. Nothing needs ``cron``."""
+    services = (
+        on(1, Service("api", image="api", depends_on=(Dependency("db"),), **api)),
+        on(0, Service("cron", image="cron")),
+        on(0, Service("db", image="db")),
+        on(2, Service("web", image="web", depends_on=(Dependency("api"),))),
+    )
+    return Spec("shop", services)
+
+
+def signalled(traffic: Traffic) -> list[str]:
+    return [signal.slot for signal in traffic.signals]
+
+
+def is_gone(traffic: Traffic) -> bool:
+    agents = (host.agent for host in traffic.cluster.live() if host.agent is not None)
+    return all(deployment.name != "shop" for agent in agents for deployment in agent.deployments.values())
+
+
+def test_a_removal_stops_each_service_when_its_dependents_have_exited() -> None:
+    traffic = traffic_of(chain(), stop_s=STOP_S)
+    cluster = traffic.cluster
+    remove(traffic)
+    cluster.run(STOP_S + 1.0)
+    progress = cluster.answer(cluster.hosts[0], "holders", {"app": "shop"})["removal"]
+    assert progress == [{"service": "api", "waits_for": []}, {"service": "db", "waits_for": ["api"]}]
+    assert cluster.run_until(lambda: is_gone(traffic), 2 * STOP_S)
+    assert [(one.slot, one.beside) for one in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
+    cluster.run(1.0)
+    assert not any(host.private_network and host.private_network.applied.networks for host in cluster.hosts)
+
+
+def test_the_order_holds_through_a_service_without_replicas() -> None:
+    traffic = traffic_of(chain(replicas=0), stop_s=STOP_S)
+    remove(traffic)
+    assert traffic.cluster.run_until(lambda: is_gone(traffic), 2 * STOP_S + 1.0)
+    assert (traffic.signals[-1].slot, traffic.signals[-1].beside) == ("db/1", [])
+
+
+def test_a_dead_member_delays_a_removal_only_until_it_is_found_dead() -> None:
+    traffic = traffic_of(chain())
+    traffic.cluster.kill(traffic.cluster.hosts[2])
+    remove(traffic)
+    assert traffic.cluster.run_until(lambda: is_gone(traffic), 10.0)
+
+
+def test_a_dependent_that_never_exits_is_waited_for_no_longer_than_the_grace_periods() -> None:
+    traffic = traffic_of(chain(stop_grace_period_s=20.0))
+    traffic.cluster.hosts[1].timing.stop_s = (600.0, 600.0)
+    remove(traffic)
+    traffic.cluster.run(10.0 + 20.0 + 2 * SLACK_S - 1.0)
+    assert "db/1" not in signalled(traffic)
+    traffic.cluster.run(2.0)
+    assert "db/1" in signalled(traffic)
+
+
+def test_a_released_member_is_waited_for_until_its_containers_have_exited() -> None:
+    traffic = traffic_of(chain(), stop_s=STOP_S)
+    older = traffic.cluster.hosts[2]
+    older.release = max(releases())
+    traffic.cluster.restart(older)
+    traffic.cluster.run(10.0)
+    remove(traffic)
+    assert traffic.cluster.run_until(lambda: is_gone(traffic), 3 * STOP_S + 3.0)
+    assert [(one.slot, one.beside) for one in traffic.signals[2:]] == [("api/1", ["db/1"]), ("db/1", [])]
