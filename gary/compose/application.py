@@ -17,7 +17,7 @@ from gary.compose.files import Declarations, read_declarations
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_volumes, short_syntax_paths, table_of
 from gary.compose.names import WRITTEN_NAME_RULE, also_called, with_plain_names
-from gary.compose.networks import Names, check_together, is_special, read_networks
+from gary.compose.networks import Names, check_together, is_special, read_networks, with_ingress_networks
 from gary.compose.readers import host_path, is_null, parsed, table, texts
 from gary.compose.readers import text as text_of
 from gary.compose.service import Surroundings, read_service
@@ -165,6 +165,7 @@ def _application(
             problems.add_conflict(
                 place, f"names {source[:64]!r}, which no service mounts", "Write it as the services do"
             )
+    services, networks = with_ingress_networks(services, networks, tree, warn)
     joined = {network for service in services for network in service.networks}
     special = tuple(networks[one] for one in sorted(joined & networks.keys()) if is_special(networks[one]))
     spec = Spec(name, services, resilience, special)

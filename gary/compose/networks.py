@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import chain, count
 from typing import Any, Final
 
 from gary.compose import keys
@@ -76,6 +77,8 @@ _OF_THE_OWNER: Final = (
     "dns_opt",
 )
 """What a container gets together with the network of another one."""
+_STEM_CHARACTERS_MAX: Final = 58
+"""Leaves room for a number in the name of a network."""
 _HOST_NAME_CHARACTERS_MAX: Final = 64
 """Linux takes no longer name of a host or its domain."""
 
@@ -426,6 +429,31 @@ def check_network(service: Service, entries: Entries, deploy: Entries, problems:
         problems.add(deploy["endpoint_mode"].place, reason, hint)
     if service.links and service.network_mode != "bridge":
         problems.add(entries["links"].place, reason, hint)
+
+
+def with_ingress_networks(
+    services: Sequence[Service], declared: Mapping[str, Network], tree: Table, warn: Tell
+) -> tuple[tuple[Service, ...], dict[str, Network]]:
+    """Give each service that has ingress ports and only shared networks a network of its own.
+
+    Ingress leads through a network of the application, since not all its members have a part in a shared one. The new
+    network is internal, so that it gives the service no further way out.
+    """
+    networks, found = dict(declared), []
+    for service in services:
+        joined = [declared.get(name, Network(name)) for name in service.networks] if service.ingress else []
+        if joined and all(network.internal for network in joined):
+            ports = under(tree, "services", service.name, "ports") or tree
+            reason = f"opens ingress ports, although all networks of {service.name} are internal; Compose opens none"
+            warn(ports.place, reason)
+        if joined and all(network.external_name for network in joined):
+            stem = f"ingress-{service.name}"[:_STEM_CHARACTERS_MAX]
+            name = next(one for one in chain([stem], (f"{stem}-{n}" for n in count(2))) if one not in networks)
+            networks[name] = Network(name, internal=True)
+            found.append(replace(service, networks=tuple(sorted((*service.networks, name)))))
+        else:
+            found.append(service)
+    return tuple(found), networks
 
 
 def check_together(spec: Spec, tree: Table, problems: Problems) -> None:
