@@ -43,6 +43,13 @@ def setns(descriptor: int, kind: int) -> None:
     _check_errno(_LIBC.setns(descriptor, kind))
 
 
+def getsockopt(descriptor: int, level: int, option: int, request: bytes) -> bytes:
+    """Read a socket option that takes input in the buffer for its result, which has the size of ``request``."""
+    buffer, size = ctypes.create_string_buffer(request, len(request)), ctypes.c_uint32(len(request))
+    _check_errno(_LIBC.getsockopt(descriptor, level, option, buffer, ctypes.byref(size)))
+    return buffer.raw
+
+
 def syncfs(descriptor: int) -> None:
     """Flush the file system that holds ``descriptor``. Linux reports its write errors from version 5.8 on."""
     _check_errno(_LIBC.syncfs(descriptor))

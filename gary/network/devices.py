@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from ipaddress import IPv4Interface, IPv4Network
-from typing import Final
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from typing import Any, Final
 
 from gary.network.base import NetworkSettings, PrivateNetwork, Taken, network_at, router_of
 
 _LEG_PREFIX: Final = "n-"
 HOST_LEG: Final = f"{_LEG_PREFIX}host"
 """The router's end of the cable to the host itself."""
+_INGRESS_SOURCES: Final = IPv4Network("240.0.0.0/16")
+"""Reserved (RFC 1112), and seen only on the cable."""
 _ETHERNET_MTU: Final = 1500
 _PREFIX_MIN: Final = 9
 """10.0.0.0/8 is as good as a default route: where it leads, nobody has all of it."""
@@ -33,6 +35,11 @@ def hardware(tunnel_port: int) -> str:
 def leg(network_id: str) -> str:
     """The end of it that is the router's own."""
     return f"{_LEG_PREFIX}{network_id}"
+
+
+def ingress_source(host_port: int) -> IPv4Address:
+    """The address from which the router gets what was sent to this port of the host."""
+    return _INGRESS_SOURCES[host_port]
 
 
 def leg_mtu(tunnel_mtu: int) -> int:
@@ -57,12 +64,17 @@ class Devices:
 def wanted_devices(networks: Sequence[PrivateNetwork], tunnel: str, mtu: int, to_host: IPv4Interface) -> Devices:
     """What there ought to be. Whatever is on no leg is behind the tunnel, which knows each peer's addresses.
 
-    ``to_host``: the router's address on the cable to the host, if that is needed.
+    ``to_host``: the router's address on the cable to the host, if that is needed. A leg takes larger packets than
+    containers do, so the routes to them have the tunnel's MTU, which is theirs.
     """
     has_ingress = any(network.ingress for network in networks)
     mtus = {tunnel: mtu, **{leg(network.id): leg_mtu(mtu) for network in networks}}
     mtus |= {HOST_LEG: leg_mtu(mtu)} if has_ingress else {}
     own = [(network, subnet) for network in networks for subnet in network.subnets]
+    over_cable = [
+        f"{to_host.network} dev {HOST_LEG} src {to_host.ip}",
+        f"{_INGRESS_SOURCES} dev {HOST_LEG} via {to_host.network[0]}",
+    ]
     return Devices(
         links=frozenset(mtus),
         running=frozenset(f"dev {name} mtu {mtu}" for name, mtu in mtus.items()),
@@ -75,8 +87,11 @@ def wanted_devices(networks: Sequence[PrivateNetwork], tunnel: str, mtu: int, to
         routes=frozenset(
             [
                 f"default dev {tunnel}",
-                *([f"{to_host.network} dev {HOST_LEG} src {to_host.ip}"] if has_ingress else []),
-                *(f"{subnet} dev {leg(network.id)} src {router_of(network.subnets[0])}" for network, subnet in own),
+                *(over_cable if has_ingress else []),
+                *(
+                    f"{subnet} dev {leg(network.id)} src {router_of(network.subnets[0])} mtu lock {mtu}"
+                    for network, subnet in own
+                ),
             ]
         ),
     )
@@ -95,11 +110,15 @@ def present_devices(listed_addresses: str, listed_routes: str) -> Devices:
             for address in link["addr_info"]
             if address["family"] == "inet"
         ),
-        routes=frozenset(
-            f"{route['dst']} dev {route['dev']}" + (f" src {route['prefsrc']}" if "prefsrc" in route else "")
-            for route in routes
-        ),
+        routes=frozenset(map(_route, routes)),
     )
+
+
+def _route(listed: Mapping[str, Any]) -> str:
+    """Older kernels forward by a route's MTU only if it is locked. The listing does not say whether it is."""
+    found = {**listed, **next(iter(listed.get("metrics", ())), {})}
+    words = {"dev": "dev", "gateway": "via", "prefsrc": "src", "mtu": "mtu lock"}
+    return " ".join([found["dst"], *(f"{word} {found[key]}" for key, word in words.items() if key in found)])
 
 
 def taken(listed_routes: str) -> list[Taken]:
@@ -132,7 +151,9 @@ def changes(present: Devices, wanted: Devices) -> list[str]:
     """
     idle = sorted(wanted.running - present.running)
     superfluous = present.legs - wanted.links
-    staying = [route for route in present.routes - wanted.routes if route.split()[2] not in superfluous]
+    replaced = {route.split()[0] for route in wanted.routes - present.routes}
+    unwanted = [route for route in present.routes - wanted.routes if route.split()[0] not in replaced]
+    staying = [route for route in unwanted if route.split()[2] not in superfluous]
     strange = [address for address in present.addresses - wanted.addresses if address.split()[2] not in superfluous]
     return [
         *(f"link delete dev {name}" for name in sorted(superfluous)),

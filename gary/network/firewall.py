@@ -12,7 +12,7 @@ from itertools import product
 from typing import Final
 
 from gary.network.base import Ingress, PrivateNetwork, Wanted, router_of
-from gary.network.devices import HOST_LEG
+from gary.network.devices import HOST_LEG, ingress_source
 
 NAME_SERVICE_PORT: Final = 53
 
@@ -44,7 +44,7 @@ table ip gary {{
     }}
     chain asking {{
         type filter hook input priority filter; policy drop;
-        udp dport {port} update @askers {{ ip saddr limit rate over 500/second burst 200 packets }} counter drop
+        udp dport {port} update @askers {{ ip saddr limit rate over 5000/second burst 2048 packets }} counter drop
         ct state established,related accept
         iifname {host} meta l4proto tcp reject with tcp reset
         iifname {host} reject
@@ -65,6 +65,7 @@ def ruleset(wanted: Wanted) -> str:
             [
                 *(f"ip daddr {one.address} {_choice(one.replicas)}" for one in virtual if one.replicas),
                 *(f"{_asked(port)} {_choice(port.replicas)}:{port.port}" for port in ingress if port.replicas),
+                *([f"iifname {HOST_LEG} redirect"] if ingress else []),  # to be refused
             ]
         ),
         passing=_rules(_passing(wanted, [address.address for address in virtual if not address.replicas])),
@@ -101,7 +102,7 @@ def _marks(numbers: Iterable[int]) -> str:
 
 
 def _asked(port: Ingress) -> str:
-    return f"iifname {HOST_LEG} {port.protocol} dport {port.host_port}"
+    return f"iifname {HOST_LEG} ip saddr {ingress_source(port.host_port)} meta l4proto {port.protocol}"
 
 
 def _choice(replicas: Sequence[str]) -> str:

@@ -7,10 +7,12 @@ that began anew. What it says to it meets the firewall, which ends the connectio
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network
 from typing import Final
@@ -32,6 +34,7 @@ _MARK: Final = 8
 _MARK_MASK: Final = 21
 _ASKED: Final = 1
 _ANSWERED: Final = 2
+_NESTED: Final = 0x8000
 _KIND_MASK: Final = 0x3FFF
 
 
@@ -57,6 +60,35 @@ def forget_flows(marks: Iterable[int]) -> None:
         body = _FAMILY + _number(_MARK, mark) + _number(_MARK_MASK, 0xFFFFFFFF)
         for _ in _conversation(_DELETE, _REQUEST_WITH_ANSWER, body):
             raise OSError("the kernel has answered something else than was asked")
+
+
+def forget_misdirected(targets: Mapping[int, int], destination: IPv4Address) -> None:
+    """Forget the UDP flows to these ports of the host that do not lead to their target port at ``destination``.
+
+    Such a flow began before the port's rule was there, and lasts as long as its client sends. Raises ``OSError``.
+    """
+    for flow in list(_conversation(_GET, _REQUEST_ALL, _FAMILY)):
+        parts = _attributes(flow[len(_FAMILY) :])
+        asked = _direction(parts[_ASKED])
+        if asked.protocol != socket.IPPROTO_UDP or asked.target_port not in targets:
+            continue
+        answered = _direction(parts[_ANSWERED])
+        if (answered.source, answered.source_port) != (destination, targets[asked.target_port]) and _is_local(asked):
+            body = _FAMILY + struct.pack("=HH", 4 + len(parts[_ASKED]), _ASKED | _NESTED) + parts[_ASKED]
+            with suppress(FileNotFoundError):  # it has just expired
+                list(_conversation(_DELETE, _REQUEST_WITH_ANSWER, body))
+
+
+def _is_local(direction: Direction) -> bool:
+    """Whether its target is an address of this host."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as trial:
+        try:
+            trial.bind((str(direction.target), 0))
+        except OSError as error:
+            if error.errno != errno.EADDRNOTAVAIL:
+                raise
+            return False
+    return True
 
 
 def end_connections(gone: Sequence[IPv4Network]) -> None:

@@ -119,15 +119,21 @@ def test_only_what_differs_is_changed() -> None:
     assert changes(both, WANTED) == ["link delete dev n-0000b109"]
     assert changes(replace(WANTED, routes=frozenset(["default dev gary0", "10.0.0.0/28 dev n-00005409"])), WANTED) == [
         "route delete 10.0.0.0/28 dev n-00005409",
-        "route replace 10.130.16.16/28 dev n-00005409 src 10.130.16.17",
+        "route replace 10.130.16.16/28 dev n-00005409 src 10.130.16.17 mtu lock 1420",
     ]
     moved = replace(network(SHOP, 1), addresses=BLOG, subnets=(part(BLOG, 1),))
     assert changes(WANTED, wanted_devices([moved], "gary0", 1420, TO_HOST)) == [
-        "route delete 10.130.16.16/28 dev n-00005409 src 10.130.16.17",
+        "route delete 10.130.16.16/28 dev n-00005409 src 10.130.16.17 mtu lock 1420",
         "address delete 10.130.16.17/32 dev n-00005409",
         "address add 10.130.32.17/32 dev n-00005409",
-        "route replace 10.130.32.16/28 dev n-00005409 src 10.130.32.17",
+        "route replace 10.130.32.16/28 dev n-00005409 src 10.130.32.17 mtu lock 1420",
     ]
+
+
+def test_a_route_without_an_mtu_is_replaced_in_one_step() -> None:
+    route = "10.130.16.16/28 dev n-00005409 src 10.130.16.17"
+    present = replace(WANTED, routes=frozenset(["default dev gary0", route]))
+    assert changes(present, WANTED) == [f"route replace {route} mtu lock 1420"]
 
 
 def test_devices_are_read() -> None:
@@ -139,7 +145,7 @@ def test_devices_are_read() -> None:
     ]
     routes = [
         {"dst": "default", "dev": "gary0"},
-        {"dst": "10.130.16.16/28", "dev": "n-00005409", "prefsrc": "10.130.16.17"},
+        {"dst": "10.130.16.16/28", "dev": "n-00005409", "prefsrc": "10.130.16.17", "metrics": [{"mtu": 1420}]},
     ]
     present = present_devices(json.dumps(links), json.dumps(routes))
     assert present == replace(WANTED, running=frozenset(["dev n-00005409 mtu 1500"]))

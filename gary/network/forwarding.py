@@ -1,0 +1,99 @@
+"""The iptables rules that let ingress traffic through the host's ``FORWARD`` chain.
+
+Docker sets that chain's policy to DROP, and no nftables table can overrule a drop. So the rules are iptables rules, in
+a chain of their own. The jump to it comes right after Docker's jumps: ``DOCKER-USER`` decides first, and whatever the
+operator or ufw has appended does not, as for Docker's published ports. Docker only ever moves its jumps to the top.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from gary.network.base import NetworkFailed
+from gary.network.commands import missing, run
+
+_USER_CHAIN: Final = "DOCKER-USER"
+_DOCKER_JUMPS: Final = tuple(f"-j {chain}" for chain in (_USER_CHAIN, "DOCKER-ISOLATION-STAGE-1", "DOCKER-FORWARD"))
+_LEGACY_TABLES: Final = Path("/proc/net/ip_tables_names")
+
+
+@dataclass(frozen=True, slots=True)
+class Forwarding:
+    """``chain``: the name of this agent's chain. ``matches``: what it accepts, as ``iptables -S`` prints it.
+
+    ``router``: the address for which Gary 0.2 and 0.3 put a rule at the top of ``FORWARD``. That rule is removed.
+    """
+
+    chain: str
+    router: str
+    matches: tuple[str, ...] = ()
+
+
+async def forward(wanted: Forwarding) -> None:
+    """Make the host's rules so, and write nothing if they are. Raises ``NetworkFailed``."""
+    if shutil.which("iptables") is None:
+        if wanted.matches:
+            raise NetworkFailed(f"cannot open ingress ports: {missing('iptables')}")
+        return
+    await _update("iptables", wanted, await _listed("iptables"))
+    if other := await _other_backend():
+        listed = await _listed(other)
+        if {f"-N {_USER_CHAIN}", f"-N {wanted.chain}"} & set(listed):
+            await _update(other, wanted, listed)
+
+
+def has_legacy_filter() -> bool:
+    """Whether anything has used the filter table of iptables-legacy on this host."""
+    return _LEGACY_TABLES.exists() and "filter" in _LEGACY_TABLES.read_text().split()
+
+
+async def _other_backend() -> str:
+    """The iptables that is not the default, if Docker may use it; else empty. A packet has to pass both.
+
+    Listing the legacy table would create it, so that is done only if it exists.
+    """
+    if not has_legacy_filter():
+        return ""
+    other = "iptables-legacy" if "nf_tables" in await run("iptables", "--version") else "iptables-nft"
+    return other if shutil.which(other) else ""
+
+
+async def _listed(program: str) -> list[str]:
+    return (await run(program, "--wait", "--list-rules")).splitlines()
+
+
+async def _update(program: str, wanted: Forwarding, listed: Sequence[str]) -> None:
+    if lines := changes(listed, wanted):
+        await run(f"{program}-restore", "--wait", "--noflush", stdin="\n".join(["*filter", *lines, "COMMIT", ""]))
+
+
+def changes(listed: Sequence[str], wanted: Forwarding) -> list[str]:
+    """The lines for ``iptables-restore --noflush`` that turn what ``iptables -S`` has listed into what is wanted."""
+    jump, forward = f"-j {wanted.chain}", _rules_of("FORWARD", listed)
+    outdated = re.compile(rf"-m conntrack --ctreplsrc {re.escape(wanted.router)}(/32)? -j ACCEPT")
+    ours = [rule for rule in forward if rule == jump or outdated.fullmatch(rule)]
+    others = [rule for rule in forward if rule not in ours]
+    removals = [f"-D FORWARD {rule}" for rule in ours]
+    reset = f":{wanted.chain} - [0:0]"
+    if not wanted.matches:
+        return [reset, *removals, f"-X {wanted.chain}"] if f"-N {wanted.chain}" in listed else removals
+    # The operator's rules may be there before Docker has started, or after somebody has flushed FORWARD.
+    is_skipped = f"-N {_USER_CHAIN}" in listed and f"-j {_USER_CHAIN}" not in forward
+    targets = (_USER_CHAIN, "ACCEPT") if is_skipped else ("ACCEPT",)
+    rules = [f"{match} -j {target}" for match in wanted.matches for target in targets]
+    place = max((number for number, rule in enumerate(others, 1) if rule in _DOCKER_JUMPS), default=0)
+    is_placed = ours == [jump] and forward.index(jump) >= place
+    if is_placed and rules == _rules_of(wanted.chain, listed):
+        return []
+    moves = [] if is_placed else [*removals, f"-I FORWARD {place + 1} {jump}"]
+    return [reset, *(f"-A {wanted.chain} {rule}" for rule in rules), *moves]
+
+
+def _rules_of(chain: str, listed: Sequence[str]) -> list[str]:
+    start = f"-A {chain} "
+    return [line.removeprefix(start) for line in listed if line.startswith(start)]

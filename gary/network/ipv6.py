@@ -1,0 +1,100 @@
+"""IPv6 clients of ingress ports.
+
+Private networks have only IPv4, and the kernel does not translate between the two. Docker solves that with one
+``docker-proxy`` process for each port, and Gary runs the same program. It connects to the host's own ingress port over
+IPv4. The processes outlive the agent, and the next agent finds them by their arguments.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import shutil
+import signal
+import socket
+from collections.abc import Collection
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, TypeAlias
+
+from gary.network.base import NetworkFailed
+from gary.network.commands import run
+
+_log = logging.getLogger(__name__)
+
+HostPort: TypeAlias = tuple[str, int]
+"""Protocol and number."""
+
+_PROGRAM: Final = "docker-proxy"
+_DIRECTORIES: Final = ("/usr/local/libexec/docker", "/usr/libexec/docker", "/usr/local/libexec", "/usr/libexec")
+"""Where dockerd looks for it besides ``PATH``."""
+_DETACHED: Final = 'exec "$@" 3>&1 </dev/null >/dev/null 2>&1'
+"""The program writes to descriptor 3 whether it listens, and closes it: ``0``, or ``1`` and the cause."""
+
+
+class Ipv6Proxies:
+    """``target``: an IPv4 address of this host that no other agent uses."""
+
+    def __init__(self, target: str) -> None:
+        self._target = target
+        self._pids: dict[HostPort, int] | None = None
+        """None: there may be processes of an earlier agent."""
+        self._failures: set[str] = set()
+
+    async def serve(self, ports: Collection[HostPort]) -> None:
+        """Answer at these ports and no others. A port that fails is logged once, and still answers over IPv4."""
+        wanted = set(ports) if ports and _has_ipv6() else set()
+        running = self._running()
+        for port in running.keys() - wanted:
+            with suppress(ProcessLookupError):
+                os.kill(running.pop(port), signal.SIGTERM)
+        failures = set()
+        for port in sorted(wanted - running.keys()):
+            try:
+                await self._start(port)
+                self._pids = None
+            except NetworkFailed as failure:
+                failures.add(str(failure))
+        for cause in sorted(failures - self._failures):
+            _log.warning("cannot open an ingress port to IPv6 clients: %s", cause)
+        self._failures = failures
+
+    def _running(self) -> dict[HostPort, int]:
+        pids = map(int, filter(str.isdigit, os.listdir("/proc"))) if self._pids is None else self._pids.values()  # noqa: PTH208
+        self._pids = {port: pid for pid in pids if (port := self._port_of(pid))}
+        return self._pids
+
+    def _port_of(self, pid: int) -> HostPort | None:
+        """The port that this process serves for this agent; None: it is some other process, or has ended."""
+        process = Path("/proc", str(pid))
+        with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
+            match (process / "cmdline").read_bytes().decode(errors="replace").split("\0")[1:-1]:
+                case ["-proto", protocol, "-host-port", number, *_] as given if number.isdecimal():
+                    port = protocol, int(number)
+                    is_ours = given == self._arguments(port) and process.stat().st_uid == os.geteuid()
+                    return port if is_ours and (process / "ns/net").samefile("/proc/self/ns/net") else None
+        return None
+
+    def _arguments(self, port: HostPort) -> list[str]:
+        protocol, number = port
+        listening = ["-proto", protocol, "-host-port", str(number), "-host-ip", "::"]
+        return [*listening, "-container-ip", self._target, "-container-port", str(number)]
+
+    async def _start(self, port: HostPort) -> None:
+        program = shutil.which(_PROGRAM, path=os.pathsep.join([*os.get_exec_path(), *_DIRECTORIES]))
+        if program is None:
+            raise NetworkFailed(f"{_PROGRAM}, which comes with Docker, is not on the agent's PATH")
+        said = await run("setsid", "--fork", "sh", "-c", _DETACHED, "sh", program, *self._arguments(port))
+        status, _, cause = said.partition("\n")
+        if status != "0":
+            raise NetworkFailed(cause or f"{program} has ended at once")
+
+
+def _has_ipv6() -> bool:
+    """Whether the host has the address ``::1``, which is how Docker decides, too."""
+    try:
+        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as trial:
+            trial.bind(("::1", 0))
+    except OSError:
+        return False
+    return True

@@ -1,0 +1,107 @@
+"""Ingress ports and the tunnel under Debian's firewalld and ufw, beside a real engine.
+
+Both run in the namespaces of a test host, with copies of their configuration and a D-Bus of that host's own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from gary.network.base import Wanted
+from gary.network.testing import SHOP, network, part
+from tests.engines.engines import Engine
+from tests.engines.namespaces import workspace
+from tests.engines.requirement import require_programs
+from tests.gary.network.hosts import hosts
+from tests.gary.network.published import FAR, NEAR, WEB, Site, run_container, seconds_until
+from tests.gary.network.test_linux import create_network
+
+pytestmark = [pytest.mark.engine, pytest.mark.soak]
+
+OUTAGE_MAX_S = 5.0
+UFW_DOCKER = """
+*filter
+:ufw-user-forward - [0:0]
+:DOCKER-USER - [0:0]
+-A DOCKER-USER -j ufw-user-forward
+-A DOCKER-USER -m conntrack --ctstate RELATED,ESTABLISHED -j RETURN
+-A DOCKER-USER -i eth0 -d 10.0.0.0/8 -j DROP
+COMMIT
+"""
+"""In short what ufw-docker does: private destinations are closed unless ``ufw route allow`` opens them."""
+
+
+def private(path: str) -> str:
+    """Shell that gives the host a copy of its own."""
+    return f"cp -a {path} /run/{Path(path).name}.copy; mount --bind /run/{Path(path).name}.copy {path}\n"
+
+
+@contextlib.contextmanager
+def site_under(firewall: str) -> Iterator[Site]:
+    """``firewall``: shell that starts it on the first host, before the engine, which makes the bridge there."""
+    with hosts(2) as (entry, other), workspace() as directory:
+        entry.machine.run(["sh", "-ec", firewall], timeout_s=120)
+        engine = Engine(entry.machine, directory / "engine", directory.name)
+        engine.start()
+        create_network(engine, network(SHOP, 1))
+        assert other.agent.apply(Wanted((network(SHOP, 2),), (entry.peer(part(SHOP, 1)),))) == ""
+        other.make_bridge(network(SHOP, 2))
+        made = Site(entry, other, run_container(entry, NEAR), run_container(other, FAR))
+        made.publish(*WEB)
+        assert made.answers(8080)
+        assert made.answers(8081)
+        yield made
+        engine.stop()
+
+
+def recovers_from(made: Site, command: str) -> None:
+    made.shell(command)
+    outage_s = seconds_until(lambda: made.answers(8080, timeout_s=0.2) and made.answers(8081, timeout_s=0.2))
+    print(f"{command}: {outage_s:.1f} s")
+    assert outage_s < OUTAGE_MAX_S
+    with made.near.listen():
+        made.far.connect(NEAR).close()
+
+
+@pytest.mark.parametrize("backend", ["nftables", "iptables"])
+def test_ports_and_tunnel_come_back_after_firewalld_reloads(backend: str) -> None:
+    require_programs("firewalld", "dbus-daemon")
+    start = f"""{private("/etc/firewalld")}
+        sed -i s/^FirewallBackend=.*/FirewallBackend={backend}/ /etc/firewalld/firewalld.conf
+        mkdir /run/dbus
+        dbus-daemon --system --fork >/dev/null 2>&1
+        setsid --fork firewalld --nofork --nopid --log-target console >/run/firewalld.log 2>&1
+        until firewall-cmd --state; do sleep 0.2; done
+        firewall-cmd --permanent --add-rich-rule \
+            'rule family=ipv4 source address=10.77.0.0/24 port port=51820 protocol=udp accept'
+        firewall-cmd --reload
+    """
+    with site_under(start) as made:
+        for command in ("firewall-cmd --reload", "firewall-cmd --complete-reload"):
+            recovers_from(made, command)
+        direct, rule = "firewall-cmd --permanent --direct", "-i eth0 -p tcp -m conntrack --ctorigdstport 8081 -j DROP"
+        made.shell(f"{direct} --add-chain ipv4 filter DOCKER-USER")
+        made.shell(f"{direct} --add-rule ipv4 filter DOCKER-USER 0 {rule}")
+        made.shell("firewall-cmd --reload")
+        seconds_until(lambda: made.answers(8080, timeout_s=0.2))
+        assert made.is_blocked(8081)
+
+
+def test_ufw_reloads_and_decides_by_the_container_port_through_docker_user() -> None:
+    require_programs("ufw")
+    start = f"""{private("/etc/ufw")}{private("/etc/default")}
+        sed -i s/^IPT_SYSCTL=.*/IPT_SYSCTL=/ /etc/default/ufw
+        ufw allow proto udp from 10.77.0.0/24 to any port 51820
+        ufw --force enable
+    """
+    with site_under(start) as made:
+        recovers_from(made, "ufw reload")
+        made.shell(f"echo '{UFW_DOCKER}' >> /etc/ufw/after.rules; ufw reload")
+        assert made.is_blocked(8080)
+        made.shell("ufw route allow proto tcp to any port 80")
+        assert made.answers(8080)
+        recovers_from(made, "sed -i s/^MANAGE_BUILTINS=.*/MANAGE_BUILTINS=yes/ /etc/default/ufw; ufw reload")
