@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network
@@ -11,6 +12,7 @@ import pytest
 
 from gary.cli import render
 from gary.core.effects import CreateContainer, Effect, StartContainer
+from gary.core.questions import Ask, ShapeNetwork
 from gary.network.base import default_host_name
 from gary.runtime.base import ContainerState, StartRequest
 from gary.runtime.memory import Behaviour
@@ -18,6 +20,7 @@ from gary.spec import Healthcheck, Mode, Network, Order, Service, Spec, Update, 
 from gary.spec.model import Alias
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster
+from simulations.driver import SHAPE_S
 from simulations.host import Host
 from tests.simulations.support import cluster_of, deployed, is_whole, settled
 from tests.simulations.test_network_operation import shown
@@ -30,24 +33,31 @@ class Containers(Checker):
     """Asks for names on behalf of containers. ``unnamed``: those that started before they could resolve themselves."""
 
     name = about = "containers"
-    watches = (CreateContainer, StartContainer)
+    watches = (Ask, CreateContainer, StartContainer)
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__()
         self.unnamed: list[str] = []
         self._cluster = cluster
         self._requests: dict[str, tuple[Host, StartRequest]] = {}
+        self._served_at_s: dict[str, float] = {}
+        """When the network was set up for each address. The simulation applies a change before its time has passed."""
         cluster.watch(self)
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
+        if isinstance(effect, Ask):
+            networks = effect.question.wanted.networks if isinstance(effect.question, ShapeNetwork) else ()
+            for client in (client for network in networks for client in network.clients):
+                self._served_at_s.setdefault(client.address, cluster.clock.now + SHAPE_S)
+            return
         assert isinstance(effect, CreateContainer | StartContainer)
         request = effect.request
         self._requests[request.name] = host, request
-        own = {place.address for place in request.attachments}
-        if isinstance(effect, StartContainer) and own.isdisjoint(
-            self._resolved(host, request, request.service.name)[:1]
-        ):
-            self.unnamed.append(request.name)
+        if isinstance(effect, StartContainer):
+            own = {place.address for place in request.attachments}
+            is_early = any(cluster.clock.now < self._served_at_s.get(address, math.inf) for address in own)
+            if is_early or own.isdisjoint(self._resolved(host, request, request.service.name)[:1]):
+                self.unnamed.append(request.name)
 
     def running(self, who: str) -> list[tuple[Host, StartRequest]]:
         """``who``: as ``shop-web-1``."""
