@@ -27,11 +27,11 @@ table ip {table} {{
 """
 
 
-async def guard(namespace: str, bridges: Collection[str], mtu: int = 1420) -> None:
+async def guard(namespace: str, bridges: Collection[str]) -> None:
     """Let only answers into these bridges, and what is sent to published ports. Without any, leave nothing behind.
 
     ``namespace``: the name of this agent's router. Raises ``NetworkFailed``.
     """
     drops = "; ".join(f'oifname "{name}" iifname != "{name}" drop' for name in sorted(bridges))
     text = _REMOVAL + _RULES if bridges else _REMOVAL
-    await run("nft", "-f", "-", stdin=text.format(table=f"{namespace}-guard", drops=drops, mtu=mtu))
+    await run("nft", "-f", "-", stdin=text.format(table=f"{namespace}-guard", drops=drops))

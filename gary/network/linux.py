@@ -39,6 +39,7 @@ from gary.network.dns.supervisor import DnsSupervisor, table
 from gary.network.echoes import largest_echo
 from gary.network.firewall import marked, marks, ruleset
 from gary.network.flows import end_connections, forget_flows
+from gary.network.fragments import allow_fragments, remove_fragment_rules
 from gary.network.guard import guard
 from gary.network.ingress import HostIngress
 from gary.network.namespace import Namespace
@@ -156,6 +157,7 @@ class LinuxNetwork:
         steps: Sequence[tuple[Callable[[], Awaitable[None]], object]] = (
             (self._set_firewall, plan.firewall),
             (self._guard_bridges, layout),
+            (partial(allow_fragments, self._namespace.name, self._settings.mtu), True),
             (self._serve_names, plan.names),
             (self._set_devices, layout),
             (self._tell_peers, (layout, plan.sound.peers)),
@@ -200,8 +202,7 @@ class LinuxNetwork:
         self._lost = lost
 
     async def _guard_bridges(self) -> None:
-        bridges = [bridge(network.id) for network in self._plan.sound.networks]
-        await guard(self._namespace.name, bridges, self._settings.mtu)
+        await guard(self._namespace.name, [bridge(network.id) for network in self._plan.sound.networks])
 
     async def _set_devices(self) -> None:
         wanted = self._plan.sound
@@ -257,6 +258,7 @@ class LinuxNetwork:
         await self._dns.stop()
         await self._ingress.take_down()
         await guard(self._namespace.name, ())
+        await remove_fragment_rules(self._namespace.name)
         if self._namespace.identity:
             await self._namespace.ip([f"link delete dev {name}" for name in sorted((await self._present()).links)])
             await self._namespace.remove()
