@@ -117,8 +117,8 @@ def echoed(namespace: Path, target: str, port: int, sizes: Sequence[int] = DATAG
         with in_namespace(namespace, partial(socket.socket, family, socket.SOCK_DGRAM)) as client:
             client.settimeout(3)
             client.connect((target, port))
-            client.send(bytes(size))
-            with contextlib.suppress(TimeoutError, ConnectionError):  # The size is then missing from the result.
+            with contextlib.suppress(OSError):  # The size is then missing from the result.
+                client.send(bytes(size))
                 found.append(len(client.recv(DATAGRAM_BYTES_MAX)))
     return found
 
@@ -204,7 +204,8 @@ EXTERNAL_NAMES = [
     Probe("slow server", lambda s: s.left.lookup("slow.example"), [FROM_FAULTY]),
     Probe("concurrent queries", lambda s: sum(len(one.rr) for one in s.left.queries(BURST)), len(BURST)),
     Probe("large answer", lambda s: len(s.left.lookup("large.example", "TXT")), LARGE_ANSWER_RECORDS),
-    Probe("no external name in an internal network", lambda s: s.vault.lookup("www.example") == [OUTSIDE], False),
+    Probe("internal network", lambda s: s.vault.lookup("www.example"), "SERVFAIL", ("external names", "NXDOMAIN")),
+    Probe("other record types", lambda s: s.web.lookup("db", "TXT"), "NXDOMAIN", ("external names", [])),
 ]
 PACKETS = [
     Probe("ping", lambda s: s.web.shell("ping -c 1 -W 3 db >/dev/null && echo up"), "up"),
@@ -243,12 +244,11 @@ def client_address_at_port(setup: Setup) -> bool:
 
 def port_behind(rule: str, setup: Setup) -> str:
     """What the published port answers while ``DOCKER-USER`` drops the packets that match ``rule``."""
-    iptables = partial(setup.entry.machine.run, timeout_s=10)
-    iptables(["iptables", "--insert", "DOCKER-USER", *rule.split(), "--jump", "DROP"])
+    setup.entry.machine.run(["iptables", "--insert", "DOCKER-USER", *rule.split(), "--jump", "DROP"])
     try:
         return setup.published(setup.outside, address(setup.entry.number), timeout_s=1)[0]
     finally:
-        iptables(["iptables", "--delete", "DOCKER-USER", "1"])
+        setup.entry.machine.run(["iptables", "--delete", "DOCKER-USER", "1"])
 
 
 ONE_AT_A_TIME = [
