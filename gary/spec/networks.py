@@ -63,6 +63,9 @@ def network_faults(spec: Spec) -> Iterator[NetworkFault]:
         if service.network_of and (reason := _unfit_owner(service, spec.service(service.network_of))):
             keys = ("services", service.name, "network_mode")
             yield NetworkFault(keys, f"names the service {service.network_of!r}, {reason}", "Name another one")
+        if any(port.host_ip for port in service.ingress):
+            reason = "has an ingress port with a host_ip, but ingress ports are open on all addresses"
+            yield NetworkFault(("services", service.name, "ports"), reason, "Use mode: host")
         if service.entries and not service.ingress:
             reason = "has no effect without a port with mode: ingress"
             yield NetworkFault(("services", service.name, "x-gary", "entries"), reason, "Remove it, or add such a port")

@@ -315,6 +315,7 @@ BAD: list[tuple[object, str, str]] = [
     (_service(ports=[{"container": 0}]), "services.web.ports[0].container", "65535"),
     (_service(ports=[{"host": 1}]), "services.web.ports[0].container", "missing"),
     (_service(ingress=[{"container": 1}]), "services.web.ingress[0].host", "missing"),
+    (_service(ingress=[{"container": 1, "host": 1, "host_ip": "127.0.0.1"}]), "services.web.ports", "all addresses"),
     (_service(ports=[{"container": 1, "protocol": "icmp"}]), "services.web.ports[0].protocol", "tcp"),
     (_service(environment={"A=B": "x"}), "services.web.environment", "without '='"),
     (_service(environment={"A": 1}), "services.web.environment.A", "text"),
