@@ -23,7 +23,7 @@ REPOSITORY = Path(__file__).parents[3]
 COMMAND = re.compile(r"(?<![\w./-])gary ((?:--socket \S+ )?[a-z-][^'`;,:()|\n]*)")
 FLAG = re.compile(r"(?<![\w-])--?[a-z][a-z-]*")
 OF_OTHER_PROGRAMS = re.compile(
-    r"\b(?:docker|usermod|chmod|RUN|nft|iptables|ufw|firewall-cmd|journalctl|python) [^';\n]*"
+    r"\b(?:docker|usermod|chmod|RUN|nft|iptables|conntrack|ufw|firewall-cmd|journalctl|python) [^';\n]*"
 )
 NOT_COMMANDS = ("table ip gary", "map ip gary", "gary root ", "complete -c gary")
 """Names in nftables, in certificates and in the completion of fish."""
