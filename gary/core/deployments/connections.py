@@ -106,9 +106,10 @@ def private_networks(
     here = [network for network in state.networks if view.node in state.allocation.subnets(network)]
     services = {network: services_in(state, view, network) for network in here}
     zones = {network: zone(state, view, network, services[network]) for network in here}
+    ids = {network: network_id(id, network) for network in here}
     return tuple(
         PrivateNetwork(
-            id=network_id(id, network),
+            id=ids[network],
             addresses=str(state.allocation.ranges[network]),
             subnets=state.allocation.subnets(network)[view.node],
             names=zones[network].names,
@@ -116,7 +117,7 @@ def private_networks(
                 VirtualAddress(one.virtual, one.available) for one in services[network].values() if one.virtual
             ),
             is_internal=is_internal(state, network),
-            clients=tuple(client for there, client in clients if there == network_id(id, network)),
+            clients=tuple(client for there, client in clients if there == ids[network]),
             ingress=tuple(_ingress(state, view, network, services[network])),
             hosts=zones[network].hosts,
         )
