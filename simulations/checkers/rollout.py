@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from gary.core.deployments.state import PromiseState, Stage, State
+from gary.core.deployments.state import Promise, PromiseState, Stage, State
 from gary.core.effects import Effect, StopContainer
 from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
@@ -23,6 +23,9 @@ class Rollout(Checker):
 
     What a host had promised before its disk lost something it may not know any more: then no update takes it down. Nor
     what was healthy before it ended, with its host perhaps, and has only just started anew; nor what has become ill.
+
+    A host decides when it moves its promise, and stops the container after draining it. What it hears of other slots in
+    between does not count against it.
     """
 
     name = "rollout"
@@ -34,6 +37,8 @@ class Rollout(Checker):
         self._books = books
         self._healthy: dict[tuple[str, int, DeploymentId, Slot, str], _Run] = {}
         self._down: dict[tuple[DeploymentId, str, str], dict[Slot, Host]] = {}
+        self._seen_at_move: dict[tuple[str, DeploymentId, Slot], tuple[str, set[Slot]]] = {}
+        """The generation of each host's promise, and which slots it saw updated when it wrote that."""
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         if host.agent is None:
@@ -42,12 +47,20 @@ class Rollout(Checker):
             state = self._books.on_disk(host, id)
             for promise in () if state is None else state.promises_of(host.node):
                 if state is not None:
+                    self._note_move(host, id, state, promise)
                     what = state.fingerprints.get((promise.generation, service_of(promise.slot)), "")
                     place = (host.name, host.storage.losses_count(id), id, promise.slot, what)
                     self._healthy.pop(place, None)
                     for found in host.engine.present(cluster.clock.now):
                         if promise.state is PromiseState.HEALTHY and _is_of(found, id, promise.slot, what):
                             self._healthy[place] = _run_of(found)
+
+    def _note_move(self, host: Host, id: DeploymentId, state: State, promise: Promise) -> None:
+        assert host.agent is not None
+        place, generation = (host.name, id, promise.slot), str(promise.generation)
+        if place not in self._seen_at_move or self._seen_at_move[place][0] != generation:
+            seen = {one.slot for one in state.promises if state.is_current(one) and one.node in host.agent.alive}
+            self._seen_at_move[place] = generation, seen
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         assert isinstance(effect, StopContainer)
@@ -82,6 +95,9 @@ class Rollout(Checker):
         down[slot] = host
         # Who sees no keeper of a slot may pass it; and on two sides of a partition nobody knows of the other's.
         known = [other for other, stopper in down.items() if other == slot or _knows(host, own, other, stopper)]
+        moved_to, seen = self._seen_at_move.get((host.name, id, slot), ("", set()))
+        if moved_to == str(mine.generation):
+            known = [other for other in known if other == slot or other in seen]
         if limit and len(known) > limit + _put_up_with(own, service, known):
             self.found(cluster, f"{host.name} stops {slot} for an update that has {', '.join(known)} down already")
 

@@ -8,9 +8,11 @@ from typing import Any
 
 import pytest
 
+from gary.core.deployments import keeper
 from gary.core.deployments.drains import DRAIN_S, HEARING_S_MAX
+from gary.core.deployments.state import Promise, State
 from gary.spec import DEFAULT_NETWORK, EndpointMode, Order, Service, Spec, Update
-from tests.simulations.support import is_whole
+from tests.simulations.support import Safely, is_whole
 from tests.simulations.traffic import EDGE, Traffic, traffic_of
 
 FRONT = Spec("front", (Service("proxy", image="proxy", replicas=3, networks=("edge",)),), networks=(EDGE,))
@@ -94,3 +96,20 @@ def test_a_drain_adds_little_more_than_its_fixed_time_to_each_step_of_an_update(
     traffic.deploy(shop(image="web:2"))
     assert traffic.cluster.run_until(lambda: is_whole(traffic.cluster, traffic.cluster.hosts[0]), 20.0)
     assert DRAIN_S <= traffic.signals[0].at_s - began_s <= DRAIN_S + 0.5
+
+
+def test_the_rollout_checker_finds_a_drained_replica_that_did_not_wait_for_its_turn(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def waits_for(state: State, view: object, mine: Promise) -> tuple[str, ...]:
+        has_first_moved = any(map(state.is_current, state.standing["web/1"]))
+        return () if mine.slot == "web/1" or (mine.slot == "web/2" and has_first_moved) else ("web/1",)
+
+    traffic, safely = traffic_of(), Safely()
+    traffic.cluster.watch(safely)
+    traffic.deploy(shop(replicas=3))
+    traffic.cluster.run(5.0)
+    monkeypatch.setattr(keeper, "waits_for", waits_for)
+    traffic.deploy(shop(replicas=3, image="web:2"))
+    traffic.cluster.run(2 * DRAIN_S)
+    assert "down already" in safely.pop()
