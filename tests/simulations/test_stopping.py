@@ -68,6 +68,18 @@ def test_a_container_reaches_all_that_it_did_until_it_exits(stop: str) -> None:
     assert traffic.cluster.clock.now >= began_s + STOP_S
 
 
+@pytest.mark.parametrize("order", Order)
+def test_a_container_keeps_a_network_that_nothing_else_of_its_application_is_in(order: Order) -> None:
+    alone = Service("worker", image="worker", networks=(DEFAULT_NETWORK, "edge"), update=Update(order=order))
+    traffic = traffic_of(QUEUE, shop(alone), stop_s=STOP_S)
+    worker, broker = traffic.one("worker/1"), traffic.one("broker/1")
+    traffic.deploy(shop(replace(alone, networks=())))
+    assert traffic.cluster.run_until(
+        lambda: not traffic.runs(worker) or worker.reaches("broker") != broker.addresses, 30.0
+    )
+    assert not traffic.runs(worker)
+
+
 def test_a_service_answers_in_a_network_that_the_file_has_dropped_until_it_is_updated() -> None:
     db = replace(DB, replicas=2)
     traffic = traffic_of(shop(db, replace(WORKER, networks=("store",))), stop_s=STOP_S)

@@ -628,16 +628,16 @@ class Deployment:
 
     def removal(self) -> Removal:
         """How far the removal has come."""
-        cluster = self._node.cluster
-        holders = {self._node.node, *(node for node in cluster.responsible(self.id) if node in cluster.alive)}
-        return Removal(self.state.before_removal, holders)
+        cluster, state = self._node.cluster, self.state.before_removal
+        holders = {node for node in cluster.responsible(self.id) if node in cluster.alive}
+        return Removal(state, holders, self._node.node, self.keeper.slots_here(state))
 
     def _wind_up(self, now: float, wake_up: WakeUp) -> None:
         """Removed: stop what runs, in the order of ``removal``, then leave nothing but a tombstone."""
         if self._removed_at is None:
             self._removed_at = now
         draft, waited_s = self.document.draft(), now - self._removed_at
-        for promise in self.removal().exited(self._node.node, self.keeper.slots_here(self.state.before_removal)):
+        for promise in self.removal().withdrawals():
             draft.promise(promise)
         if draft:
             self.write(draft, now)

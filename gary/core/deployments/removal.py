@@ -22,16 +22,22 @@ LOOK_AGAIN_S = 0.5
 
 @dataclass(frozen=True)
 class Removal:
-    """``state``: the document's ``before_removal``. ``holders``: the live nodes that still hold the document."""
+    """``state``: the document's ``before_removal``. ``holders``: the live nodes that still hold the document.
+    ``present``: the slots on which ``node``, this one, has containers.
+    """
 
     state: State
     holders: Collection[NodeId]
+    node: NodeId
+    present: Collection[Slot]
 
     @cached_property
     def remaining(self) -> tuple[Promise, ...]:
         """The promises whose containers have yet to exit."""
         standing = (promise for promises in self.state.standing.values() for promise in promises)
-        return tuple(promise for promise in standing if promise.node in self.holders)
+        return tuple(
+            one for one in standing if (one.slot in self.present if one.node == self.node else one.node in self.holders)
+        )
 
     def awaited(self, service: str) -> list[str]:
         """The services that have to exit before ``service`` is stopped, and have not yet; sorted."""
@@ -47,9 +53,11 @@ class Removal:
             waits[name] = max(ends, default=0.0)
         return waits[service]
 
-    def exited(self, node: NodeId, present: Collection[Slot]) -> list[Promise]:
-        """The withdrawals that ``node`` has to state. ``present``: the slots on which it has containers."""
-        ended = (promise for promise in self.state.promises_of(node) if promise.slot not in present)
+    def withdrawals(self) -> list[Promise]:
+        """What this node has to tell the other holders: its promises whose containers have exited."""
+        if all(holder == self.node for holder in self.holders):
+            return []
+        ended = (promise for promise in self.state.promises_of(self.node) if promise.slot not in self.present)
         return [replace(one, state=PromiseState.WITHDRAWN, reason="the deployment was removed") for one in ended]
 
     @cached_property
