@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import shutil
+import signal
 import tempfile
 import time
 import types
@@ -155,6 +157,13 @@ class Host:
             if self.is_on:
                 self.machine.run(["umount", "--lazy", directory])
 
+    def end_ingress_proxies(self) -> None:
+        """Free the IPv6 ports that outlive a killed agent. Its engine must have no containers, and so no proxies."""
+        for pid in self.machine.processes():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It has just exited.
+                if Path(f"/proc/{pid}/comm").read_text() == "docker-proxy\n":
+                    os.kill(pid, signal.SIGKILL)
+
     def bytes_carried(self) -> int:
         """By its link, both ways."""
         return self._switch.bytes_carried([self.number])[self.number]
@@ -241,6 +250,7 @@ class Cluster:
             host.reset_docker_client()
             host.engine.remove_everything()
             host.machine.run(["sh", "-c", _REMOVE_ROUTERS])
+            host.end_ingress_proxies()
 
         in_parallel(restore, self.hosts)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from functools import partial
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -28,6 +29,7 @@ from tests.engines.networked import (
     reaches,
     service,
 )
+from tests.engines.outside import dns_server
 from tests.engines.requirement import require_compilers
 
 pytestmark = pytest.mark.engine
@@ -66,8 +68,10 @@ def test_datagrams_reach_another_host_by_name_with_the_resolvers_of_glibc_musl_a
     def says(program: str, name: str, answer: str) -> bool:
         return Inside(first, "web/1").run("sh", "-c", f"timeout 3 {program} {name} || true").strip() == answer
 
-    for program in ("glibc", "musl", "go"):
-        for name, answer in {"db": "echo", "tasks.db": "echo", "db.1": "echo", "nobody": "unknown"}.items():
+    answers = {"db": "echo", "tasks.db": "echo", "db.1": "echo", "nobody": "unknown"}
+    # As under Docker, an unknown short name goes to the host's DNS server. Without one, musl retries for 5 s.
+    with dns_server(first.machine.network, "127.0.0.1", address(first.number)):
+        for program, (name, answer) in product(("glibc", "musl", "go"), answers.items()):
             hosts.eventually(partial(says, program, name, answer), DEPLOY_TIMEOUT_S, f"{program} {name} says {answer}")
 
 
