@@ -37,7 +37,7 @@ SHARED_SOCKET = Path("/run/gary") / SOCKET_NAME
 PROFILES = ("lan", "wan")
 """The names in ``gossip.PROFILES``, which the command line does without: importing it takes longer than a command."""
 DECLINABLE = ("privileged", "devices", "host-namespaces", "engine-socket", "bind-mounts")
-"""The values of ``gary.core.policy.Access``, likewise."""
+"""The values of ``gary.core.host_policy.Access``, likewise."""
 LISTED_MAX = 32
 """So many directories, and platforms, a node publishes."""
 LOG_FORMATS = ("text", "json")

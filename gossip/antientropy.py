@@ -27,7 +27,7 @@ from gossip.member import Claim, Incarnation, Member
 from gossip.membership import Membership
 from gossip.messages import Buckets, Records, Version, Versions, Wanted
 from gossip.outbox import Outbox
-from gossip.pace import Pace
+from gossip.rate_limit import RateLimit
 from gossip.transport import Lane, Peer
 
 _VERSIONS_MAX: Final = 1024
@@ -75,9 +75,9 @@ class Reconciliation:
         self._understood_at = float("-inf")
         self._difference = 0
         self._differs_since = float("-inf")
-        self._tellings = Pace(1.0, each=config.sync_answers_per_member, all_=config.sync_answers_max)
+        self._tellings = RateLimit(1.0, each=config.sync_answers_per_member, all_=config.sync_answers_max)
         self._paces = {
-            step: Pace(1.0, each=config.sync_answers_per_member, all_=config.sync_answers_max)
+            step: RateLimit(1.0, each=config.sync_answers_per_member, all_=config.sync_answers_max)
             for step in (Buckets, Versions, Wanted)
         }
 

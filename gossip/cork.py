@@ -15,7 +15,7 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
-from gossip.doorkeeper import OPEN_FILES, address_of, as_socket, open_sockets
+from gossip.handshake_limiter import OPEN_FILES, address_of, as_socket, open_sockets
 
 CORKED_S: Final = 0.002
 """How much later a message leaves. Many times what nng needs for the three parts, and little beside a ping's time."""

@@ -30,9 +30,9 @@ from gossip import framing
 from gossip.connections import BATCH_BYTES, LaneEnd
 from gossip.cork import Corks
 from gossip.dialler import Dial, Dialler, advertised_address, join_address, split_address
-from gossip.doorkeeper import Doorkeeper
 from gossip.errors import TransportError
 from gossip.framing import Hello
+from gossip.handshake_limiter import HandshakeLimiter
 from gossip.nng_endpoints import Endpoints
 from gossip.traffic import Traffic
 from gossip.transport import NOT_TRUSTED, REFUSED, SERVER_NAME, Credentials, Lane, Peer, Receiver, TransportConfig
@@ -392,7 +392,7 @@ class NngTransport:
         self._sockets: dict[Lane, _Socket] = {}
         self._address = ""
         self._renewing = asyncio.Lock()
-        self._doorkeeper: Doorkeeper | None = None
+        self._handshake_limiter: HandshakeLimiter | None = None
         self._reopening: asyncio.Task[None] | None = None
 
     @property
@@ -413,9 +413,9 @@ class NngTransport:
         self._dialler = Dialler(asyncio.get_running_loop(), self._config.dials_max)
         if self._config.bind:
             self._address = self._listen(receiver, tls)
-            if Doorkeeper.works_here():
-                self._doorkeeper = Doorkeeper(self._remotes, self._reopen_soon)
-                self._doorkeeper.watch([sock.door() for sock in self._sockets.values()])
+            if HandshakeLimiter.works_here():
+                self._handshake_limiter = HandshakeLimiter(self._remotes, self._reopen_soon)
+                self._handshake_limiter.watch([sock.door() for sock in self._sockets.values()])
         else:
             self._attach(receiver, tls)
         instance = os.urandom(framing.INSTANCE_BYTES)
@@ -453,9 +453,9 @@ class NngTransport:
 
     def _detach(self) -> list[_Socket]:
         sockets = list(self._sockets.values())
-        if self._doorkeeper is not None:
-            self._doorkeeper.close()
-            self._doorkeeper = None
+        if self._handshake_limiter is not None:
+            self._handshake_limiter.close()
+            self._handshake_limiter = None
         if self._reopening is not None:
             self._reopening.cancel()
         for end in self._ends.values():
@@ -495,7 +495,7 @@ class NngTransport:
         return {
             **self._traffic.count,
             **{reason: sum(failed[reason] for failed in handshakes) for reason in _HANDSHAKES.values()},
-            "handshakes_shed": 0 if self._doorkeeper is None else self._doorkeeper.turned_away,
+            "handshakes_shed": 0 if self._handshake_limiter is None else self._handshake_limiter.turned_away,
             "connections": sum(end.connections for end in self._ends.values()),
         }
 
@@ -508,7 +508,7 @@ class NngTransport:
         """
         if self._config.credentials is None or not self._sockets:
             raise TransportError("only a transport that was started with credentials can be given new ones")
-        await self._listen_anew(_tls(credentials))
+        await self._listen_again(_tls(credentials))
 
     def _reopen_soon(self) -> None:
         self._reopening = asyncio.get_running_loop().create_task(self._reopen())
@@ -518,18 +518,18 @@ class NngTransport:
         self._traffic.count["doors_reopened"] += 1
         while True:
             try:
-                return await self._listen_anew(None)
+                return await self._listen_again(None)
             except TransportError:
                 await asyncio.sleep(RELISTEN_AGAIN_S)
 
-    async def _listen_anew(self, tls: _Tls | None) -> None:
+    async def _listen_again(self, tls: _Tls | None) -> None:
         """Make every connection anew, with ``tls`` if that is given. Raises ``TransportError`` as ``renew`` does."""
         async with self._renewing:
             for end in self._ends.values():
                 end.hold()
             await asyncio.sleep(SETTLE_S)
-            if self._doorkeeper is not None:
-                self._doorkeeper.watch(())
+            if self._handshake_limiter is not None:
+                self._handshake_limiter.watch(())
             for lane, sock in self._sockets.items():
                 sock.renew(tls)
                 self._ends[lane].reconnect()
@@ -538,8 +538,8 @@ class NngTransport:
                     raise TransportError("the transport was closed while it was to listen anew")
                 # The kernel gives the port back at once, as far as anybody has seen.
                 await persevere(self._sockets[lane].relisten, RELISTEN_ATTEMPTS, RELISTEN_DELAY_S)
-            if self._doorkeeper is not None:
-                self._doorkeeper.watch([sock.door() for sock in self._sockets.values()])
+            if self._handshake_limiter is not None:
+                self._handshake_limiter.watch([sock.door() for sock in self._sockets.values()])
 
     async def close(self) -> None:
         """Close both sockets and end the threads that dial."""

@@ -54,8 +54,8 @@ from gossip.messages import (
     encode,
 )
 from gossip.outbox import Outbox
-from gossip.pace import Pace
 from gossip.probe import Prober
+from gossip.rate_limit import RateLimit
 from gossip.roll import Roll
 from gossip.suspicion import Evidence
 from gossip.transport import HUNG_UP, Lane, Peer
@@ -147,8 +147,8 @@ class Swim:
         self._joining = Joiner(
             config=config, rng=rng, membership=self._membership, outbox=self._outbox, ping=self._prober.ping
         )
-        self._welcomes = Pace(config.join_retry_s / 2, each=1, all_=config.joins_answered_max)
-        self._greetings = Pace(config.answer_interval_s, each=1, all_=config.joins_answered_max)
+        self._welcomes = RateLimit(config.join_retry_s / 2, each=1, all_=config.joins_answered_max)
+        self._greetings = RateLimit(config.answer_interval_s, each=1, all_=config.joins_answered_max)
         self._quiet_from = ""
         self._quiet_until = float("-inf")
         # What is counted all the time is not in the table of counters, which takes longer.

@@ -6,7 +6,7 @@ from collections import Counter, deque
 from collections.abc import Iterable
 from typing import Final
 
-from gossip.pace import Pace
+from gossip.rate_limit import RateLimit
 from gossip.transport import Peer, TransportConfig
 
 COUNTERS: Final = (
@@ -43,7 +43,7 @@ class Traffic:
         self.count: Counter[str] = Counter(dict.fromkeys((*COUNTERS, "farewells", *others), 0))
         self.expelled: set[str] = set()
         self._farewell = config.farewell
-        self._farewells = Pace(FAREWELL_AGAIN_S, each=1, all_=FAREWELLS_MAX)
+        self._farewells = RateLimit(FAREWELL_AGAIN_S, each=1, all_=FAREWELLS_MAX)
 
     def farewell(self, node: str, now: float) -> bytes:
         """What ``node``, which was expelled and has connected, is to hear before it is hung up on; empty: nothing."""

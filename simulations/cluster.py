@@ -13,19 +13,18 @@ from functools import partial
 from typing import Any, Protocol
 
 from gary import formats
-from gary.content.base import Content, Ticket
-from gary.core.absentees import WAIT_S
 from gary.core.advertisements import decode_profile
 from gary.core.agent import Agent, Settings
+from gary.core.agent_restart_grace import WAIT_S
 from gary.core.boot import CLUSTER_ID_SIZE_BYTES, SECRET_SIZE_BYTES, boot, refused
+from gary.core.certificate_requests import CaCreated
+from gary.core.client.operator import Operator
 from gary.core.deployments.epochs import CHANGES_PER_EPOCH
 from gary.core.effects import Effect, Reply
-from gary.core.notary import Founded
-from gary.core.questions import Unanswered
+from gary.core.io_requests import IoFailure
 from gary.core.records import put_cluster, put_epoch, put_seed, put_settled
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair, node_id_of, wireguard_public
-from gary.core.trust.operator import Operator
-from gary.core.trust.standing import found, founding_writes
+from gary.core.trust.state import found, founding_writes
 from gary.errors import CommandError, ErrorCode, StorageFailed, error_in
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork, MemoryWire
@@ -34,8 +33,9 @@ from gary.runtime.memory import DEFAULT_CAPACITY, MemoryEngine
 from gary.spec import Spec, to_json
 from gary.storage.base import Need, Write
 from gary.storage.memory import MemoryStorage
+from gary.transfer.base import Content, Ticket
 from gossip import Roll, SwimConfig
-from simulations import notary
+from simulations import certificate_issuer
 from simulations.clock import Clock
 from simulations.content.files import IN_MEMORY
 from simulations.driver import Driver
@@ -204,8 +204,8 @@ class Cluster:
         identity, writes = boot(stored, entropy, str(host.boots))
         if not identity.is_founded:
             seed = entropy(SEED_SIZE_BYTES)
-            founded = notary.answer(found(seed, identity.node), rng)
-            assert isinstance(founded, Founded)
+            founded = certificate_issuer.answer(found(seed, identity.node), rng)
+            assert isinstance(founded, CaCreated)
             writes += founding_writes(seed, founded, wall_s)
         try:
             host.storage.write(writes)
@@ -244,8 +244,8 @@ class Cluster:
         settled = min((format_of(host.release) for host in hosts), default=formats.READS)
         for host in hosts:
             key = rng.randbytes(SEED_SIZE_BYTES)
-            founded = notary.answer(found(seed, node_id_of(KeyPair(key).public)), rng)
-            assert isinstance(founded, Founded)
+            founded = certificate_issuer.answer(found(seed, node_id_of(KeyPair(key).public)), rng)
+            assert isinstance(founded, CaCreated)
             node = [put_seed(key), put_epoch(1), *put_cluster(cluster, secret), put_settled(settled), Need(settled)]
             host.storage.write([*node, *founding_writes(seed, founded, host.wall_offset_s)])
             self.start(host)
@@ -419,7 +419,7 @@ class Cluster:
 
         def tell(outcome: object) -> None:
             host.replies[number] = []
-            if isinstance(outcome, Unanswered):
+            if isinstance(outcome, IoFailure):
                 error = CommandError(ErrorCode.UNAVAILABLE, f"the upload has failed: {outcome.reason}", "try again")
                 host.replies[number].append(Reply(number, error=error.to_json()))
             self.clock.after(0.0, ended, number)

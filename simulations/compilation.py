@@ -21,10 +21,10 @@ MODULES: Final = tuple(
     f"{package}/{module}.py"
     for package, modules in (
         ("gossip", "antientropy config digest directory dissemination effects health joiner layered"),
-        ("gossip", "member membership messages outbox pace probe roll suspicion swim traffic transport view"),
+        ("gossip", "member membership messages outbox rate_limit probe roll suspicion swim traffic transport view"),
         (
             "gary/core",
-            "agent clock cluster engines events gossip mail node orphans requests trust/ledger trust/standing",
+            "agent clock cluster engines events gossip outbox node orphans requests trust/ledger trust/state",
         ),
         ("simulations", "clock cluster driver host network releases/agent releases/release"),
     )

@@ -16,7 +16,6 @@ from typing import Any, Final
 from gary.core.commands.diagnosis import FREE_BYTES_LOW
 from gary.core.effects import (
     Alarm,
-    Ask,
     CreateContainer,
     Effect,
     Exit,
@@ -26,24 +25,25 @@ from gary.core.effects import (
     Persist,
     ReadLogs,
     Reply,
+    RequestIo,
     SetAlarm,
     StartContainer,
     StopContainer,
     StopLogs,
 )
-from gary.core.questions import (
+from gary.core.io_requests import (
     AnswerNames,
+    ApplyNetwork,
     Dial,
     DiskFacts,
     InspectDisk,
-    Knock,
+    InstallCredentials,
+    IoFailure,
+    ListRoutes,
     ListVolumes,
+    ProbeTunnel,
     RemoveVolume,
-    SeeAddresses,
-    ShapeNetwork,
-    ShowCredentials,
-    TryTunnel,
-    Unanswered,
+    SendJoinRequest,
     VolumesSeen,
 )
 from gary.daemon.inspection import DIAL_TIMEOUT_S
@@ -55,9 +55,9 @@ from gary.runtime.base import Container, StartRequest
 from gary.runtime.errors import RuntimeFailure
 from gary.storage.base import Write
 from gossip import CancelTimer, Lane, Peer, Send, SetTimer, Timer
-from simulations import notary
+from simulations import certificate_issuer
 from simulations.clock import Clock
-from simulations.content.couriers import Couriers
+from simulations.content.transfer_workers import TransferWorkers
 from simulations.host import WALL_S, AnyAgent, Host, Request
 from simulations.network import SILENT, Endpoint, Network
 
@@ -119,7 +119,7 @@ class Driver:
         kill: Callable[[Host], None],
     ) -> None:
         self.ended: Callable[[Host, Exception], None] | None = None
-        self.couriers = Couriers(clock, network, counters)
+        self.couriers = TransferWorkers(clock, network, counters)
         self._clock = clock
         self._network = network
         self._rng = rng
@@ -237,7 +237,7 @@ class Driver:
             Notify: lambda host, life, effect: self._told.append(repr(effect.event).encode()),
             ReadLogs: self._read_logs,
             StopLogs: lambda host, life, effect: None,
-            Ask: self._ask,
+            RequestIo: self._ask,
             Expel: lambda host, life, effect: self._network.expel(host.address, effect.node),
             Exit: lambda host, life, effect: self._clock.after(0.0, self._kill, host),
         }
@@ -431,15 +431,15 @@ class Driver:
         for chunk in [*((chunk.stream, chunk.data) for chunk in chunks), None]:
             self._later(host, life, LOOK_S, partial(_feed, effect.stream, chunk))
 
-    def _ask(self, host: Host, life: int, effect: Ask) -> None:
+    def _ask(self, host: Host, life: int, effect: RequestIo) -> None:
         number, question = effect.number, effect.question
         if self.couriers.answers(question):
             self.couriers.ask(host, question, partial(self._answer, host, life, 0.0, number))
             return
         match question:
-            case Knock():
+            case SendJoinRequest():
                 self._knock(host, life, number, question)
-            case ShowCredentials(credentials):
+            case InstallCredentials(credentials):
                 host.credentials = credentials
                 self._network.changed()
                 self._answer(host, life, RENEW_S, number, None)
@@ -453,33 +453,33 @@ class Driver:
                 # The engines here have none that could be listed.
                 self._answer(host, life, INSPECT_S, number, VolumesSeen())
             case RemoveVolume():
-                self._answer(host, life, INSPECT_S, number, Unanswered("no such volume"))
-            case ShapeNetwork(wanted):
+                self._answer(host, life, INSPECT_S, number, IoFailure("no such volume"))
+            case ApplyNetwork(wanted):
                 assert host.private_network is not None
                 self._answer(host, life, SHAPE_S, number, _shaped(host.private_network, wanted))
             case AnswerNames(networks):
                 assert host.private_network is not None
                 named = host.private_network.with_names(networks)
                 self._answer(host, life, INSPECT_S, number, _shaped(host.private_network, named))
-            case TryTunnel(tried):
+            case ProbeTunnel(tried):
                 assert host.private_network is not None
                 self._answer(host, life, DIAL_S, number, host.private_network.carried_now(tried))
-            case SeeAddresses():
+            case ListRoutes():
                 assert host.private_network is not None
                 self._answer(host, life, INSPECT_S, number, host.private_network.taken_now())
             case _:
-                self._answer(host, life, CONSULT_S, number, notary.answer(question, self._rng))
+                self._answer(host, life, CONSULT_S, number, certificate_issuer.answer(question, self._rng))
 
     def _answer(self, host: Host, life: int, delay_s: float, number: int, answer: object) -> None:
         self._later(host, life, delay_s, lambda a, now: a.answered(number, answer, now))
 
-    def _knock(self, host: Host, life: int, number: int, knock: Knock) -> None:
+    def _knock(self, host: Host, life: int, number: int, knock: SendJoinRequest) -> None:
         """A guest's connection: it says one thing, and hears one answer or why there is none."""
         # Several may come with one token; as on a real transport their connections tell them apart.
         guest = f"{knock.guest}:{number}.{host.name}"
         is_answered = False
 
-        def hear(answer: bytes | Unanswered) -> None:
+        def hear(answer: bytes | IoFailure) -> None:
             nonlocal is_answered
             if not is_answered:
                 is_answered = True
@@ -493,7 +493,7 @@ class Driver:
                 guest,
                 lambda: knock.credentials,
                 lambda sender, lane, frame: hear(frame) if frame.startswith(knock.addressee) else None,
-                lambda peer, reason: hear(Unanswered(reason)),
+                lambda peer, reason: hear(IoFailure(reason)),
             ),
         )
 
@@ -504,7 +504,7 @@ class Driver:
                 self._clock.after(KNOCK_AGAIN_S, say)
 
         say()
-        self._clock.after(KNOCK_WAIT_S, hear, Unanswered("no answer"))
+        self._clock.after(KNOCK_WAIT_S, hear, IoFailure("no answer"))
 
     def engine_changed(self, host: Host) -> None:
         self._look_soon(host, host.life, LOOK_S)
@@ -585,11 +585,11 @@ def _see_programs(living: Collection[str], agent: AnyAgent, now: float) -> list[
     return agent.programs_seen("docker", living, now)
 
 
-def _shaped(network: MemoryNetwork, wanted: Wanted) -> Unanswered | None:
+def _shaped(network: MemoryNetwork, wanted: Wanted) -> IoFailure | None:
     try:
         network.shape(wanted)
     except NetworkFailed as error:
-        return Unanswered(str(error))
+        return IoFailure(str(error))
     return None
 
 

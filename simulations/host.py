@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from gary.core.agent import Agent
 from gary.core.effects import Reply
-from gary.core.policy import Policy
+from gary.core.host_policy import Policy
 from gary.identity import NodeId
 from gary.network.memory import MemoryNetwork
 from gary.runtime.memory import MemoryEngine
@@ -17,7 +17,7 @@ from gary.storage.memory import MemoryStorage
 from gossip import VERSIONS, Timer, VersionRange
 from gossip.transport import Credentials
 from simulations.content.files import Files
-from simulations.content.holdings import Holdings
+from simulations.content.host_content import HostContent
 from simulations.releases.agent import ReleasedAgent
 from simulations.timing import Timing
 
@@ -95,7 +95,7 @@ class Host:
     replies: dict[int, list[Reply]] = field(default_factory=dict)
     private_network: MemoryNetwork | None = None
     lacks_network: bool = False
-    holdings: Holdings = field(default_factory=Holdings)
+    holdings: HostContent = field(default_factory=HostContent)
     files: Files = field(default_factory=Files)
 
     def __post_init__(self) -> None:

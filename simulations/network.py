@@ -67,7 +67,8 @@ class Link:
 
 @dataclass(slots=True, eq=False)
 class Endpoint:
-    """``credentials()``: what it shows and trusts now, with words in place of certificates (``simulations.notary``).
+    """``credentials()``: what it shows and trusts now, with words in place of certificates
+    (``simulations.certificate_issuer``).
     ``farewell(node)``: what it tells an expelled node that connects.
     """
 

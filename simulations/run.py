@@ -16,25 +16,25 @@ from gary.spec.external import external_files
 from simulations.build import build
 from simulations.checkers import Checkers, healed, safety
 from simulations.checkers.acknowledged import Acknowledged
-from simulations.checkers.answering import Answering
 from simulations.checkers.base import Checker
-from simulations.checkers.bearers import Bearers
-from simulations.checkers.books import Books
-from simulations.checkers.histories import Histories
+from simulations.checkers.crashes import Answering
+from simulations.checkers.data_loss import Histories
+from simulations.checkers.disk_records import DiskRecords
+from simulations.checkers.durable_copies import DurableCopies
+from simulations.checkers.idle import Steadiness
 from simulations.checkers.images import ContentScope, without_images
 from simulations.checkers.membership import expelled, staying
 from simulations.checkers.mounts import Mounts
-from simulations.checkers.steadiness import Steadiness
+from simulations.content.image_builder import ImageBuilder, as_written
 from simulations.content.images import LOGIN
-from simulations.content.stand_ins import FORMS, external, filled, with_files
-from simulations.content.workshop import Workshop, as_written
+from simulations.content.placeholders import FORMS, external, filled, with_files
 from simulations.faults.base import World
 from simulations.faults.operators import desks
 from simulations.faults.schedule import Schedule
 from simulations.host import Host
 from simulations.joins import Joins
 from simulations.observer import Observer
-from simulations.orders import Orders
+from simulations.operator_commands import Orders
 from simulations.releases.agent import FirstAgent
 from simulations.result import Check, Finding, Result
 from simulations.scenarios.model import Deployments, Scenario
@@ -64,9 +64,9 @@ class Run:
         self._rng = random.Random(f"happenings {scenario.seed}")
         self._entering = Joins(self.cluster, self._rng)
         self._specs = [spec for group in scenario.deployments for spec in _specs(group)]
-        books = Books()
-        bearers = Bearers(self.cluster, books)
-        workshop = Workshop(self.cluster, scenario.images)
+        books = DiskRecords()
+        bearers = DurableCopies(self.cluster, books)
+        workshop = ImageBuilder(self.cluster, scenario.images)
         self.orders = Orders(self.cluster, bearers, workshop)
         watching = (*safety(books, _canaries(self._specs)), Histories(self.cluster, self.orders), Mounts(self.cluster))
         judging = (*healed(Acknowledged(self.orders, bearers), books), ContentScope(self.cluster, books))

@@ -29,7 +29,7 @@ from gary.compose import load
 from gary.config import resolve
 from gary.core.advertisements import PROTOCOL
 from gary.core.deployments.assignment import patience_s
-from gary.core.trust import application
+from gary.core.trust import join_request
 from gary.runtime import records
 from gossip import VERSIONS, framing
 from simulations import result, trace
@@ -109,7 +109,7 @@ def test_the_versions_of_formats_are_those_of_the_code() -> None:
         "gary/core/advertisements.py": PROTOCOL,
         "gossip/messages.py": VERSIONS.highest,
         "gossip/framing.py": framing.VERSION,
-        "gary/core/trust/application.py": application.VERSION,
+        "gary/core/trust/join_request.py": join_request.VERSION,
         "gary/api/routes.py": max(int(route.path[2]) for route in ROUTES),
         "simulations/trace.py": trace.FORMAT,
         "simulations/result.py": result.FORMAT,
@@ -269,7 +269,7 @@ def test_metrics_in_the_reference_are_counted_somewhere() -> None:
         "transport": ("gossip/nng.py", "gossip/traffic.py"),
         "agent": ("gary/core/**/*.py",),
         "node": ("gary/core/agent.py",),
-        "content": ("gary/content/*.py", "gary/daemon/*.py"),
+        "content": ("gary/transfer/*.py", "gary/daemon/*.py"),
         "names": ("gary/network/dns/server.py",),
         "api": ("gary/api/server.py", "gary/api/connections.py"),
     }

@@ -238,9 +238,9 @@ class Api:
             raise CommandError(ErrorCode.UNAVAILABLE, message, "deploy again when one has ended")
         self._tunnels_open += 1
         try:
-            with await tunnel.reach(host, port) as courier, _connection(request).take_over() as client:
+            with await tunnel.reach(host, port) as worker, _connection(request).take_over() as client:
                 try:
-                    await tunnel.carry(client, courier)
+                    await tunnel.carry(client, worker)
                 finally:
                     _connection(request).abort()
         finally:

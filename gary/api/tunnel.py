@@ -6,8 +6,8 @@ import asyncio
 import socket
 from contextlib import suppress
 
-from gary.content.wire import GREETING, SILENCE_S, closed_port
 from gary.errors import CommandError, ErrorCode
+from gary.transfer.protocol import GREETING, SILENCE_S, closed_port
 
 BUFFER_BYTES = 128 * 1024
 _SWITCHED = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: gary-courier\r\n\r\n"
@@ -36,12 +36,12 @@ async def reach(host: str, port: int) -> socket.socket:
         return sock.dup()
 
 
-async def carry(client: socket.socket, courier: socket.socket) -> None:
+async def carry(client: socket.socket, worker: socket.socket) -> None:
     """Until the courier hangs up, which it does soon after the client has."""
     await asyncio.get_running_loop().sock_sendall(client, _SWITCHED + GREETING)
-    sending = asyncio.create_task(_pump(client, courier))
+    sending = asyncio.create_task(_pump(client, worker))
     try:
-        await _pump(courier, client)
+        await _pump(worker, client)
     finally:
         sending.cancel()
         await asyncio.wait({sending})

@@ -23,7 +23,7 @@ from gary.cli import (
     trust,
     upgrade,
 )
-from gary.cli.habits import Commands
+from gary.cli.suggestions import Commands
 
 app = typer.Typer(
     name="gary",

@@ -21,11 +21,11 @@ from gary.api.routes import ROUTES
 from gary.cli.exits import AgentUnreachable
 from gary.cli.key_file import load_key
 from gary.config import SHARED_SOCKET, SOCKET_NAME
-from gary.core.trust.operator import Operator
+from gary.core.client.operator import Operator
 from gary.errors import CommandError, ErrorCode, error_in
 
 if TYPE_CHECKING:
-    from gary.core.trust.cargo import Cargo
+    from gary.core.client.local_artifacts import LocalArtifacts
 
 ANSWER_TIMEOUT_S = 120.0
 
@@ -63,7 +63,7 @@ class Client:
         """
         return (dict(item) for item in self._operator.command(operation, arguments))
 
-    def deploy(self, arguments: Mapping[str, Any], cargo: Cargo) -> Answer:
+    def deploy(self, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> Answer:
         """The answer to ``deploy``, before which the images are resolved, and sent if need be."""
         return self._operator.deploy(arguments, cargo)
 

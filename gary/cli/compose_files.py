@@ -9,10 +9,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from gary.cli import render
+from gary.cli.application_names import applications
 from gary.cli.client import Client
 from gary.cli.exits import BadInput
-from gary.cli.files.luggage import with_host_paths
-from gary.cli.naming import applications
+from gary.cli.mounts.deploy_bundle import with_host_paths
 from gary.cli.terminal import say
 from gary.compose import Application, ComposeError, ComposeErrors, Source, read
 from gary.compose.errors import Problems

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from gary.cli.application_names import application, owners, telling_services_apart
 from gary.cli.client import Client, brief_status
-from gary.cli.exits import AgentUnreachable, BadInput, NotWhole, reports_errors
-from gary.cli.naming import application, owners, telling_services_apart
+from gary.cli.exits import AgentUnreachable, BadInput, NotConverged, reports_errors
 from gary.cli.options import App, AppInView, AsJson, Follow, client, example, split_replicas, split_source
 from gary.cli.release import release
 from gary.cli.remove import remove
@@ -25,7 +25,7 @@ from gary.errors import CommandError, ErrorCode
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
-    from gary.cli.prefixes import Prefixes
+    from gary.cli.log_prefixes import Prefixes
 
 WAIT_TIMEOUT_S = 300.0
 MAY_BE_DONE = "it may have been done all the same"
@@ -116,9 +116,9 @@ def deploy(
     (default: 1g).
     """
     from gary.cli.compose_files import Choice, chosen
-    from gary.cli.files.luggage import gathered
-    from gary.cli.files.parcels import Parcels
-    from gary.cli.images.cargo import prepared
+    from gary.cli.images.local_artifacts import prepared
+    from gary.cli.mounts.deploy_bundle import gathered
+    from gary.cli.mounts.payload_spool import PayloadSpool
     from gary.spec import to_json
 
     choice = Choice(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
@@ -128,11 +128,11 @@ def deploy(
         body["no_way_back"] = True  # Left out otherwise: an agent that is not upgraded yet would refuse it.
     outcome = "nothing was to be changed" if dry_run else MAY_BE_DONE
     with contextlib.ExitStack() as temporary_files:
-        parcels, app = Parcels(temporary_files), found.spec.name
-        luggage = gathered(found, client(context), body, parcels)
-        cargo = prepared(found, client(context), parcels, luggage.blobs, build=build, dry_run=dry_run)
+        artifacts, app = PayloadSpool(temporary_files), found.spec.name
+        bundle = gathered(found, client(context), body, artifacts)
+        cargo = prepared(found, client(context), artifacts, bundle.blobs, build=build, dry_run=dry_run)
         with working(f"asking the cluster to take on {app}"), _explaining_ctrl_c(outcome, app):
-            answer = luggage.told(client(context).deploy({"spec": to_json(luggage.spec), **body}, cargo))
+            answer = bundle.told(client(context).deploy({"spec": to_json(bundle.spec), **body}, cargo))
     _tell_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
     if answer.get("waits_for"):
         _wait_for_upgrade(answer, detach=detach)
@@ -245,8 +245,8 @@ def scale(
     _tell_changes(answer, as_json, dry_run=False)
     if not detach:
         before = [f"{name}={count}" for name, count in answer.get("replicas_before", {}).items() if name in replicas]
-        way_back = f"To go back: gary scale {app} {' '.join(before)}" if before else ""
-        _wait(client(context), answer, timeout_s, as_json, way_back)
+        rollback_plan = f"To go back: gary scale {app} {' '.join(before)}" if before else ""
+        _wait(client(context), answer, timeout_s, as_json, rollback_plan)
 
 
 @reports_errors
@@ -301,7 +301,7 @@ def logs(
     as_json: AsJson = False,
 ) -> None:
     """Print what the containers wrote, wherever they run."""
-    from gary.cli.prefixes import Prefixes
+    from gary.cli.log_prefixes import Prefixes
 
     agent = client(context)
     prefixes = Prefixes(coloured=sys.stdout.isatty() and not os.environ.get("NO_COLOR"))
@@ -395,30 +395,30 @@ def _explaining_ctrl_c(what: str, app: str) -> Iterator[None]:
 
 
 def _wait_for_upgrade(answer: Answer, *, detach: bool) -> None:
-    """The spec waits until other nodes are upgraded. Say so, and raise ``NotWhole`` unless ``detach``."""
+    """The spec waits until other nodes are upgraded. Say so, and raise ``NotConverged`` unless ``detach``."""
     nodes, needs = (", ".join(map(str, answer.get(key, ()))) for key in ("waits_for", "needs"))
     name = answer.get("name")
     message = f"{name}: this waits for the upgrade of {nodes}: no Gary there can read {needs} yet"
     if not detach:
-        raise NotWhole(f"{message}.\nUntil then {name} runs on as it is: gary status {name}")
+        raise NotConverged(f"{message}.\nUntil then {name} runs on as it is: gary status {name}")
     say(message)
 
 
 def _wait_for_copies(client: Client, answer: Answer, timeout_s: float) -> None:
-    from gary.cli.images.copies import wait_for_copies
+    from gary.cli.images.replication_wait import wait_for_copies
 
     if answer.get("has_large_files") or any(image.get("origin") != "public" for image in answer.get("images", ())):
         with _explaining_ctrl_c("the deployment goes on", str(answer.get("name"))):
             wait_for_copies(client, answer, timeout_s)
 
 
-def _wait(client: Client, answer: Answer, timeout_s: float, as_json: bool, way_back: str) -> None:
+def _wait(client: Client, answer: Answer, timeout_s: float, as_json: bool, rollback_plan: str) -> None:
     from gary.cli.progress import wait_until_whole
 
     started, name = time.monotonic(), str(answer.get("name"))
     with _explaining_ctrl_c("the deployment goes on", name):
         status = wait_until_whole(
-            client, name, answer.get("generation"), timeout_s, stamp=answer.get("stamp"), way_back=way_back
+            client, name, answer.get("generation"), timeout_s, stamp=answer.get("stamp"), rollback_plan=rollback_plan
         )
     _wait_for_copies(client, answer, timeout_s - (time.monotonic() - started))
     _warn_of_networks(status)

@@ -34,7 +34,7 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
     Peers are asked for the time, and to connect to this node's address. Where no agent answers, what can be seen
     without one is looked at. The exit code is 1 if anything is a problem.
     """
-    from gary.core.commands.diagnosis import Verdict, examine, finding_from, worst
+    from gary.core.commands.diagnosis import Severity, examine, finding_from, worst
 
     agent = client(context)
     with working("looking, and asking peers"):
@@ -51,7 +51,7 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
         from gary.cli import render
 
         show(render.findings(findings))
-    if verdict is Verdict.PROBLEM:
+    if verdict is Severity.PROBLEM:
         raise typer.Exit(FAILED)
 
 

@@ -49,11 +49,11 @@ class AgentUnreachable(GaryError):
         self.hint = hint
 
 
-class NotWhole(GaryError):
+class NotConverged(GaryError):
     """A deployment did not become whole; the sentence says what is missing."""
 
 
-class JobFailed(NotWhole):
+class JobFailed(NotConverged):
     """The job on ``slot`` has ended with ``exit_code``, and so does the command."""
 
     def __init__(self, message: str, slot: str, exit_code: int) -> None:
@@ -119,7 +119,7 @@ def _told(error: GaryError) -> tuple[int, CommandError]:
         case JobFailed():
             job = {"slot": error.slot, "exit_code": error.exit_code}
             return error.exit_code, CommandError(ErrorCode.TIMEOUT, str(error), details=job)
-        case NotWhole():
+        case NotConverged():
             return FAILED, CommandError(ErrorCode.TIMEOUT, str(error))
     return FAILED, CommandError(ErrorCode.UNAVAILABLE, str(error))
 

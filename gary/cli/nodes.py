@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exits import AgentUnreachable, BadInput, NotWhole, reports_errors
+from gary.cli.exits import AgentUnreachable, BadInput, NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, say, show, working, wrapped
 from gary.config import DEFAULT_PORT, join_address, split_address
@@ -49,8 +49,8 @@ def nodes(context: typer.Context, as_json: AsJson = False) -> None:
 
 
 def _warn_of_name(what: str) -> None:
-    cure = "give each its own (name in gary.toml, or --name), and restart its agent"
-    say(wrapped(f"warning: {what}: tables and constraints cannot tell them apart; {cure}"))
+    fix = "give each its own (name in gary.toml, or --name), and restart its agent"
+    say(wrapped(f"warning: {what}: tables and constraints cannot tell them apart; {fix}"))
 
 
 @reports_errors
@@ -170,7 +170,7 @@ def leave(
         elif "message" in item and not left:
             say(str(item["message"]))
     if not left:
-        raise NotWhole("the agent ended the conversation before it had left; gary nodes on another node tells")
+        raise NotConverged("the agent ended the conversation before it had left; gary nodes on another node tells")
     if not as_json:
         print("left the cluster")
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from gary.cli import failures, render, updates
 from gary.cli.client import Answer, Client, brief_status
-from gary.cli.exits import PASSING_ERRORS, AgentUnreachable, JobFailed, NotWhole
+from gary.cli.exits import PASSING_ERRORS, AgentUnreachable, JobFailed, NotConverged
 from gary.cli.terminal import is_watched, say, talk_console, wrapped
 from gary.errors import CommandError, ErrorCode, GaryError
 
@@ -162,13 +162,13 @@ def wait_until_whole(
     timeout_s: float,
     *,
     stamp: object = None,
-    way_back: str = "",
+    rollback_plan: str = "",
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> Answer:
     """The status in which ``app`` is whole at ``generation``.
 
-    Raises ``NotWhole``, which says what is missing and why, what runs, and the ``way_back``. If the status cannot be
+    Raises ``NotConverged``, with the causes, what runs, and ``rollback_plan``. If the status cannot be
     had any more, it raises the reason.
     """
     started = clock()
@@ -193,18 +193,18 @@ def wait_until_whole(
     if isinstance(answer, GaryError):
         raise why_unknown(app, answer, unchanged_s)
     if updates.has_gone_back(answer, stamp):
-        raise NotWhole(updates.what_has_gone_back(app, answer, failures.evidence(client, app, answer)))
+        raise NotConverged(updates.what_has_gone_back(app, answer, failures.evidence(client, app, answer)))
     if not watch.is_awaited(answer):
-        raise NotWhole(_what_runs_instead(app, generation, answer, progress))
+        raise NotConverged(_what_runs_instead(app, generation, answer, progress))
     waited_s, evidence = clock() - started, failures.evidence(client, app, answer)
-    raise _not_whole(answer, _what_is_missing(app, answer, progress, waited_s, way_back, evidence))
+    raise _not_whole(answer, _what_is_missing(app, answer, progress, waited_s, rollback_plan, evidence))
 
 
-def _not_whole(status: Answer, message: str) -> NotWhole:
+def _not_whole(status: Answer, message: str) -> NotConverged:
     for job in (*_jobs(status, "failed"), *_jobs(status, "failing")):
         if job.get("exit_code") in range(1, 256):
             return JobFailed(message, str(job.get("slot")), int(job["exit_code"]))
-    return NotWhole(message)
+    return NotConverged(message)
 
 
 def status_or_error(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
@@ -225,7 +225,7 @@ def why_unknown(app: str, error: GaryError, silent_s: float) -> GaryError:
         return AgentUnreachable("the agent here does not answer any more", hint)
     if isinstance(error, CommandError) and error.code is ErrorCode.NOT_FOUND:
         return error
-    return NotWhole(f"{app}: no node that holds it answered for {silent_s:.0f} s; gary nodes says who is there")
+    return NotConverged(f"{app}: no node that holds it answered for {silent_s:.0f} s; gary nodes says who is there")
 
 
 def _what_runs_instead(app: str, generation: object, status: Answer, progress: Progress) -> str:
@@ -237,7 +237,7 @@ def _what_runs_instead(app: str, generation: object, status: Answer, progress: P
 
 
 def _what_is_missing(
-    app: str, status: Answer, progress: Progress, waited_s: float, way_back: str, evidence: Sequence[str]
+    app: str, status: Answer, progress: Progress, waited_s: float, rollback_plan: str, evidence: Sequence[str]
 ) -> str:
     is_stuck = progress is Progress.STUCK
     why = f"nothing has changed for {SETTLE_S:.0f} s" if is_stuck else f"the time limit of {waited_s:.0f} s is over"
@@ -252,4 +252,4 @@ def _what_is_missing(
     if failing and not evidence:
         lines.append(f"What it wrote, if it ran: gary logs {app}/{failing[0]}")
     lines.append(f"It stays deployed like this: gary status {app} --watch")
-    return "\n".join([*lines, way_back] if way_back else lines)
+    return "\n".join([*lines, rollback_plan] if rollback_plan else lines)

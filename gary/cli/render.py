@@ -16,7 +16,7 @@ from rich.text import Text
 
 from gary.cli import failures, updates
 from gary.cli.tables import TextTable
-from gary.core.commands.names import listed
+from gary.core.commands.node_names import listed
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer

@@ -26,8 +26,8 @@ def has_gone_back(status: Answer, stamp: object) -> bool:
 
 def what_has_gone_back(app: str, status: Answer, evidence: Sequence[str] = ()) -> str:
     told = (f"  {line}" for line in lines(status))
-    cure = f"It is {status.get('state')} now: gary status {app}. The next deploy tries again, even of the same file."
-    return "\n".join([f"{app}: the update has failed.", *told, *evidence, cure])
+    fix = f"It is {status.get('state')} now: gary status {app}. The next deploy tries again, even of the same file."
+    return "\n".join([f"{app}: the update has failed.", *told, *evidence, fix])
 
 
 def _entries(status: Answer) -> list[Answer]:

@@ -21,8 +21,8 @@ from gary.compose.networks import Names, check_together, is_special, read_networ
 from gary.compose.readers import host_path, is_null, parsed, table, texts
 from gary.compose.readers import text as text_of
 from gary.compose.service import Surroundings, read_service
-from gary.compose.slips import explained
 from gary.compose.sources import Source, default_env_files, variables
+from gary.compose.syntax_hints import explained
 from gary.compose.tree import Entry, Node, Table, entries_under, under
 from gary.spec import Service, Spec, SpecError, from_json, to_json
 from gary.spec.data import source_of

@@ -9,7 +9,7 @@ from graphlib import CycleError, TopologicalSorter
 from typing import Final, TypeVar
 
 from gary.compose import keys, values
-from gary.compose.engine import ulimits
+from gary.compose.engine_keys import ulimits
 from gary.compose.errors import Place, Problems, Wrong
 from gary.compose.files import Declared, reference
 from gary.compose.networks import extra_hosts

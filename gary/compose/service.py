@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from gary.compose import keys, values
 from gary.compose.dotenv import read_dotenv
-from gary.compose.engine import device_requests, engine_fields
+from gary.compose.engine_keys import device_requests, engine_fields
 from gary.compose.errors import Place, Problems, Wrong
 from gary.compose.files import Declarations, read_files
 from gary.compose.interpolation import Lookup
@@ -31,9 +31,9 @@ from gary.compose.readers import (
     texts,
 )
 from gary.compose.runtimes import check_runtime
+from gary.compose.service_references import borrowed_mounts, with_network_of_service
 from gary.compose.settings import read_settings
-from gary.compose.siblings import borrowed_mounts, with_network_of_service
-from gary.compose.spellings import plain_deploy
+from gary.compose.swarm_spellings import plain_deploy
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.spec import templates
 from gary.spec.data import is_on_network, source_of, sources

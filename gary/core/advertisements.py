@@ -9,7 +9,7 @@ from typing import Any
 import msgpack
 
 from gary import formats
-from gary.core.deployments.placement import Room
+from gary.core.deployments.placement import AvailableResources
 from gary.core.messages import room_fields, room_from
 from gary.core.trust.keys import is_key
 from gary.identity import DeploymentId
@@ -35,7 +35,7 @@ class Profile:
 
     name: str
     key: bytes
-    room: Room
+    room: AvailableResources
     cpus: float
     memory_bytes: int
     containers: int
@@ -114,7 +114,7 @@ def _port(value: int) -> int:
     return int(value)
 
 
-def _coarse(room: Room) -> Room:
+def _coarse(room: AvailableResources) -> AvailableResources:
     return replace(
         room,
         free_cpus=room.free_cpus // CPU_STEP * CPU_STEP,

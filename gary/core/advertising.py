@@ -8,16 +8,16 @@ from ipaddress import IPv4Network
 from typing import Protocol
 
 from gary import formats
-from gary.core.abilities import Abilities, abilities_of
 from gary.core.advertisements import Profile, encode_profile
+from gary.core.capabilities import Capabilities, capabilities_of
 from gary.core.deployments.addresses import SPACE
 from gary.core.deployments.epochs import CHANGES_PER_EPOCH
-from gary.core.deployments.placement import Room, objection, requirement, supports
+from gary.core.deployments.placement import AvailableResources, objection, requirement, supports
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.engines import Engines
-from gary.core.policy import Policy
+from gary.core.host_policy import Policy
 from gary.core.retained_data import RetainedData
-from gary.core.trust.standing import Standing
+from gary.core.trust.state import TrustState
 from gary.core.upgrade import Upgrade
 from gary.identity import DeploymentId, NodeId
 from gary.runtime.base import Capacity
@@ -36,7 +36,7 @@ class Settings:
     ``speaks``: versions of the protocol between nodes. ``names_runtimes``: each of its runtimes was asked for.
     ``tunnel_port``: see ``Profile``. ``network_mtu``: of the packets in private networks.
     ``network_obstacles``: why this host has none, though it ought to. ``network_range``: from where it draws theirs.
-    ``emulates`` and ``has_gpus``: see ``abilities_of``. ``content_port``: of its courier; 0: any free one.
+    ``emulates`` and ``has_gpus``: see ``capabilities_of``. ``content_port``: of its courier; 0: any free one.
     """
 
     name: str
@@ -73,7 +73,7 @@ class Advertising:
         self,
         node: NodeId,
         key: bytes,
-        standing: Standing,
+        standing: TrustState,
         settings: Settings,
         engines: Engines,
         deployments: Mapping[DeploymentId, HeldDeployment],
@@ -98,9 +98,9 @@ class Advertising:
         self._published: Advertisement | None = None
         self._is_due = False
         self._engine: Capacity | None = None
-        self._known_abilities = Abilities()
+        self._known_capabilities = Capabilities()
 
-    def room(self) -> Room:
+    def room(self) -> AvailableResources:
         """What this node has to offer now."""
         answering = self._engines.answering()
         cpus, memory = self._engines.capacity(answering)
@@ -113,7 +113,7 @@ class Advertising:
                 memory -= needed.memory_bytes
                 ports.update(needed.ports)
                 count += 1
-        return Room(
+        return AvailableResources(
             node=self._node,
             name=self._settings.name,
             labels=self._settings.labels,
@@ -132,18 +132,18 @@ class Advertising:
         runtimes, policy = tuple(self._engines.answering()), self._settings.policy
         needed, room = (
             requirement(service),
-            Room(self._node, runtimes=runtimes, abilities=self.abilities(), policy=policy),
+            AvailableResources(self._node, runtimes=runtimes, abilities=self.abilities(), policy=policy),
         )
         if not supports(needed.runtime, room):
             return policy.objection(needed.use) or ""  # What its engine can do is known when that answers.
         return objection(needed, room) or ""
 
-    def abilities(self) -> Abilities:
+    def abilities(self) -> Capabilities:
         engine = self._engines.principal()
         if engine is not self._engine:
             self._engine = engine
-            self._known_abilities = abilities_of(engine, self._settings.emulates, self._settings.has_gpus)
-        return self._known_abilities
+            self._known_capabilities = capabilities_of(engine, self._settings.emulates, self._settings.has_gpus)
+        return self._known_capabilities
 
     def profile(self) -> Profile:
         room = self.room()
@@ -182,7 +182,7 @@ class Advertising:
             self._published = advertisement
             self._publish(advertisement)
 
-    def publish_anew(self) -> None:
+    def publish_again(self) -> None:
         """Publish it to a cluster that has not heard of this node."""
         self._published = None
         self.publish()

@@ -11,7 +11,7 @@ simulation drives thousands in virtual time; both drive this class (rule 10). Ea
 | ``observed``, ``programs_seen``, ``operated`` | ``Engines``, then the ``Deployment`` |
 | ``command``, ``cancel``, ``logged``, ``reader_lags``, ``reader_caught_up`` | ``Commands`` |
 | ``logged``, if no command has asked for it | ``Failures`` |
-| ``answered`` | whoever has asked: ``Questions`` knows |
+| ``answered`` | whoever has asked: ``IoRequests`` knows |
 
 Thereafter every deployment that was touched is evaluated.
 """
@@ -23,9 +23,9 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any
 
-from gary.core.absentees import WAIT_S
 from gary.core.advertisements import Profile
 from gary.core.advertising import Settings
+from gary.core.agent_restart_grace import WAIT_S
 from gary.core.boot import Boot
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
@@ -33,7 +33,7 @@ from gary.core.deployments.pending_deploy import pending_deploy_in
 from gary.core.deployments.state import PromiseState, State
 from gary.core.effects import Alarm, Effect, Event, Reply, SetAlarm
 from gary.core.node import Node
-from gary.core.trust.standing import Standing
+from gary.core.trust.state import TrustState
 from gary.identity import DeploymentId, NodeId
 from gary.runtime.base import Capacity, Container
 from gary.storage.base import Stored, Table
@@ -269,7 +269,7 @@ class Agent:
         return self._finish()
 
     def answered(self, number: int, answer: object, now: float) -> list[Effect]:
-        """What the world says to the question that an ``Ask`` had; ``Unanswered``: it failed."""
+        """What the world says to the question that an ``RequestIo`` had; ``IoFailure``: it failed."""
         self.here.clock.now = now
         self.here.questions.answered(number, answer)
         return self._finish()
@@ -309,7 +309,7 @@ class Agent:
         return self.here.node
 
     @property
-    def standing(self) -> Standing:
+    def standing(self) -> TrustState:
         return self.here.standing
 
     @property

@@ -9,7 +9,7 @@ from gary import formats
 from gary.core.advertisements import Profile
 from gary.core.advertising import Advertising
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.placement import Room, suits, supports, unmet_constraint
+from gary.core.deployments.placement import AvailableResources, suits, supports, unmet_constraint
 from gary.core.deployments.state import PromiseState, State
 from gary.core.engines import Engines
 from gary.identity import DeploymentId, NodeId
@@ -307,7 +307,7 @@ class Cluster:
         profile = self._profiles.get(node)
         return 0 if profile is None else profile.reads
 
-    def advertised(self, node: NodeId) -> Room | None:
+    def advertised(self, node: NodeId) -> AvailableResources | None:
         """What another node last advertised."""
         profile = self._profiles.get(node)
         return None if profile is None else profile.room
@@ -367,7 +367,7 @@ class Cluster:
                 found.append(node)
         return tuple(found[:ENTRIES_MAX])
 
-    def room(self, node: NodeId) -> Room | None:
+    def room(self, node: NodeId) -> AvailableResources | None:
         """What this node has to offer, or another one last advertised."""
         return self._advertising.room() if node == self._node else self.advertised(node)
 

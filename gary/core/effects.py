@@ -1,6 +1,7 @@
 """What the core asks its driver to do, in the order in which it must happen.
 
-``gossip.Send``, ``gossip.SetTimer`` and ``gossip.CancelTimer`` are passed on as they are, ``Ask`` is in ``questions``;
+``gossip.Send``, ``gossip.SetTimer`` and ``gossip.CancelTimer`` are passed on as they are, ``RequestIo`` is in
+``questions``;
 the rest is here. The daemon executes effects on the real world, the simulation executes them in virtual time; nothing
 else does.
 """
@@ -10,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from gary.core.questions import Ask
+from gary.core.io_requests import RequestIo
 from gary.identity import NodeId
 from gary.runtime.base import StartRequest
 from gary.storage.base import Write
@@ -148,14 +149,13 @@ Effect = (
     | Notify
     | ReadLogs
     | StopLogs
-    | Ask
+    | RequestIo
     | Expel
     | Exit
 )
 
 __all__ = [
     "Alarm",
-    "Ask",
     "CancelTimer",
     "CreateContainer",
     "Effect",
@@ -167,6 +167,7 @@ __all__ = [
     "Persist",
     "ReadLogs",
     "Reply",
+    "RequestIo",
     "Send",
     "SetAlarm",
     "SetTimer",

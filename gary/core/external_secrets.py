@@ -11,11 +11,11 @@ from collections.abc import Callable, Mapping
 
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.deployments.addresses import Guest
+from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.secret_values import Value
 from gary.core.enrolment import Enrolment
-from gary.core.mail import Mail
+from gary.core.outbox import Outbox
 from gary.core.shared_networks import ask_to_be_let_in
 from gary.identity import DeploymentId, Generation, NodeId
 from gary.spec.external import PREFIX, external_files
@@ -32,7 +32,7 @@ class ExternalSecrets:
         clock: Clock,
         cluster: Cluster,
         enrolment: Enrolment,
-        mail: Mail,
+        outbox: Outbox,
         deployments: Mapping[DeploymentId, Deployment],
         evaluate: Callable[[DeploymentId], None],
     ) -> None:
@@ -40,7 +40,7 @@ class ExternalSecrets:
         self._clock = clock
         self._cluster = cluster
         self._enrolment = enrolment
-        self._mail = mail
+        self._outbox = outbox
         self._deployments = deployments
         self._evaluate = evaluate
         self._seen: dict[DeploymentId, tuple[Generation | None, frozenset[str]]] = {}
@@ -61,7 +61,7 @@ class ExternalSecrets:
                 found[name] = Value(generation, payload)
         return found
 
-    def guests(self, secret: DeploymentId) -> list[Guest]:
+    def guests(self, secret: DeploymentId) -> list[SharedEndpoint]:
         """One for each application here that uses it, by its id alone. It is healthy if it has the present value."""
         state = self._deployments[secret].state
         name, found = state.name.removeprefix(PREFIX), []
@@ -69,7 +69,7 @@ class ExternalSecrets:
             spec, origin = deployment.state.spec, deployment.state.secrets.get(name)
             if spec is not None and origin is not None and origin.instance in state.instances:
                 has_it = all(file.payload == state.value for file in external_files(spec) if file.external == name)
-                found.append(Guest(self._node, f"{id}/1", id, is_healthy=has_it, has_virtual=False))
+                found.append(SharedEndpoint(self._node, f"{id}/1", id, is_healthy=has_it, has_virtual=False))
         return found
 
     def look_soon(self) -> None:
@@ -97,7 +97,7 @@ class ExternalSecrets:
         missing = [name for name in sorted(origins) if self._id_of(name) not in self._deployments]
         for name in missing:
             id, instance = self._id_of(name), origins[name].instance
-            ask_to_be_let_in(self._node, self._cluster, self._mail, id, instance, self._asks)
+            ask_to_be_let_in(self._node, self._cluster, self._outbox, id, instance, self._asks)
         return bool(missing)
 
     def _ask_for_missing(self, now: float) -> None:

@@ -159,6 +159,6 @@ class Gossip:
 
     def _joined(self) -> None:
         here = self._here
-        here.advertising.publish_anew()
+        here.advertising.publish_again()
         here.remember_peers()
         here.persist([], lambda at: here.commands.joined())

@@ -83,11 +83,11 @@ class Inbox:
                 if known is not None:
                     self._here.commands.cancel_responder(known)
             case CallForVolunteers(id, deployment):
-                here.mail.send(sender, Offer(id, deployment, here.advertising.room()))
+                here.outbox.send(sender, Offer(id, deployment, here.advertising.room()))
             case ContactQuery(id, missing):
                 heard = here.swim.last_heard(missing)
                 age_s = -1.0 if heard is None else max(0.0, now - heard)
-                here.mail.send(sender, ContactAnswer(id, missing, age_s, missing not in here.cluster.alive))
+                here.outbox.send(sender, ContactAnswer(id, missing, age_s, missing not in here.cluster.alive))
             case ContactAnswer():
                 for asking in list(here.deployments.values()):
                     asking.recruitment.received_contact_answer(sender, message, now)
@@ -146,7 +146,7 @@ class Inbox:
             case Sync() | Behind() | Snapshot() | OrphanQuery() if id in self._here.tombstones:
                 self._here.tell_removed(sender, id)
             case Sync() | Behind() | Snapshot():
-                self._here.mail.send(sender, Without(id, has_left=id in self._here.parted))
+                self._here.outbox.send(sender, Without(id, has_left=id in self._here.parted))
             case Gone(_, digests):
                 self._here.orphans.gone(id, frozenset(digests))
             case Released():
@@ -188,11 +188,11 @@ class Inbox:
         # An answer that declines nothing would say that this node becomes a witness.
         slots = invitation.slots or (f"{WITNESS}/1",)
         declined = tuple((slot, reason) for slot in slots)
-        self._here.mail.send(sender, Acceptance(invitation.id, invitation.deployment, (), declined))
+        self._here.outbox.send(sender, Acceptance(invitation.id, invitation.deployment, (), declined))
 
     def _received_request(self, sender: NodeId, request: Request) -> None:
         arguments = arguments_of(request)
-        responder = self._serving.accept(sender, request, lambda response: self._here.mail.send(sender, response))
+        responder = self._serving.accept(sender, request, lambda response: self._here.outbox.send(sender, response))
         if responder is not None:
             responder.is_paced = arguments.get(PACED) is True
             self._here.counters["requests_served"] += 1

@@ -13,9 +13,9 @@ from typing import Any
 
 import msgpack
 
-from gary.core.abilities import Abilities
-from gary.core.deployments.placement import Requirement, Room
-from gary.core.policy import Policy
+from gary.core.capabilities import Capabilities
+from gary.core.deployments.placement import AvailableResources, Requirement
+from gary.core.host_policy import Policy
 from gary.errors import GaryError
 from gary.identity import DeploymentId, NodeId, Slot, is_node_id
 from gary.spec import Constraint, RuntimeName
@@ -77,7 +77,7 @@ class Offer:
 
     id: int
     deployment: DeploymentId
-    room: Room
+    room: AvailableResources
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,7 +208,7 @@ class More:
 
 @dataclass(frozen=True, slots=True)
 class CertificateExchange:
-    """A member's application for a certificate, or the answer to it; see ``gary.core.trust.application``."""
+    """A member's application for a certificate, or the answer to it; see ``gary.core.trust.join_request``."""
 
     body: bytes
 
@@ -336,7 +336,7 @@ def _requirement(fields: Any) -> Requirement:
     )
 
 
-def room_fields(room: Room) -> list[Any]:
+def room_fields(room: AvailableResources) -> list[Any]:
     """A node's room as msgpack takes it; also the larger part of its advertisement."""
     return [
         room.node,
@@ -352,7 +352,7 @@ def room_fields(room: Room) -> list[Any]:
     ]
 
 
-def _later_room_fields(abilities: Abilities, policy: Policy) -> list[Any]:
+def _later_room_fields(abilities: Capabilities, policy: Policy) -> list[Any]:
     """Those that Gary 0.1 does not know, without the empty ones at their end."""
     fields: list[Any] = [
         abilities.platform,
@@ -366,16 +366,16 @@ def _later_room_fields(abilities: Abilities, policy: Policy) -> list[Any]:
     return fields
 
 
-def _abilities(fields: list[Any]) -> Abilities:
+def _capabilities(fields: list[Any]) -> Capabilities:
     readers: tuple[_Reader, ...] = (_text, _texts, _flag, _pairs, _texts)
-    return Abilities(*(read(value) for read, value in zip(readers, fields, strict=False)))
+    return Capabilities(*(read(value) for read, value in zip(readers, fields, strict=False)))
 
 
-def room_from(fields: Any) -> Room:
+def room_from(fields: Any) -> AvailableResources:
     node, name, labels, runtimes, cpus, memory, containers, ports, accepting = _list(fields)[:9]
     if not isinstance(labels, dict) or len(labels) > 1000:
         raise TypeError("labels")
-    return Room(
+    return AvailableResources(
         node=_id(node),
         name=_text(name),
         labels={_text(key): _text(value) for key, value in labels.items()},
@@ -385,7 +385,7 @@ def room_from(fields: Any) -> Room:
         free_containers=_signed(containers),
         ports=frozenset((_number(port), _text(protocol)) for port, protocol in _list(ports)),
         accepting=accepting is True,
-        abilities=_abilities(fields[9:14]),
+        abilities=_capabilities(fields[9:14]),
         policy=Policy(*map(_texts, fields[14:17])),
     )
 

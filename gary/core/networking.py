@@ -14,15 +14,15 @@ from ipaddress import IPv4Network
 from gary.core.advertising import Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.deployments.addresses import Guest
+from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.connections import Shared, clients, network_id, private_networks
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.drains import Wait
+from gary.core.deployments.host_networks import Shared, clients, network_id, private_networks
 from gary.core.deployments.state import State
 from gary.core.engines import Engines
 from gary.core.events import EventLog
-from gary.core.questions import AnswerNames, Questions, SeeAddresses, ShapeNetwork
+from gary.core.io_requests import AnswerNames, ApplyNetwork, IoRequests, ListRoutes
 from gary.core.shared_networks import SharedNetworks
 from gary.core.trust.keys import wireguard_public
 from gary.identity import DeploymentId, NodeId, service_of
@@ -49,7 +49,7 @@ class Networking:
         clock: Clock,
         cluster: Cluster,
         swim: Swim,
-        questions: Questions,
+        questions: IoRequests,
         events: EventLog,
         deployments: Mapping[DeploymentId, Deployment],
         settings: Settings,
@@ -73,7 +73,7 @@ class Networking:
         self._is_watching = False
         self._taken: Sequence[Taken] = ()
         """The private addresses that mean something on this host. Other hosts, and files, may choose any of them."""
-        self._blindness = ""
+        self._inspect_error = ""
         """Why that could not be seen last; empty: it could."""
         self._made: Wanted | None = Wanted()
         """What was asked for last; None: it is to be asked for again."""
@@ -101,11 +101,11 @@ class Networking:
         return [*ranges, *(taken.addresses for taken in self._taken if taken.network not in own)]
 
     def _see_addresses(self, now: float) -> None:
-        self._questions.ask(SeeAddresses(), self._saw_addresses, self._saw_no_addresses)
+        self._questions.ask(ListRoutes(), self._saw_addresses, self._saw_no_addresses)
 
     def _saw_addresses(self, all_taken: Sequence[Taken]) -> None:
         self._clock.after(REPAIR_S, self._see_addresses)
-        taken, self._blindness = [one for one in all_taken if any(map(one.addresses.overlaps, PRIVATE))], ""
+        taken, self._inspect_error = [one for one in all_taken if any(map(one.addresses.overlaps, PRIVATE))], ""
         if taken != self._taken:
             self._taken = taken
             for id in self._deployments:
@@ -113,8 +113,8 @@ class Networking:
 
     def _saw_no_addresses(self, failure: str) -> None:
         self._clock.after(REPAIR_S, self._see_addresses)
-        if failure != self._blindness:
-            self._blindness = failure
+        if failure != self._inspect_error:
+            self._inspect_error = failure
             self._events.tell("network", f"cannot see which addresses this host has routes to: {failure}")
 
     def _here(self, state: State) -> Iterable[str]:
@@ -128,10 +128,10 @@ class Networking:
     def shared(self, state: State) -> Shared:
         return self._shared.of(state)
 
-    def guests(self, network: DeploymentId) -> Collection[Guest]:
+    def guests(self, network: DeploymentId) -> Collection[SharedEndpoint]:
         return self._shared.guests(network)
 
-    def _fellows(self, state: State) -> Mapping[NodeId, Sequence[str]]:
+    def _peers(self, state: State) -> Mapping[NodeId, Sequence[str]]:
         """The nodes that have parts of a deployment's networks that are here, and those parts."""
         found: dict[NodeId, list[str]] = {}
         for network in self._here(state):
@@ -181,7 +181,7 @@ class Networking:
         else:
             self._is_busy = self._is_awake = True
             shaped, failed = partial(self._shaped, wanted), partial(self._settle, wanted, RETRY_S)
-            self._questions.ask(ShapeNetwork(wanted), shaped, failed)
+            self._questions.ask(ApplyNetwork(wanted), shaped, failed)
 
     def _follow_tenants(self) -> None:
         """An engine removes a network only after its last container, which may outlast the document."""
@@ -201,7 +201,7 @@ class Networking:
         held = self._deployments.values()
         return any(
             not deployment.replication.is_synced
-            or any(self._cluster.profile(node) is None for node in self._fellows(deployment.state))
+            or any(self._cluster.profile(node) is None for node in self._peers(deployment.state))
             for deployment in held
         )
 
@@ -293,7 +293,7 @@ class Networking:
         """What each node has of these networks, in order."""
         subnets: dict[NodeId, list[str]] = {}
         for _, deployment in sorted(self._deployments.items()):
-            for node, parts in self._fellows(deployment.network_state).items():
+            for node, parts in self._peers(deployment.network_state).items():
                 subnets.setdefault(node, []).extend(parts)
         return dict(sorted(subnets.items()))
 

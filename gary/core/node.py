@@ -13,43 +13,43 @@ from dataclasses import replace
 from crdt import CorruptReplica, Replica
 from gary import formats
 from gary.core import records
-from gary.core.absentees import WAIT_S, Absentees
 from gary.core.advertising import Advertising, Settings
+from gary.core.agent_restart_grace import WAIT_S, AgentRestartGrace
 from gary.core.boot import EPOCH_RAISED_MAX, Boot
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster, NodeChange
 from gary.core.commands.operations import Commands
-from gary.core.content.supply import Supply
+from gary.core.content.manager import ContentManager
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document
 from gary.core.deployments.facts import MAPS
+from gary.core.deployments.membership_proofs import digest, proof_of_instance
 from gary.core.deployments.pending_deploy import PendingDeploy
-from gary.core.deployments.permission import permit, permit_in
-from gary.core.deployments.proofs import digest, proof_of_instance
 from gary.core.deployments.state import Home, State
+from gary.core.deployments.write_permissions import permit, permit_in
 from gary.core.effects import Effect, Exit, Expel, Observe
 from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
-from gary.core.failures import Failures
+from gary.core.failure_logs import Failures
+from gary.core.full_disk_start import FullDiskStart
 from gary.core.gossip import Gossip
 from gary.core.inbox import Inbox
-from gary.core.mail import Mail
+from gary.core.io_requests import IoRequests
 from gary.core.messages import Gone
 from gary.core.networking import Networking
 from gary.core.orphans import Orphans
-from gary.core.questions import Questions
+from gary.core.outbox import Outbox
 from gary.core.records import put_epoch
 from gary.core.requests import Requests
 from gary.core.retained_data import RetainedData
 from gary.core.shared_networks import SharedNetworks
-from gary.core.silence import Silence
 from gary.core.tombstones import Tombstones
-from gary.core.trust.application import Approval
 from gary.core.trust.invitations import Invitations
+from gary.core.trust.join_request import Approval
 from gary.core.trust.rate_limit import RateLimit
-from gary.core.trust.standing import Standing
+from gary.core.trust.state import TrustState
 from gary.core.trust.trust import Trust
 from gary.core.upgrade import Upgrade
 from gary.core.volumes import Volumes
@@ -100,13 +100,13 @@ class Node:
         self._number = boot.epoch % 2**24 << 32
         self._touched: dict[DeploymentId, None] = {}
         self.gossip = Gossip(self)
-        self.silence = Silence(self, boot)
+        self.silence = FullDiskStart(self, boot)
         self.clock = Clock(self.emit, self.next_number)
         self.events = EventLog(self.clock, self.emit)
         self.write_queue = WriteQueue(self.next_number, self.emit)
-        self.questions = Questions(self.next_number, self.emit)
+        self.questions = IoRequests(self.next_number, self.emit)
         self.enrolment = Enrolment(boot)
-        self.standing = Standing(boot.key, boot.cluster, stored.records[Table.TRUST])
+        self.standing = TrustState(boot.key, boot.cluster, stored.records[Table.TRUST])
         self.invitations = Invitations(stored.records[Table.TRUST])
         self.tombstones = Tombstones(stored.records[Table.TOMBSTONE])
         self.retained_data = RetainedData(stored.records[Table.DEPLOYMENT])
@@ -124,8 +124,8 @@ class Node:
             expelled=self.standing.ledger.expulsions,
             versions=settings.speaks,
         )
-        self.mail = Mail(self.swim, self.clock, self.gossip.take)
-        self.requests = Requests(self.mail.send, self.next_number, self.clock.after)
+        self.outbox = Outbox(self.swim, self.clock, self.gossip.take)
+        self.requests = Requests(self.outbox.send, self.next_number, self.clock.after)
         self.engines = Engines(
             runtimes, self.next_number, self.emit, self.events.tell, are_named=settings.names_runtimes
         )
@@ -154,7 +154,7 @@ class Node:
         )
         self.cluster = Cluster(self.node, self.boot_epoch, self.swim, self.engines, self.advertising, self.events.tell)
         self.trust = Trust(self)
-        self.absentees = Absentees(
+        self.absentees = AgentRestartGrace(
             self.clock,
             self.cluster,
             self.swim,
@@ -165,10 +165,10 @@ class Node:
             agent_wait_s,
         )
         self.shared_networks = SharedNetworks(
-            self.node, self.clock, self.cluster, self.enrolment, self.mail, self.deployments, self.evaluate
+            self.node, self.clock, self.cluster, self.enrolment, self.outbox, self.deployments, self.evaluate
         )
         self.secrets = ExternalSecrets(
-            self.node, self.clock, self.cluster, self.enrolment, self.mail, self.deployments, self.evaluate
+            self.node, self.clock, self.cluster, self.enrolment, self.outbox, self.deployments, self.evaluate
         )
         self.networks = Networking(
             self.clock,
@@ -186,14 +186,14 @@ class Node:
             self.node,
             self.cluster,
             self.engines,
-            self.mail,
+            self.outbox,
             self.events,
             self.counters,
             self.tombstones,
             self.deployments,
             self.emit,
         )
-        self.supply = Supply(self)
+        self.supply = ContentManager(self)
         self.commands = Commands(self)
         self.inbox = Inbox(self)
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
@@ -458,7 +458,7 @@ class Node:
         """Which instances of ``deployment`` are dead for ever."""
         instances = self.tombstones.instances(deployment)
         proofs = tuple(proof_of_instance(instance, self.node, node) for instance in instances)
-        self.mail.send(node, Gone(deployment, tuple(map(digest, instances)), proofs))
+        self.outbox.send(node, Gone(deployment, tuple(map(digest, instances)), proofs))
 
     def part_with(self, deployment: DeploymentId) -> None:
         name, pending_deploy = self.deployments[deployment].name, self.deployments[deployment].pending_deploy

@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from gary.core.cluster import Cluster
-from gary.core.deployments.proofs import digest, proof_of_instance
+from gary.core.deployments.membership_proofs import digest, proof_of_instance
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.engines import Engines
 from gary.core.events import EventLog
-from gary.core.mail import Mail
 from gary.core.messages import OrphanQuery, Released
+from gary.core.outbox import Outbox
 from gary.core.tombstones import Tombstones
 from gary.identity import DeploymentId, NodeId
 from gary.runtime.base import Container
@@ -30,7 +30,7 @@ class Orphans:
         node: NodeId,
         cluster: Cluster,
         engines: Engines,
-        mail: Mail,
+        outbox: Outbox,
         events: EventLog,
         counters: Counter[str],
         tombstones: Tombstones,
@@ -38,7 +38,7 @@ class Orphans:
         emit: Callable[[Sequence[SetAlarm]], None],
     ) -> None:
         self._node = node
-        self._mail = mail
+        self._outbox = outbox
         self._events = events
         self._counters = counters
         self._emit = emit
@@ -75,7 +75,7 @@ class Orphans:
             instances = sorted({_instance(container) for container in asked_about})
             for node in self._asked(id):
                 proofs = tuple(proof_of_instance(instance, self._node, node) for instance in instances)
-                self._mail.send(node, OrphanQuery(id, slots, proofs))
+                self._outbox.send(node, OrphanQuery(id, slots, proofs))
 
     def _asked(self, id: DeploymentId) -> Sequence[NodeId]:
         """Some that are responsible, others each time; if nobody is, some of all: they may know that it was removed."""

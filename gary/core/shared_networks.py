@@ -11,15 +11,15 @@ from collections.abc import Callable, Iterator, Mapping
 
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.deployments.addresses import Guest
-from gary.core.deployments.connections import Shared, SharedNetwork
+from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.host_networks import Shared, SharedNetwork
+from gary.core.deployments.membership_proofs import proof_of_instance
 from gary.core.deployments.network_services import guests
-from gary.core.deployments.proofs import proof_of_instance
 from gary.core.deployments.state import State
 from gary.core.enrolment import Enrolment
-from gary.core.mail import Mail
 from gary.core.messages import OrphanQuery
+from gary.core.outbox import Outbox
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.spec import DEFAULT_NETWORK, Network
 
@@ -36,7 +36,7 @@ class SharedNetworks:
         clock: Clock,
         cluster: Cluster,
         enrolment: Enrolment,
-        mail: Mail,
+        outbox: Outbox,
         deployments: Mapping[DeploymentId, Deployment],
         evaluate: Callable[[DeploymentId], None],
     ) -> None:
@@ -44,10 +44,10 @@ class SharedNetworks:
         self._clock = clock
         self._cluster = cluster
         self._enrolment = enrolment
-        self._mail = mail
+        self._outbox = outbox
         self._deployments = deployments
         self._evaluate = evaluate
-        self._told: dict[DeploymentId, Mapping[Slot, Guest]] = {}
+        self._told: dict[DeploymentId, Mapping[Slot, SharedEndpoint]] = {}
         """The guests about which each network was told last."""
         self._places: dict[DeploymentId, Mapping[Slot, str]] = {}
         """The addresses here of which applications were told last, by network."""
@@ -67,12 +67,12 @@ class SharedNetworks:
             return None
         return SharedNetwork(id, deployment.state)
 
-    def guests(self, network: DeploymentId) -> tuple[Guest, ...]:
+    def guests(self, network: DeploymentId) -> tuple[SharedEndpoint, ...]:
         """The containers here that are in that network, or are to be."""
         held = self._deployments[network].state.instances
         return tuple(guest for id, shared, guest in self._guests() if id == network and shared.key in held)
 
-    def _guests(self) -> Iterator[tuple[DeploymentId, Network, Guest]]:
+    def _guests(self) -> Iterator[tuple[DeploymentId, Network, SharedEndpoint]]:
         """All of them, each with its network."""
         for id, deployment in sorted(self._deployments.items()):
             state = deployment.network_state
@@ -117,13 +117,15 @@ class SharedNetworks:
             return
         self._asks += 1
         for id, key in sorted(missing.items()):
-            ask_to_be_let_in(self._node, self._cluster, self._mail, id, key, self._asks)
+            ask_to_be_let_in(self._node, self._cluster, self._outbox, id, key, self._asks)
         self._clock.after(ASK_AGAIN_S, self._ask)
 
 
-def ask_to_be_let_in(here: NodeId, cluster: Cluster, mail: Mail, id: DeploymentId, instance: str, turn: int) -> None:
+def ask_to_be_let_in(
+    here: NodeId, cluster: Cluster, outbox: Outbox, id: DeploymentId, instance: str, turn: int
+) -> None:
     """Show some holders of a document that this node knows its ``instance``; others with each ``turn``."""
     holders = [node for node in cluster.responsible(id) if node in cluster.alive]
     first = turn * ASKED_MAX % max(1, len(holders))
     for node in (holders[first:] + holders[:first])[:ASKED_MAX]:
-        mail.send(node, OrphanQuery(id, (), (proof_of_instance(instance, here, node),)))
+        outbox.send(node, OrphanQuery(id, (), (proof_of_instance(instance, here, node),)))

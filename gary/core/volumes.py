@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from gary.core.clock import Clock
-from gary.core.questions import ListVolumes, Questions, RemoveVolume, VolumesSeen
+from gary.core.io_requests import IoRequests, ListVolumes, RemoveVolume, VolumesSeen
 
 COUNT_AGAIN_S = 30.0
 """Sizes that are not older need no other look."""
@@ -18,7 +18,7 @@ PATIENCE_S = 0.5
 
 
 class Volumes:
-    def __init__(self, clock: Clock, questions: Questions) -> None:
+    def __init__(self, clock: Clock, questions: IoRequests) -> None:
         self._clock = clock
         self._questions = questions
         self._sizes: dict[str, int] = {}

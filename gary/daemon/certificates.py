@@ -11,24 +11,24 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, BinaryIO
 
-from gary.core.notary import (
+from gary.core.certificate_requests import (
     BACKDATED_DAYS,
     LENGTH_SIZE_BYTES,
     NUMBER_SIZE_BYTES,
     YEARS,
+    CaCreated,
+    CaRotated,
     Certified,
     Certify,
     CertifyGuest,
+    CreateCa,
     Examine,
-    Found,
-    Founded,
     GuestCertified,
     Keys,
     MakeKeys,
     NotaryAnswer,
     NotaryRequest,
-    Succeed,
-    Succeeded,
+    RotateCa,
     decode_request,
     encode_answer,
     encode_refusal,
@@ -65,11 +65,11 @@ def answer(request: NotaryRequest) -> NotaryAnswer:
     from cryptography.hazmat.primitives.asymmetric import ec
 
     match request:
-        case Found(root, node):
+        case CreateCa(root, node):
             root_key, key = _new_key(), _new_key()
             certificate = _certificate(root, root_key.public_key(), root, root_key, is_root=True)
             leaf = _certificate(node, key.public_key(), root, root_key, is_root=False)
-            return Founded(_pem(certificate), _key_pem(root_key), _key_pem(key), _pem(leaf))
+            return CaCreated(_pem(certificate), _key_pem(root_key), _key_pem(key), _pem(leaf))
         case MakeKeys(number):
             key, guest = _new_key(), ec.derive_private_key(int.from_bytes(number, "big"), ec.SECP256R1())
             return Keys(_key_pem(key), _public_der(key.public_key()), _key_pem(guest))
@@ -85,12 +85,12 @@ def answer(request: NotaryRequest) -> NotaryAnswer:
         case Examine(root_certificate, certificate_pem, public, name):
             _examine(root_certificate, certificate_pem, public, name)
             return Certified(certificate_pem)
-        case Succeed(root_certificate, root_key_pem, root):
+        case RotateCa(root_certificate, root_key_pem, root):
             issuer, issuer_key = _issuer(root_certificate, root_key_pem)
             key = _new_key()
             itself = _certificate(root, key.public_key(), root, key, is_root=True)
             cross = _certificate(root, key.public_key(), issuer, issuer_key, is_root=True)
-            return Succeeded(_pem(itself), _key_pem(key), _pem(cross))
+            return CaRotated(_pem(itself), _key_pem(key), _pem(cross))
 
 
 def _certificate(

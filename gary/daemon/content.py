@@ -1,6 +1,7 @@
 """Answers to the core's questions about images and other content.
 
-What the engine can answer alone is answered here. The rest is for ``Stock``, which is not loaded on a host to which
+What the engine can answer alone is answered here. The rest is for ``ContentCache``, which is not loaded on a host to
+which
 nothing was ever brought.
 """
 
@@ -13,19 +14,19 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from gary.config import AgentConfig
-from gary.content.base import Content, Image
-from gary.content.errors import TransferFailed
-from gary.core.content.questions import AskRegistry, Fetch, Find, IssueTicket, Keep, LookAtImage, Presence, Pull
-from gary.core.questions import Unanswered
+from gary.core.content.io_requests import Fetch, Find, InspectImage, IssueTicket, Keep, Presence, Pull, QueryRegistry
+from gary.core.io_requests import IoFailure
 from gary.runtime.base import ContainerRuntime
 from gary.runtime.errors import RuntimeFailure
 from gary.runtime.images import ImageHolder, ImageRuntime
+from gary.transfer.base import Content, Image
+from gary.transfer.errors import TransferFailed
 from gossip.transport import Credentials
 
 if TYPE_CHECKING:
-    from gary.daemon.stock import Stock
+    from gary.daemon.image_cleanup import ContentCache
 
-ContentQuestion = LookAtImage | AskRegistry | Pull | Find | IssueTicket | Fetch | Keep
+ContentQuestion = InspectImage | QueryRegistry | Pull | Find | IssueTicket | Fetch | Keep
 
 _COUNTERS = (
     *("sent_bytes", "received_bytes", "fetches", "fetches_failed", "sources_failed", "blobs_damaged"),
@@ -46,16 +47,16 @@ class HostContent:
         self._holding = next((runtime for runtime in runtimes.values() if isinstance(runtime, ImageHolder)), None)
         # Not the node's id: an agent that starts over in the same directory removes the tags of the one before it.
         self._holder = hashlib.sha256(bytes(config.content_dir.absolute())).hexdigest()[:8]
-        self._stock: Stock | None = None
+        self._stock: ContentCache | None = None
         self._keep: Keep | None = None
 
     async def answer(self, question: ContentQuestion) -> object:
         """What ``Agent.answered`` is to be told."""
         try:
             match question:
-                case LookAtImage(name):
+                case InspectImage(name):
                     return None if self._runtime is None else await self._runtime.look_at_image(name)
-                case AskRegistry(name, login):
+                case QueryRegistry(name, login):
                     return await self._engine().ask_registry(name, login)
                 case Pull(deployment, image, login):
                     async with self._stocked().bringing(deployment, (image,), loads=True):
@@ -74,11 +75,11 @@ class HostContent:
                     finally:
                         await self._release_images()
         except (TransferFailed, RuntimeFailure, OSError) as error:
-            return Unanswered(str(error))
+            return IoFailure(str(error))
         return None
 
     def gauges(self) -> Mapping[str, int]:
-        return {"couriers": int(self._stock is not None and self._stock.courier.runs)}
+        return {"couriers": int(self._stock is not None and self._stock.worker.runs)}
 
     async def close(self) -> None:
         if self._stock is not None:
@@ -92,11 +93,11 @@ class HostContent:
     def _has_stock(self) -> bool:
         return self._stock is not None or self._config.content_dir.exists()
 
-    def _stocked(self) -> Stock:
+    def _stocked(self) -> ContentCache:
         if self._stock is None:
-            from gary.daemon.stock import Stock
+            from gary.daemon.image_cleanup import ContentCache
 
-            self._stock = Stock(self._config, self._runtime, self.counters, self._keep)
+            self._stock = ContentCache(self._config, self._runtime, self.counters, self._keep)
         return self._stock
 
     async def _is_loaded(self, content: Content) -> bool:

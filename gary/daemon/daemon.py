@@ -33,7 +33,6 @@ from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
 from gary.core.effects import (
     Alarm,
-    Ask,
     CreateContainer,
     Effect,
     Exit,
@@ -43,20 +42,21 @@ from gary.core.effects import (
     Persist,
     ReadLogs,
     Reply,
+    RequestIo,
     SetAlarm,
     StartContainer,
     StopContainer,
     StopLogs,
 )
-from gary.core.questions import ShowCredentials
+from gary.core.io_requests import InstallCredentials
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
-from gary.core.trust.standing import Standing, found, founding_writes
+from gary.core.trust.state import TrustState, found, founding_writes
+from gary.daemon.certificate_issuer import CertificateIssuer
 from gary.daemon.content import ContentQuestion, HostContent
-from gary.daemon.files import Files, FilesQuestion
 from gary.daemon.host_access import check_links, has_gpus, policy_of
-from gary.daemon.logs import configure_logging
-from gary.daemon.notary import Notary
-from gary.daemon.world import World
+from gary.daemon.io_handler import IoHandler
+from gary.daemon.log_format import configure_logging
+from gary.daemon.mounts import Files, FilesQuestion
 from gary.errors import GaryError, StorageFailed, error_in
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
@@ -122,7 +122,7 @@ class Daemon:
         self._nodes: tuple[NodeId, ...] = ()
         self._command = 0
         self._metrics = Metrics()
-        self._notary = Notary()
+        self._issuer = CertificateIssuer()
         self._network: HostNetwork | None = None
         self._api = Api(self, config.control, config.metrics_bind, host_of=self._host_of)
         self.finished = asyncio.Event()
@@ -142,7 +142,7 @@ class Daemon:
         for name in names:
             self._runtimes[name] = load_runtime(name)(self._runtime_place(name))
         identity, stored = await self._boot()
-        standing = Standing(identity.key, identity.cluster, stored.records[Table.TRUST])
+        standing = TrustState(identity.key, identity.cluster, stored.records[Table.TRUST])
         self._transport: Transport = self._make_transport(
             TransportConfig(
                 identity.node,
@@ -155,9 +155,9 @@ class Daemon:
         self._node = identity.node
         self._content = HostContent(self._config, self._runtimes, standing.credentials(time.time()))
         network_obstacles = await self._prepare_network(identity.key)
-        self._world = World(
+        self._world = IoHandler(
             self._config.state_dir,
-            self._notary,
+            self._issuer,
             self._make_transport,
             self._transport,
             self._runtimes,
@@ -210,7 +210,7 @@ class Daemon:
         identity, writes = boot(stored, os.urandom, _boot_id())
         if not identity.is_founded:
             seed = os.urandom(SEED_SIZE_BYTES)
-            founded = await self._notary.ask(found(seed, identity.node))
+            founded = await self._issuer.ask(found(seed, identity.node))
             writes += founding_writes(seed, founded, time.time())
         try:
             self._storage.write(writes)
@@ -240,7 +240,7 @@ class Daemon:
             task.cancel()
         await asyncio.gather(*self._tasks, *self._logs.values(), return_exceptions=True)
         await self._transport.close()
-        await self._notary.close()
+        await self._issuer.close()
         await self._content.close()
         await self._files.close()
         if self._network is not None:
@@ -363,7 +363,7 @@ class Daemon:
                 case StopLogs(stream):
                     if stream in self._logs:
                         self._logs.pop(stream).cancel()
-                case Ask():
+                case RequestIo():
                     self._spawn(self._ask(effect))
                 case Expel(node):
                     self._transport.expel(node)
@@ -420,8 +420,8 @@ class Daemon:
         assert agent is not None
         self._perform(agent.persist_failed(token, reason, now) if reason else agent.persisted(token, now))
 
-    async def _ask(self, effect: Ask) -> None:
-        if isinstance(effect.question, ShowCredentials):
+    async def _ask(self, effect: RequestIo) -> None:
+        if isinstance(effect.question, InstallCredentials):
             self._content.credentials = effect.question.credentials
         if isinstance(effect.question, ContentQuestion):
             answer = await self._content.answer(effect.question)

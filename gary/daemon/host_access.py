@@ -7,8 +7,8 @@ import shutil
 from dataclasses import replace
 
 from gary.config import AgentConfig
-from gary.core.policy import Access, HostUse, Policy, host_paths, normalised
-from gary.files.places import Places
+from gary.core.host_policy import Access, HostUse, Policy, host_paths, normalised
+from gary.mounts.directories import MountDirs
 from gary.runtime.errors import StartRefused
 from gary.spec import Service
 
@@ -34,7 +34,7 @@ def has_gpus(config: AgentConfig) -> bool | None:
     return True if config.gpus is None and is_local and shutil.which(_GPU_HOOK) else config.gpus
 
 
-def check_links(policy: Policy, service: Service, own: Places | None = None) -> None:
+def check_links(policy: Policy, service: Service, own: MountDirs | None = None) -> None:
     """Raises ``StartRefused`` if a mount of ``service`` leads to what ``policy`` declines.
 
     What lies in ``own`` does not count, unless a link leads there or away.

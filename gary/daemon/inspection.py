@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from gary.config import join_address, split_address
-from gary.core.questions import DiskFacts
+from gary.core.io_requests import DiskFacts
 
 DIAL_TIMEOUT_S = 2.0
 _OTHER_USERS = stat.S_IRWXG | stat.S_IRWXO
@@ -67,7 +67,7 @@ async def dial(address: str, ports: int) -> list[str]:
 
 
 async def try_port(address: str, port: int) -> str:
-    """See ``TryPort``."""
+    """See ``ProbePort``."""
     try:
         host, _ = split_address(address)
     except ValueError as error:

@@ -23,9 +23,9 @@ from typing import Final
 
 from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork, bridge
 from gary.network.commands import ip, run
+from gary.network.conntrack import forget_misdirected
 from gary.network.devices import ingress_source
 from gary.network.firewall_watch import FirewallWatch
-from gary.network.flows import forget_misdirected
 from gary.network.forwarding import Forwarding, forward
 from gary.network.ipv6 import HostPort, Ipv6Proxies
 

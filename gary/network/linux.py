@@ -19,9 +19,10 @@ from pathlib import Path
 from typing import Final
 
 from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork, Taken, Wanted, bridge
+from gary.network.bridge_filter import guard
 from gary.network.bridges import BridgeWatch
-from gary.network.checks import checked
 from gary.network.commands import PACKAGES, ip, missing
+from gary.network.conntrack import end_connections, forget_flows
 from gary.network.devices import (
     HOST_LEG,
     Devices,
@@ -36,15 +37,14 @@ from gary.network.devices import (
 )
 from gary.network.dns.names import Table
 from gary.network.dns.supervisor import DnsSupervisor, table
-from gary.network.echoes import largest_echo
 from gary.network.firewall import marked, marks, ruleset
-from gary.network.flows import end_connections, forget_flows
 from gary.network.fragments import allow_fragments, remove_fragment_rules
-from gary.network.guard import guard
 from gary.network.ingress import HostIngress
+from gary.network.local_agents import is_here, rules, with_neighbours
+from gary.network.mtu_probe import largest_echo
 from gary.network.namespace import Namespace
-from gary.network.neighbours import is_here, rules, with_neighbours
 from gary.network.tunnel import Tunnel, host_links
+from gary.network.validation import checked
 
 _log = logging.getLogger(__name__)
 

@@ -29,8 +29,6 @@ from urllib.parse import parse_qsl, quote, urlsplit
 import aiodocker
 from aiodocker.exceptions import DockerError
 
-from gary.content.base import Image, Login
-from gary.content.engine import EngineError, Found
 from gary.network.base import bridge
 from gary.runtime import docker_api as api
 from gary.runtime import docker_hooks, docker_mounts, docker_networks, docker_volumes
@@ -61,6 +59,8 @@ from gary.runtime.errors import (
 )
 from gary.runtime.host import is_in_container, listening_ports, search_domains
 from gary.spec import Mount, MountType, Pin, PullPolicy, Service
+from gary.transfer.base import Image, Login
+from gary.transfer.engine import EngineError, Found
 
 START_S_MAX: Final = 120.0
 """Creating and starting copies no image, but a busy disk or a slow name server has been seen to take a minute."""

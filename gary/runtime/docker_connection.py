@@ -15,11 +15,11 @@ import aiodocker
 import aiohttp
 from aiodocker.exceptions import DockerError
 
-from gary.content import api_versions
-from gary.content.dialing import tls_context
-from gary.content.engine import EngineError
 from gary.runtime import docker_api as api
 from gary.runtime.errors import EngineUnavailable
+from gary.transfer import api_versions
+from gary.transfer.engine import EngineError
+from gary.transfer.engine_socket import tls_context
 
 NAME: Final = "docker"
 CONNECT_S_MAX: Final = 5.0

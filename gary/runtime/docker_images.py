@@ -1,6 +1,6 @@
 """The pinned images of a Docker engine: asking registries, pulling, finding, holding and removing.
 
-Finding is left to ``gary.content.engine``, in threads, so that agent and courier agree on what the engine has.
+Finding is left to ``gary.transfer.engine``, in threads, so that agent and courier agree on what the engine has.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from dataclasses import replace
 from typing import Any, Final, TypeVar
 from urllib.parse import quote, urlencode
 
-from gary.content import identity
-from gary.content.base import Image, Login
-from gary.content.engine import Engine, EngineError, Found
 from gary.runtime import docker_api as api
 from gary.runtime import docker_registries as registries
 from gary.runtime.docker_errors import in_short
 from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
 from gary.spec import Origin, Pin, Service, Variant
+from gary.transfer import image_identity
+from gary.transfer.base import Image, Login
+from gary.transfer.engine import Engine, EngineError, Found
 
 REGISTRY_S_MAX: Final = 8.0
 """For a question, which is four or five requests to a registry. An engine by itself would wait for half a minute."""
@@ -80,7 +80,7 @@ class DockerImages:
         """The variant for the service's platform, else for the engine's. If the pin has none, another is emulated."""
         platforms = [variant.platform for variant in reversed(pin.variants)]
         wanted = service.platform if "/" in service.platform else self._platform
-        alike = [platform for platform in platforms if identity.is_same_platform(platform, wanted)]
+        alike = [platform for platform in platforms if image_identity.is_same_platform(platform, wanted)]
         for platform in sorted(alike or platforms, key=lambda platform: platform != wanted):
             if found := await self.find(Image(service.image, pin, platform)):
                 return found
@@ -124,8 +124,8 @@ class DockerImages:
             inspected = await self._ask("GET", f"images/{_quoted(name)}/json", {})
             # It has the digest of the list, and that of its own entry.
             entries = tuple(entry["digest"] for entry in listed)
-            of_list = [one for one in identity.digests_in(inspected) if not one.endswith(entries)]
-            pulled = identity.pin_of(name, {**inspected, "RepoDigests": of_list}, identity.id_in(inspected))
+            of_list = [one for one in image_identity.digests_in(inspected) if not one.endswith(entries)]
+            pulled = image_identity.pin_of(name, {**inspected, "RepoDigests": of_list}, image_identity.id_in(inspected))
             variants = registries.variants_of(entry.get("platform") or {} for entry in listed)
             pin = Pin(Origin.PUBLIC, variants or pulled.variants, pulled.digest)
             await self._name(inspected["Id"], Image(name, pin, pulled.variants[0].platform))
@@ -159,17 +159,17 @@ class DockerImages:
 
     async def _bring(self, image: Image, login: Login | None) -> tuple[Found, str]:
         """Gives it with the digest of its configuration."""
-        source = identity.name_at_registry(image)
+        source = image_identity.name_at_registry(image)
         if not source:
             raise ImageMissing(image.name, "it is in no registry; deploy it again from where it was built")
         other = await self._in_thread(lambda: self._engine.inspect(source))
-        is_ours = other is None or bool(identity.brought_digests(other, (source,)))
-        if other and is_ours and identity.id_in(other) and not self._is_podman:
+        is_ours = other is None or bool(image_identity.brought_digests(other, (source,)))
+        if other and is_ours and image_identity.id_in(other) and not self._is_podman:
             await self._remove(source)  # In the classic store a digest names one platform's image at a time.
         await self._pull_from_registry(image.name, source, image.platform, login)
         inspected = await self._ask("GET", f"images/{_quoted(source)}/json", {})
-        platform = identity.platform_of(inspected)
-        if identity.has_other_platform(inspected, image.platform):
+        platform = image_identity.platform_of(inspected)
+        if image_identity.has_other_platform(inspected, image.platform):
             if is_ours:
                 await self._name(source, replace(image, platform=platform))  # by which it is removed
             raise RegistryFailure(image.name, RegistryTrouble.NO_PLATFORM, f"it is {platform}, not {image.platform}")
@@ -178,7 +178,7 @@ class DockerImages:
         if not whole and image.pin.origin is Origin.PUBLIC:
             whole = inspected["Id"]  # It runs, and other members can pull it for themselves.
         if whole != inspected["Id"] and is_ours and not self._is_shared(inspected):
-            for name in (source, *{identity.own_name(image)}.intersection(identity.tags_in(inspected))):
+            for name in (source, *{image_identity.own_name(image)}.intersection(image_identity.tags_in(inspected))):
                 await self._remove(name)
         if not whole:
             raise ImageMissing(image.name, _INCOMPLETE.format(source=source))
@@ -196,7 +196,7 @@ class DockerImages:
             raise ImageMissing(name, error.detail) from None
 
     async def _name(self, source: str, image: Image) -> None:
-        await self._tag(source, identity.own_name(image))
+        await self._tag(source, image_identity.own_name(image))
 
     async def _tag(self, source: str, name: str) -> None:
         repository, _, tag = name.rpartition(":")
@@ -206,10 +206,14 @@ class DockerImages:
         """The containerd store drops an image when a build takes its last tag, even one that a container runs."""
         if (found := await self.find(image)) is None:
             return ""
-        id, tags, name = found.inspected["Id"], identity.tags_in(found.inspected), identity.held_name(image, holder)
+        id, tags, name = (
+            found.inspected["Id"],
+            image_identity.tags_in(found.inspected),
+            image_identity.held_name(image, holder),
+        )
         # An image that the user knows by its id alone would be deleted with Gary's tag.
         is_nameless = not tags and id.removeprefix("sha256:").startswith(image.name.removeprefix("sha256:"))
-        if name in tags or identity.own_name(image) in tags or is_nameless:
+        if name in tags or image_identity.own_name(image) in tags or is_nameless:
             return str(id)
         async with self._holding:
             try:
@@ -223,33 +227,40 @@ class DockerImages:
         return str(id)
 
     async def release(self, needed: Collection[Image], holder: str) -> None:
-        names, prefix = {identity.held_name(image, holder) for image in needed}, f"{identity.HELD_PREFIX}{holder}/"
+        names, prefix = (
+            {image_identity.held_name(image, holder) for image in needed},
+            f"{image_identity.HELD_PREFIX}{holder}/",
+        )
         async with self._holding:
             for entry in await self._ask("GET", "images/json", {}):
-                for tag in identity.tags_in(entry):
+                for tag in image_identity.tags_in(entry):
                     if tag.startswith(prefix) and tag not in names:
                         await self._remove(tag)
 
     async def keep(self, needed: Collection[Image]) -> None:
-        names = {identity.own_name(image) for image in needed}
+        names = {image_identity.own_name(image) for image in needed}
         listed = await self._ask("GET", "images/json", {})
-        spare = [entry for entry in listed if (own := identity.own_names_in(entry)) and names.isdisjoint(own)]
+        spare = [entry for entry in listed if (own := image_identity.own_names_in(entry)) and names.isdisjoint(own)]
         if not spare:
             return
         used = {found.inspected["Id"] for image in needed if (found := await self.find(image))}
         used |= {container["ImageID"] for container in await self._ask("GET", "containers/json?all=1", {})}
         for entry in spare:
             if entry["Id"] not in used:
-                own = identity.own_names_in(entry)
-                digests = [] if self._is_shared(entry) else identity.brought_digests(entry, identity.digests_in(entry))
+                own = image_identity.own_names_in(entry)
+                digests = (
+                    []
+                    if self._is_shared(entry)
+                    else image_identity.brought_digests(entry, image_identity.digests_in(entry))
+                )
                 # Podman takes a digest for the whole image, and perhaps for another platform's.
                 for name in (*own, entry["Id"]) if digests and self._is_podman else (*digests, *own):
                     await self._remove(name)
 
     def _is_shared(self, described: Mapping[str, Any]) -> bool:
         """Whether it has a tag of somebody else's, which removing one of its digests could take along."""
-        others = set(identity.tags_in(described)).difference(identity.own_names_in(described))
-        return any(self._is_podman or not tag.startswith(identity.HELD_PREFIX) for tag in others)
+        others = set(image_identity.tags_in(described)).difference(image_identity.own_names_in(described))
+        return any(self._is_podman or not tag.startswith(image_identity.HELD_PREFIX) for tag in others)
 
     async def _remove(self, name: str) -> None:
         """The name, and the image if that was its last one. Never by force."""

@@ -12,12 +12,12 @@ from typing import Final
 
 from aiodocker.exceptions import DockerError
 
-from gary.content.base import Login
 from gary.runtime import docker_registries
 from gary.runtime.docker_api import object_in, progress_error, tagged
 from gary.runtime.docker_connection import NAME, Connection
 from gary.runtime.docker_errors import in_short
 from gary.runtime.errors import EngineUnavailable, ImageMissing
+from gary.transfer.base import Login
 
 UNPACKING_FACTOR: Final = 6
 """A disk is given so many times as long as a registry. It is slow more often than gone, and all would begin anew."""

@@ -8,10 +8,10 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from gary.content.base import Login
-from gary.content.identity import platform_of
 from gary.runtime.errors import RegistryTrouble
 from gary.spec import Variant
+from gary.transfer.base import Login
+from gary.transfer.image_identity import platform_of
 
 _SECRETS: Final = ("password", "auth", "identitytoken", "registrytoken")
 _TROUBLES: Final = {

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Protocol, runtime_checkable
 
-from gary.content.base import Image, Login
 from gary.spec import Pin
+from gary.transfer.base import Image, Login
 
 
 @runtime_checkable

@@ -17,7 +17,7 @@ from typing import Protocol
 
 from gary.formats import FIRST, READS
 
-CURE = "nothing was changed: install the later version again"
+FIX = "nothing was changed: install the later version again"
 
 
 class Table(StrEnum):
@@ -117,7 +117,7 @@ class Storage(Protocol):
 
 def refusal(needed: int) -> str:
     """Why this Gary does not open what needs that format."""
-    return f"a later version of Gary has written here in format {needed}, and this one reads up to {READS}; {CURE}"
+    return f"a later version of Gary has written here in format {needed}, and this one reads up to {READS}; {FIX}"
 
 
 def in_words(kind: str, key: str) -> str:

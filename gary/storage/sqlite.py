@@ -14,7 +14,7 @@ from typing import assert_never
 from gary.errors import StorageFailed
 from gary.formats import FIRST, READS
 from gary.storage.base import (
-    CURE,
+    FIX,
     AppendChanges,
     DeleteRecord,
     DropDocument,
@@ -52,7 +52,7 @@ _NEEDED = ("format", "needed")
 """The record that has the format of the latest ``Need``, under this name in every version of the file."""
 _GUARD = f"""
     CREATE TRIGGER guard BEFORE INSERT ON record WHEN NEW.checked IS NULL
-    BEGIN SELECT RAISE(ABORT, 'a later version of Gary has written here what this one cannot read; {CURE}'); END
+    BEGIN SELECT RAISE(ABORT, 'a later version of Gary has written here what this one cannot read; {FIX}'); END
 """
 """Gary 0.1 writes records first of all when it starts. It ends if it cannot, and says why in these words."""
 

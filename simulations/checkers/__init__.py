@@ -11,24 +11,24 @@ from dataclasses import dataclass
 
 from simulations.checkers.absence import Absence
 from simulations.checkers.acknowledged import Acknowledged
-from simulations.checkers.answering import Answering
 from simulations.checkers.base import Checker
-from simulations.checkers.books import Books
 from simulations.checkers.bounds import Bounds
 from simulations.checkers.connections import Connections
+from simulations.checkers.convergence import Agreement, Members, Promises, Wholeness
+from simulations.checkers.crashes import Answering
 from simulations.checkers.decisions import Decisions
+from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.durability import Durability
+from simulations.checkers.idle import Quiet, Steadiness
 from simulations.checkers.images import Copies, SameImage, Supply
 from simulations.checkers.membership import Membership, Trust
 from simulations.checkers.mounts import Uptake
 from simulations.checkers.rollout import Rollout
 from simulations.checkers.scope import Scope
-from simulations.checkers.steadiness import Quiet, Steadiness
 from simulations.checkers.vacancy import Vacancy
-from simulations.checkers.wholeness import Agreement, Members, Promises, Wholeness
 from simulations.checkers.writers import Writers
 from simulations.cluster import Cluster
-from simulations.orders import Orders
+from simulations.operator_commands import Orders
 from simulations.result import Check, Finding
 
 
@@ -54,7 +54,7 @@ class Checkers:
         return [Check(checker.name, checker.about, checker.count) for checker in self.all]
 
 
-def safety(books: Books, canaries: Iterable[bytes]) -> tuple[Checker, ...]:
+def safety(books: DiskRecords, canaries: Iterable[bytes]) -> tuple[Checker, ...]:
     """Those that watch at all times, after ``books``. ``canaries``: bytes of documents."""
     return (
         Writers(),
@@ -69,7 +69,7 @@ def safety(books: Books, canaries: Iterable[bytes]) -> tuple[Checker, ...]:
     )
 
 
-def healed(acknowledged: Acknowledged, books: Books | None = None) -> tuple[Checker, ...]:
+def healed(acknowledged: Acknowledged, books: DiskRecords | None = None) -> tuple[Checker, ...]:
     """Those that judge a cluster that was left alone for a while. Without ``books`` nothing is excused."""
     return (
         Membership(),

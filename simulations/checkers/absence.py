@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from crdt import Limits
 from crdt.changes import author_of
 from crdt.chunks import open_change
-from gary.core.deployments.homes import companions
+from gary.core.deployments.home_nodes import companions
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.effects import Effect, StopContainer
 from gary.identity import DeploymentId, Generation, Slot, index_of
@@ -15,7 +15,7 @@ from gary.runtime.base import ContainerState
 from gary.spec import Mode
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker
-from simulations.checkers.books import Books
+from simulations.checkers.disk_records import DiskRecords
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -31,7 +31,7 @@ class Absence(Checker):
     about = "no container is stopped unless somebody else promised its slot, or it is not wanted any more"
     watches = (StopContainer,)
 
-    def __init__(self, books: Books) -> None:
+    def __init__(self, books: DiskRecords) -> None:
         super().__init__()
         self._books = books
         self._said: dict[tuple[str, DeploymentId, Slot], PromiseState | None] = {}

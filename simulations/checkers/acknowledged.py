@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from gary.core.deployments.state import State
 from simulations.checkers.base import Checker
-from simulations.checkers.bearers import Bearers, says
-from simulations.checkers.wholeness import held
+from simulations.checkers.convergence import held
+from simulations.checkers.durable_copies import DurableCopies, says
 from simulations.cluster import Cluster
-from simulations.orders import Order, Orders
+from simulations.operator_commands import Order, Orders
 
 CHANGING = ("deploy", "scale", "remove")
 
@@ -29,7 +29,7 @@ class Acknowledged(Checker):
     name = "acknowledged"
     about = "what an operator was told to be done is done, unless another order came after it"
 
-    def __init__(self, orders: Orders, bearers: Bearers | None = None) -> None:
+    def __init__(self, orders: Orders, bearers: DurableCopies | None = None) -> None:
         super().__init__()
         self._orders = orders
         self._bearers = bearers

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from gary.core.deployments.assignment import callers, keepings, live_members, wanted_slots, witnesses_needed
+from gary.core.deployments.assignment import assignments, callers, live_members, wanted_slots, witnesses_needed
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId
@@ -72,7 +72,7 @@ def _items(mapping: Mapping[str, tuple[str, ...]]) -> tuple[tuple[str, tuple[str
 def _decision(state: State, view: ClusterView) -> object:
     return (
         wanted_slots(state, view),
-        keepings(state, view),
+        assignments(state, view),
         live_members(state, view),
         witnesses_needed(state, view),
         tuple(tuple(callers(state, view, node)) for node in ("", *state.members)),

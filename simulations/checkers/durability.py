@@ -10,7 +10,7 @@ from gary.storage.base import Table
 from gossip import Lane, Send
 from gossip.transport import GUEST
 from simulations.checkers.base import Checker
-from simulations.checkers.books import Books
+from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.frames import carried, messages
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -23,7 +23,7 @@ class Durability(Checker):
     about = "what is told, or acted upon, is on the teller's disk"
     watches = (Send, CreateContainer, StartContainer)
 
-    def __init__(self, books: Books) -> None:
+    def __init__(self, books: DiskRecords) -> None:
         super().__init__()
         self._books = books
 

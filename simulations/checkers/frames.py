@@ -10,7 +10,7 @@ from gary.core.messages import Invitation, MalformedMessage, Message, Snapshot, 
 from gossip.messages import Payload
 from gossip.messages import decode as decode_frame
 from gossip.messages import encode as encode_message
-from simulations.checkers.books import changes_in
+from simulations.checkers.disk_records import changes_in
 
 FRAME_SIZE_BYTES_MAX = 4 * 1024 * 1024
 

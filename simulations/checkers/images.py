@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from gary.content.base import Blob, Image
 from gary.core.deployments.state import PromiseState, State
 from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec import Origin, Service, Spec
+from gary.transfer.base import Blob, Image
 from simulations.checkers.base import Checker
-from simulations.checkers.books import Books
+from simulations.checkers.convergence import held
+from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.membership import staying
-from simulations.checkers.wholeness import held
 from simulations.cluster import Cluster
-from simulations.content.stand_ins import blobs_of
+from simulations.content.placeholders import blobs_of
 from simulations.host import Host
 
 WANT_S_MAX: Final = 45.0
@@ -100,7 +100,7 @@ class ContentScope(Checker):
     name = "content scope"
     about = "only nodes that a member has named get a deployment's content, and only members keep it"
 
-    def __init__(self, cluster: Cluster, books: Books) -> None:
+    def __init__(self, cluster: Cluster, books: DiskRecords) -> None:
         super().__init__()
         self._cluster = cluster
         self._books = books

@@ -10,7 +10,7 @@ from gary.runtime.base import Labels, StartRequest
 from gary.spec import Mount, Payload, Service
 from gary.spec.external import PREFIX, external_files
 from simulations.checkers.base import Checker
-from simulations.checkers.wholeness import held
+from simulations.checkers.convergence import held
 from simulations.cluster import Cluster
 from simulations.host import Host
 

@@ -11,7 +11,7 @@ from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import FailureAction, Service
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker
-from simulations.checkers.books import Books
+from simulations.checkers.disk_records import DiskRecords
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -32,7 +32,7 @@ class Rollout(Checker):
     about = "an update takes down no more slots at a time than the deployment allows"
     watches = (StopContainer,)
 
-    def __init__(self, books: Books) -> None:
+    def __init__(self, books: DiskRecords) -> None:
         super().__init__()
         self._books = books
         self._healthy: dict[tuple[str, int, DeploymentId, Slot, str], _Run] = {}

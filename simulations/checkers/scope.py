@@ -14,11 +14,11 @@ from gary.storage.base import AppendChanges, DropDocument, PutSnapshot, Write
 from gossip import Lane, Send
 from gossip.transport import GUEST
 from simulations.checkers.base import Checker
-from simulations.checkers.books import Books
+from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.frames import carried, messages
 from simulations.cluster import Cluster
 from simulations.content.images import LOGIN
-from simulations.content.stand_ins import FORMS
+from simulations.content.placeholders import FORMS
 from simulations.host import Host
 
 START_SIZE = 4
@@ -49,7 +49,7 @@ class Scope(Checker):
     about = "no bytes of a document come to a node that no member has named"
     watches = (Send, Reply, Notify)
 
-    def __init__(self, books: Books, canaries: Iterable[bytes]) -> None:
+    def __init__(self, books: DiskRecords, canaries: Iterable[bytes]) -> None:
         super().__init__()
         self._books = books
         self._canaries = Canaries(canaries)

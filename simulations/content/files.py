@@ -6,13 +6,13 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from gary.content.base import Blob
-from gary.core.content.questions import LayDown
+from gary.core.content.io_requests import PrepareMounts
 from gary.identity import DeploymentId
 from gary.runtime.base import Labels
 from gary.spec import FileKind, Mount, MountType, Payload
 from gary.spec.data import EMPTY, UNKNOWN, is_seeded, lies_in
-from simulations.content.holdings import Holdings
+from gary.transfer.base import Blob
+from simulations.content.host_content import HostContent
 from simulations.content.images import ContentFailed
 
 IN_MEMORY: Final = "/run/gary-secrets"
@@ -36,7 +36,7 @@ class Files:
     own: dict[str, str] = field(default_factory=dict)
     mounted: dict[str, tuple[Mount, ...]] = field(default_factory=dict)
 
-    def lay_down(self, question: LayDown, holdings: Holdings, *, has_room: bool) -> tuple[Mount, ...]:
+    def lay_down(self, question: PrepareMounts, holdings: HostContent, *, has_room: bool) -> tuple[Mount, ...]:
         """Raises ``ContentFailed``."""
         id, service = question.deployment, question.service
 

@@ -6,10 +6,10 @@ import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from gary.content.base import Blob, Content, Image, Login
 from gary.runtime.errors import RegistryFailure, RegistryTrouble
 from gary.spec import Origin, Pin, Variant
 from gary.spec.platforms import platform as normalised
+from gary.transfer.base import Blob, Content, Image, Login
 
 SIZE_BYTES = 50_000_000
 PLATFORM = "linux/amd64"

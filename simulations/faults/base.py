@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import ClassVar, Protocol
 
 from simulations.cluster import Cluster
-from simulations.content.workshop import Workshop
+from simulations.content.image_builder import ImageBuilder
 from simulations.host import Host
-from simulations.orders import Order
+from simulations.operator_commands import Order
 
 Mend = Callable[[], None]
 """Ends a fault; what it broke works again."""
@@ -30,7 +30,7 @@ class World:
     order: Callable[[Host, str, str, dict[str, object]], None]
     apps: Callable[[], list[str]]
     given: Sequence[Order]
-    workshop: Workshop
+    workshop: ImageBuilder
 
     @property
     def now(self) -> float:

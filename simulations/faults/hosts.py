@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from gossip import VERSIONS, VersionRange
 from simulations.content.files import Files
-from simulations.content.holdings import Holdings
+from simulations.content.host_content import HostContent
 from simulations.faults.base import Mend, World, nothing, without_agents
 from simulations.host import Host
 from simulations.units import Seconds, Share
@@ -39,7 +39,7 @@ class HostReplaced:
 def _empty(host: Host, now: float) -> None:
     host.machine += 1
     host.backup = None
-    host.holdings = Holdings()
+    host.holdings = HostContent()
     host.files = Files()
     host.storage.wipe()
     for container in host.engine.present(now):

@@ -10,8 +10,8 @@ from typing import ClassVar
 from gary.spec import Spec, fingerprint, to_json
 from gary.spec.external import external_files
 from simulations.cluster import Cluster
-from simulations.content.stand_ins import edited, external
-from simulations.content.workshop import as_written
+from simulations.content.image_builder import as_written
+from simulations.content.placeholders import edited, external
 from simulations.faults.base import Mend, World, nothing
 from simulations.faults.engines import keep_ending
 from simulations.host import Host

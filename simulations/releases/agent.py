@@ -20,16 +20,16 @@ from gary.core.boot import boot, refused
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Document
 from gary.core.deployments.facts import MAPS
-from gary.core.deployments.permission import permit
 from gary.core.deployments.state import State
-from gary.core.questions import DiskFacts, Unanswered
-from gary.core.trust import standing
+from gary.core.deployments.write_permissions import permit
+from gary.core.io_requests import DiskFacts, IoFailure
+from gary.core.trust import state as standing
 from gary.core.trust.keys import SEED_SIZE_BYTES
 from gary.errors import StorageFailed
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import Storage
 from gossip import Roll, SwimConfig, VersionRange
-from simulations import notary
+from simulations import certificate_issuer
 from simulations.releases.release import Release, Seen, release_of
 
 _READER = b"\xfd" * 24
@@ -119,7 +119,7 @@ class FirstAgent(ReleasedAgent):
 
     def answered(self, number: int, answer: object, now: float) -> Any:
         """It has an input for each kind of question."""
-        if isinstance(answer, Unanswered):  # Of all that it asks, only a guest's knocking can fail here.
+        if isinstance(answer, IoFailure):  # Of all that it asks, only a guest's knocking can fail here.
             return self.knocked(number, None, answer.reason, now)
         if isinstance(answer, bytes):
             return self.knocked(number, answer, "", now)
@@ -161,7 +161,7 @@ def started(
     identity, writes = release.own(boot)(release.to_released(found), rng.randbytes)
     if not identity.is_founded:
         seed = rng.randbytes(SEED_SIZE_BYTES)
-        founded = notary.answer(release.to_present(release.own(standing.found)(seed, identity.node)), rng)
+        founded = certificate_issuer.answer(release.to_present(release.own(standing.found)(seed, identity.node)), rng)
         writes += release.own(standing.founding_writes)(seed, release.to_released(founded), wall_s)
     is_first = release.reads == formats.FIRST
     try:

@@ -8,7 +8,7 @@ from importlib import import_module
 from typing import Any
 
 from gary import formats
-from gary.core.questions import Ask, Question
+from gary.core.io_requests import IoRequest, RequestIo
 from simulations.releases import names
 from simulations.releases.archive import PACKAGES, in_order
 from simulations.releases.modules import package_of
@@ -51,7 +51,7 @@ class Release:
 
 
 class _Effects(Translation):
-    """What was an effect for each kind of question is ``Ask`` now."""
+    """What was an effect for each kind of question is ``RequestIo`` now."""
 
     def __call__(self, value: Any) -> Any:
         if isinstance(value, list):
@@ -60,9 +60,9 @@ class _Effects(Translation):
 
     def _effect(self, value: Any) -> Any:
         if type(value).__name__ == "Consult":
-            return Ask(value.number, super().__call__(value.request))
+            return RequestIo(value.number, super().__call__(value.request))
         turned = super().__call__(value)
-        return Ask(value.number, turned) if isinstance(turned, Question) else turned
+        return RequestIo(value.number, turned) if isinstance(turned, IoRequest) else turned
 
 
 class Seen:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from gary.spec import Spec
 from gossip import VERSIONS
-from simulations.content.workshop import Declared
+from simulations.content.image_builder import Declared
 from simulations.faults.base import Fault
 from simulations.units import Bytes, BytesPerSecond, Seconds, Share, Span
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from gary.compose import Source, read
 from gary.spec import Spec, SpecError, from_json, to_json
-from simulations.content.stand_ins import filled, without_values
+from simulations.content.placeholders import filled, without_values
 
 
 def outline(path: Path) -> str:

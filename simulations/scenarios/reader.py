@@ -18,7 +18,7 @@ from gary.spec.platforms import platform
 from gary.text_files import TextFileError
 from gary.toml_files import parse_toml
 from simulations import units
-from simulations.content.workshop import Declared
+from simulations.content.image_builder import Declared
 from simulations.faults.base import Fault
 from simulations.faults.catalogue import KINDS
 from simulations.faults.hosts import Upgrade

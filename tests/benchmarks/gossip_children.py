@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict
 from typing import IO, Any
 
-from gary.core.notary import Certified, Certify, Found, Founded, Keys, MakeKeys
+from gary.core.certificate_requests import CaCreated, Certified, Certify, CreateCa, Keys, MakeKeys
 from gary.daemon.certificates import answer
 from gossip.transport import Credentials
 from tests.benchmarks.gossip_agents import Plan
@@ -19,8 +19,8 @@ class Authority:
     """Makes credentials of one root, as the notary does."""
 
     def __init__(self) -> None:
-        made = answer(Found("gary root benchmark", "0" * 32))
-        assert isinstance(made, Founded)
+        made = answer(CreateCa("gary root benchmark", "0" * 32))
+        assert isinstance(made, CaCreated)
         self._root = made
 
     def credentials(self, node: str) -> Credentials:

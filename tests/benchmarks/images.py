@@ -96,12 +96,12 @@ def by_gary(hosts: Cluster, image: FreshImage, others: int) -> str:
     hosts.deploy(first, application(len(everyone), name="other", per_node_max=1))
     counts = {name: counted(everyone, name) for name in ("suspicions", "probes_indirect")}
     before = {host.agent.pid: resident_mb(host.agent.pid) for host in everyone}
-    grown = courier = 0.0
+    grown = worker = 0.0
 
     def is_everywhere() -> bool:
-        nonlocal grown, courier
+        nonlocal grown, worker
         grown = max(grown, *(resident_mb(pid) - was for pid, was in before.items()))
-        courier = max(courier, children_mb(waiting[0].agent.pid))
+        worker = max(worker, children_mb(waiting[0].agent.pid))
         while waiting and image.is_at(waiting[0]):
             waiting.pop(0)
         return not waiting
@@ -110,7 +110,7 @@ def by_gary(hosts: Cluster, image: FreshImage, others: int) -> str:
     noticed = ", ".join(f"{name} +{counted(everyone, name) - was}" for name, was in counts.items())
     sender_s, receiver_s = (children_cpu_s(host.agent.pid) for host in (first, everyone[-1]))
     noticed += f"; CPU of couriers: {sender_s:.2f} s to send, {receiver_s:.2f} s to receive"
-    return f"Gary to {others}: {taken:.1f} s; an agent +{grown:.1f} MB, its courier {courier:.0f} MB; {noticed}"
+    return f"Gary to {others}: {taken:.1f} s; an agent +{grown:.1f} MB, its courier {worker:.0f} MB; {noticed}"
 
 
 def pipe(hosts: Cluster, image: FreshImage) -> Iterator[str]:

@@ -25,13 +25,13 @@ from rich.table import Table
 
 from gary.cli.demo.cluster import DemoAgent, DemoCluster
 from gary.cli.demo.engines import ProcessEngine
-from gary.core.notary import Keys, MakeKeys
-from gary.core.questions import Knock
-from gary.core.trust.application import Approval, addressee, apply, encode, open_answer
+from gary.core.certificate_requests import Keys, MakeKeys
+from gary.core.io_requests import SendJoinRequest
+from gary.core.trust.join_request import Approval, addressee, apply, encode, open_answer
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.core.trust.tokens import read
 from gary.daemon.certificates import answer
-from gary.daemon.guests import knock
+from gary.daemon.join_transport import knock
 from gossip import load_transport
 
 TABLE_WIDTH = 100
@@ -49,10 +49,10 @@ def joins(issuer: DemoAgent, guests: int, at_once: int) -> tuple[float, list[flo
         key = KeyPair(os.urandom(32))
         frame = encode(apply(key, made.tls_public, f"guest-{number}", vouches=True))
         credentials = token.credentials(made.guest_key)
-        visit = Knock(issuer.address, token.guest, credentials, frame, addressee(node_id_of(key.public)))
+        visit = SendJoinRequest(issuer.address, token.guest, credentials, frame, addressee(node_id_of(key.public)))
         visits.append((key, visit))
 
-    async def one(key: KeyPair, visit: Knock, room: asyncio.Semaphore) -> float:
+    async def one(key: KeyPair, visit: SendJoinRequest, room: asyncio.Semaphore) -> float:
         async with room:
             began = time.perf_counter()
             entry = open_answer(await knock(make, visit), key)

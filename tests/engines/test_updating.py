@@ -27,12 +27,12 @@ def test_11_an_update_takes_down_two_at_most_and_ends_although_a_host_is_lost(ho
     assert sorted(one.slot for one in running) == slots_in_order()
     last_slot = slots(REPLICAS)[-1]
     lost = next(host for host in everyone if any(one.slot == last_slot and one.host == host.name for one in running))
-    sponsor = next(host for host in everyone if host is not lost)
+    deploy_node = next(host for host in everyone if host is not lost)
     left = [host for host in everyone if host is not lost]
     spared = [slot for slot in slots(REPLICAS) if slot not in hosts.running([lost])[lost.name]]
 
     with watching(left) as watch, ThreadPoolExecutor(max_workers=1) as pool:
-        update = pool.submit(sponsor.agent.run, "deploy", str(hosts.write(version[2])))
+        update = pool.submit(deploy_node.agent.run, "deploy", str(hosts.write(version[2])))
         hosts.eventually(lambda: any(each.runs for each in watch.history()), UPDATE_TIMEOUT_S, "the update has begun")
         if loss == "dies":
             lost.power_off()

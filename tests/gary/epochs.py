@@ -9,7 +9,7 @@ from crdt import Replica
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.epochs import taken_along
 from gary.core.deployments.facts import MAPS
-from gary.core.deployments.permission import permit_in
+from gary.core.deployments.write_permissions import permit_in
 from gary.identity import NodeId
 from tests.gary.facts import Copy
 

@@ -10,9 +10,9 @@ from crdt import Replica
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.facts import MAPS
-from gary.core.deployments.permission import permit
-from gary.core.deployments.placement import Room
+from gary.core.deployments.placement import AvailableResources
 from gary.core.deployments.state import DocumentMember, Promise, PromiseState, Role, State
+from gary.core.deployments.write_permissions import permit
 from gary.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Service, Spec
 
@@ -52,7 +52,7 @@ def state(*promises: Promise, specs: Mapping[Generation, Spec] | None = None, **
     return State(specs={G1: spec()} if specs is None else specs, promises=promises, **given)
 
 
-def room(node: NodeId = A, **fields: Any) -> Room:
+def room(node: NodeId = A, **fields: Any) -> AvailableResources:
     given = {
         "runtimes": ("docker",),
         "free_cpus": 100.0,
@@ -60,7 +60,7 @@ def room(node: NodeId = A, **fields: Any) -> Room:
         "free_containers": 100,
         **fields,
     }
-    return Room(node=node, **given)
+    return AvailableResources(node=node, **given)
 
 
 class Copy:

@@ -18,9 +18,9 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.facts import MAPS
-from gary.core.deployments.permission import permit, permit_in
-from gary.core.deployments.placement import Room
+from gary.core.deployments.placement import AvailableResources
 from gary.core.deployments.state import Promise, State
+from gary.core.deployments.write_permissions import permit, permit_in
 from gary.core.effects import Effect, Persist
 from gary.core.messages import (
     Acceptance,
@@ -95,7 +95,7 @@ class Member:
         self.rng = random.Random(self.node)
         self._numbers = itertools.count(1)
         self.settings = Settings(self.node[-2:], {}, changes_per_epoch=self.changes_per_epoch)
-        self.clock, self.events, self.mail = _Clock(self), _Events(self), _Mail(self)
+        self.clock, self.events, self.outbox = _Clock(self), _Events(self), _Mail(self)
         self.cluster, self.engines = _Cluster(self), _Engines(self)
         self.advertising, self.upgrade = _Advertising(self), _Upgrade(self)
         self.retained_data = RetainedData({})
@@ -345,7 +345,7 @@ class _Advertising(_Role):
     def is_draining(self) -> bool:
         return self._member.is_draining
 
-    def room(self) -> Room:
+    def room(self) -> AvailableResources:
         return room(self._member.node, accepting=not self._member.is_draining)
 
 

@@ -30,7 +30,7 @@ from gary.config import (
     resolve,
     split_address,
 )
-from gary.daemon.logs import configure_logging
+from gary.daemon.log_format import configure_logging
 from gary.errors import ConfigError
 from tests.examples import examples
 
@@ -226,7 +226,8 @@ def test_json_logs_are_one_object_a_line_with_the_exception_inside() -> None:
 
 def test_neither_configuration_nor_logs_load_what_the_daemon_does_not_need() -> None:
     forbidden = {"typer", "rich", "pydantic", "compose_spec", "click"}
-    code = f"import sys, gary.config, gary.daemon.logs, gary.storage; print(sorted({forbidden!r} & set(sys.modules)))"
+    imports = "sys, gary.config, gary.daemon.log_format, gary.storage"
+    code = f"import {imports}; print(sorted({forbidden!r} & set(sys.modules)))"
     ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=30)
     assert ended.stdout == "[]\n"
 

@@ -14,7 +14,7 @@ from crdt import MessageLimits
 from crdt.messages import Heads, HeadsPurpose, Push, PushPurpose, decode_message
 from gary.core.cluster import NodeChange
 from gary.core.deployments.deployment import FORGET_AFTER_S
-from gary.core.deployments.proofs import digest, proof_of_instance, proofs
+from gary.core.deployments.membership_proofs import digest, proof_of_instance, proofs
 from gary.core.deployments.replication import COMPARE_S, Replication
 from gary.core.deployments.state import Role
 from gary.core.messages import (
@@ -30,7 +30,7 @@ from gary.core.messages import (
     Snapshot,
     Sync,
 )
-from gary.core.trust.credentials import WATCHWORD_SIZE_BYTES
+from gary.core.trust.credentials import VERIFICATION_SECRET_SIZE_BYTES
 from gary.identity import Generation
 from tests.gary.facts import G1, INSTANCE, NODES, A, B, C, D, service, spec
 from tests.gary.members import ID, Member, group, is_level, later, talk
@@ -230,7 +230,7 @@ def test_who_was_a_member_and_deploys_that_name_anew_where_nobody_knew_of_it_los
     is_same_operator: bool, is_forgotten: bool
 ) -> None:
     members = group(A, B, C)
-    members[A].write(lambda draft: draft.grant(INSTANCE, KEY, b"w" * WATCHWORD_SIZE_BYTES))
+    members[A].write(lambda draft: draft.grant(INSTANCE, KEY, b"w" * VERIFICATION_SECRET_SIZE_BYTES))
     talk(members)
     if is_forgotten:
         for _ in range(9):
@@ -239,22 +239,22 @@ def test_who_was_a_member_and_deploys_that_name_anew_where_nobody_knew_of_it_los
     else:
         members[C].deployment.leave(members[C].now)
     talk(members)
-    watchword = (b"w" if is_same_operator else b"x") * WATCHWORD_SIZE_BYTES
-    anew = members[C] = Member(C, [A, B, C])
+    watchword = (b"w" if is_same_operator else b"x") * VERIFICATION_SECRET_SIZE_BYTES
+    reset = members[C] = Member(C, [A, B, C])
     generation = Generation("life2", 99 << 16, C)
-    draft = anew.document.draft()
+    draft = reset.document.draft()
     draft.deploy(generation, spec(service(image="anew")))
     draft.grant(generation.instance, KEY, watchword)
     draft.stay(C)
     draft.invite(A)
-    anew.deployment.write(draft, anew.now)
-    assert members[A].document.facts["members", C] > anew.document.facts["members", C]
+    reset.deployment.write(draft, reset.now)
+    assert members[A].document.facts["members", C] > reset.document.facts["members", C]
     for _ in range(3):
         later(members, COMPARE_S * 1.25)
         talk(members)
     effective = {member.document.state.effective for member in members.values()}
     assert (effective == {generation}) is is_same_operator
-    assert bool(anew.parted) is is_same_operator
+    assert bool(reset.parted) is is_same_operator
     assert members[A].document.state.members[C].role in (Role.LEFT, Role.FORGOTTEN)
     changes = [member.document.replica.change_count for member in members.values()]
     later(members, COMPARE_S * 1.25)
@@ -291,7 +291,7 @@ def test_two_that_founded_one_name_apart_merge_if_one_operator_did_it(is_same_op
     members = {}
     for number, node in enumerate((A, B)):
         member = members[node] = Member(node, [A, B])
-        watchword = bytes([0 if is_same_operator else number]) * WATCHWORD_SIZE_BYTES
+        watchword = bytes([0 if is_same_operator else number]) * VERIFICATION_SECRET_SIZE_BYTES
         generation = Generation(f"life{number}", (number + 1) << 16, node)
         draft = member.document.draft()
         draft.deploy(generation, spec())

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from gossip.cork import CORKED_S, Corks
-from gossip.doorkeeper import address_of
+from gossip.handshake_limiter import address_of
 
 pytestmark = pytest.mark.skipif(not Corks.work_here(), reason="TCP_CORK is Linux's")
 

@@ -19,11 +19,11 @@ from typing import Any
 import pynng as untyped_pynng
 import pytest
 
-from gossip import connections, doorkeeper, framing, nng
+from gossip import connections, framing, handshake_limiter, nng
 from gossip.certificates import Authority
 from gossip.dialler import split_address
-from gossip.doorkeeper import address_of
 from gossip.framing import Batch, Hello
+from gossip.handshake_limiter import address_of
 from gossip.testing import Node, Received, node_id
 from gossip.transport import GUEST, SERVER_NAME, Lane, Peer, TransportConfig
 from tests.gossip.sockets import TIMEOUT_S, ClockAhead, client_context, eventually, run, run_with_clock, started
@@ -261,28 +261,30 @@ async def leave_in_the_handshake(node: Node, context: ssl.SSLContext) -> None:
     writer.close()
 
 
-class StrictDoorkeeper(doorkeeper.Doorkeeper):
+class StrictDoorkeeper(handshake_limiter.HandshakeLimiter):
     """One that bears little."""
 
-    def __init__(self, settled: Callable[[], Collection[str]], listen_anew: Callable[[], None]) -> None:
-        super().__init__(settled, listen_anew, left_behind_max=3)
+    def __init__(self, settled: Callable[[], Collection[str]], listen_again: Callable[[], None]) -> None:
+        super().__init__(settled, listen_again, left_behind_max=3)
 
 
 def left_behind(node: Node) -> int:
     """How many connections to ``node`` are over for the kernel, and have a file in this process all the same."""
     port, count = split_address(node.transport.address)[1], 0
-    for _, sock in doorkeeper.open_sockets():
+    for _, sock in handshake_limiter.open_sockets():
         with contextlib.suppress(OSError):
             if sock.family == socket.AF_INET and sock.getsockname()[1] in (port, port + 1):
                 count += sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) == TCP_CLOSE
     return count
 
 
-@pytest.mark.skipif(not doorkeeper.Doorkeeper.works_here(), reason="what is left behind is seen on Linux only")
+@pytest.mark.skipif(
+    not handshake_limiter.HandshakeLimiter.works_here(), reason="what is left behind is seen on Linux only"
+)
 def test_what_those_leave_behind_who_hang_up_as_the_handshake_ends_is_cleared_away(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(nng, "Doorkeeper", StrictDoorkeeper)
+    monkeypatch.setattr(nng, "HandshakeLimiter", StrictDoorkeeper)
     shown = authority.credentials(EVE)
     (tmp_path / "shown.pem").write_text(shown.certificate + shown.key)
     context = client_context(authority.root)
@@ -299,7 +301,7 @@ def test_what_those_leave_behind_who_hang_up_as_the_handshake_ends_is_cleared_aw
             bob.tell(alice, b"before")
             await alice.heard.frame(b"before")
             for _ in range(2):  # What is there at two inspections was left behind.
-                loop.ahead_s += doorkeeper.PATIENCE_S
+                loop.ahead_s += handshake_limiter.PATIENCE_S
                 await asyncio.sleep(0.01)
             await eventually(lambda: not left_behind(alice))
             assert alice.transport.counters()["doors_reopened"] == 1
@@ -331,12 +333,12 @@ sys.stdin.readline()
 """
 
 
-@pytest.mark.skipif(not doorkeeper.Doorkeeper.works_here(), reason="who waits is seen on Linux only")
+@pytest.mark.skipif(not handshake_limiter.HandshakeLimiter.works_here(), reason="who waits is seen on Linux only")
 @pytest.mark.parametrize("said", [b"", b"\x16\x03\x01\x02\x00\x01"], ids=["nothing", "half a hello"])
 async def test_a_flood_of_connections_that_shake_no_hands_holds_up_nobody_else(
     authority: Authority, said: bytes
 ) -> None:
-    count = 2 * doorkeeper.WAITING_MAX
+    count = 2 * handshake_limiter.WAITING_MAX
     async with alice_and_bob(authority) as (alice, bob):
         host, port = split_address(alice.transport.address)
         flood = await asyncio.create_subprocess_exec(
@@ -357,7 +359,7 @@ async def test_a_flood_of_connections_that_shake_no_hands_holds_up_nobody_else(
             newcomer.tell(alice, b"I am new")
             await alice.heard.frame(b"I am new")
         # Some of the flood may have found the kernel's queue full, and try again after a second.
-        await eventually(lambda: alice.transport.counters()["handshakes_shed"] >= doorkeeper.WAITING_MAX // 2)
+        await eventually(lambda: alice.transport.counters()["handshakes_shed"] >= handshake_limiter.WAITING_MAX // 2)
         flood.stdin.write(b"\n")
         await flood.wait()
 

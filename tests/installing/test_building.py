@@ -12,7 +12,7 @@ import pytest
 
 REPOSITORY = Path(__file__).parents[2]
 PROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())
-CURE = "uv tool install --python 3.12 ."
+FIX = "uv tool install --python 3.12 ."
 
 
 def _run(*command: str) -> subprocess.CompletedProcess[str]:
@@ -41,7 +41,7 @@ def test_the_package_has_the_versions_that_are_tested_and_no_tools() -> None:
 def test_make_names_uv_where_no_python_fits(tmp_path: Path, target: str, python: str) -> None:
     ended = _run("make", target, f"PYTHON={python}", f"VENV={tmp_path}/venv", f"DIST={tmp_path}")
     assert ended.returncode != 0
-    assert CURE in ended.stderr
+    assert FIX in ended.stderr
     assert f"make {target} PYTHON=" in ended.stderr
     assert not list(tmp_path.iterdir())
 
@@ -51,4 +51,4 @@ def test_what_pip_builds_with_names_uv_where_python_does_not_fit(minor: int, is_
     code = f"import sys, setuptools.build_meta; sys.version_info = (3, {minor}, 0)\n"
     code += f"from {PROJECT['build-system']['build-backend']} import build_editable, build_sdist, build_wheel"
     ended = _run(sys.executable, "-c", code)
-    assert (ended.returncode != 0, CURE in ended.stderr) == (is_refused, is_refused), ended.stderr
+    assert (ended.returncode != 0, FIX in ended.stderr) == (is_refused, is_refused), ended.stderr

@@ -30,7 +30,7 @@ REPOSITORY = HERE.parents[1]
 PAGES = "docs/extending"
 EXAMPLES = ("gary/network/memory.py", "gary/runtime/memory.py", "gossip/memory.py")
 """The smallest implementation of each interface, which authors of extensions copy."""
-INTERNAL = ("gary.commands", "gary.core", "gary.daemon", "gossip.admission", "gossip.doorkeeper")
+INTERNAL = ("gary.commands", "gary.core", "gary.daemon", "gossip.admission", "gossip.handshake_limiter")
 """Parts of the agent that no extension can use. The pages point to some of them to explain how Gary works."""
 
 _PACKAGE = "|".join(PACKAGES)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from gary.content.base import Content, Source
-from gary.core.content.questions import IssueTicket
-from gary.core.questions import Question
+from gary.core.content.io_requests import IssueTicket
+from gary.core.io_requests import IoRequest
+from gary.transfer.base import Content, Source
 from simulations.cluster import Cluster
 from simulations.host import Host
 
 
-def answer(cluster: Cluster, host: Host, question: Question[Any]) -> Any:
+def answer(cluster: Cluster, host: Host, question: IoRequest[Any]) -> Any:
     told: list[object] = []
     cluster.couriers.ask(host, question, told.append)
     assert cluster.run_until(lambda: bool(told), 60.0)

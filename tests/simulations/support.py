@@ -9,19 +9,19 @@ from typing import Any
 
 import pytest
 
+from gary.core.client.local_artifacts import LocalArtifacts
 from gary.core.effects import Effect
 from gary.core.messages import Message
-from gary.core.trust.cargo import Cargo
 from gary.spec import Service, Spec, to_json
 from gary.spec.external import external_files
 from gary.storage.base import Write
 from gossip import Peer, Send
 from simulations.checkers import safety
-from simulations.checkers.books import Books
+from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.frames import messages
-from simulations.checkers.steadiness import Steadiness
+from simulations.checkers.idle import Steadiness
 from simulations.cluster import Cluster, said_in
-from simulations.content.stand_ins import blobs_of, external, with_files
+from simulations.content.placeholders import blobs_of, external, with_files
 from simulations.host import Host
 
 SEEDS = (1, pytest.param(2, marks=pytest.mark.soak))
@@ -32,7 +32,7 @@ class Safely:
     """All that watches at all times, as one. ``canaries``: bytes of documents."""
 
     def __init__(self, *canaries: bytes) -> None:
-        books = Books()
+        books = DiskRecords()
         self._checkers = (books, *safety(books, canaries))
         self.watches = tuple({kind: None for checker in self._checkers for kind in checker.watches})
 
@@ -108,7 +108,7 @@ def deployed(cluster: Cluster, host: Host, spec: Spec) -> Mapping[str, Any]:
     """Set its external secrets, upload its blobs, and deploy it, all through ``host``. Raises ``CommandError``."""
     for file in external_files(spec):
         cluster.answer(host, "deploy", {"spec": to_json(external(file.external))})
-    cargo = Cargo(
+    cargo = LocalArtifacts(
         lambda node, ticket, blob: cluster.upload(host, ticket, blob), lambda line: None, blobs=blobs_of(spec)
     )
     return cluster.operator(host).deploy({"spec": to_json(spec)}, cargo)

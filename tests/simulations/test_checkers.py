@@ -12,7 +12,7 @@ from gary.core.deployments.facts import MAPS
 from gary.core.deployments.state import PromiseState
 from gary.core.effects import Effect, Reply, StartContainer, StopContainer
 from gary.core.messages import Snapshot, encode
-from gary.core.trust.standing import Standing
+from gary.core.trust.state import TrustState
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Slot
 from gary.runtime.base import Health, StartRequest
@@ -24,22 +24,22 @@ from gossip.messages import Payload
 from gossip.transport import GUEST
 from simulations.checkers import liveness
 from simulations.checkers.acknowledged import Acknowledged
-from simulations.checkers.answering import Answering
-from simulations.checkers.bearers import Bearers
-from simulations.checkers.books import Books
 from simulations.checkers.bounds import Bounds
+from simulations.checkers.convergence import Wholeness
+from simulations.checkers.crashes import Answering
 from simulations.checkers.decisions import Decisions
+from simulations.checkers.disk_records import DiskRecords
+from simulations.checkers.durable_copies import DurableCopies
 from simulations.checkers.frames import FRAME_SIZE_BYTES_MAX
 from simulations.checkers.frames import messages as messages_in
+from simulations.checkers.idle import Quiet
 from simulations.checkers.membership import expelled
 from simulations.checkers.rollout import Rollout
-from simulations.checkers.steadiness import Quiet
-from simulations.checkers.wholeness import Wholeness
 from simulations.checkers.writers import Writers
 from simulations.clock import Clock
 from simulations.cluster import Cluster
 from simulations.host import Host
-from simulations.orders import Order, Orders
+from simulations.operator_commands import Order, Orders
 from simulations.run import Run
 from simulations.scenarios.model import Hosts, Scenario
 from tests.simulations.support import Safely, app, cluster_of, growth, settled
@@ -49,11 +49,11 @@ pytestmark = pytest.mark.long
 CANARY = "canary-d4b2f7"
 
 
-def witnessed() -> tuple[Cluster, Orders, Bearers]:
+def witnessed() -> tuple[Cluster, Orders, DurableCopies]:
     """Four hosts, orders for them, and who sees on which disks these are."""
     cluster = cluster_of(4, 1)
-    books = Books()
-    bearers = Bearers(cluster, books)
+    books = DiskRecords()
+    bearers = DurableCopies(cluster, books)
     cluster.watch(books)
     return cluster, Orders(cluster, bearers), bearers
 
@@ -104,7 +104,7 @@ def test_liveness_expects_who_is_expelled_to_be_out_and_all_others_to_be_of_the_
     assert liveness(cluster) == []
     here, records = lagging.agent.here, lagging.storage.load().records[Table.TRUST]
     without_secrets = {name: raw for name, raw in records.items() if not name.startswith("secret/")}
-    here.standing = Standing(here.key, here.swim.cluster, without_secrets)
+    here.standing = TrustState(here.key, here.swim.cluster, without_secrets)
     assert liveness(cluster) == ["n3 does not vouch for the present root"]
 
 
@@ -289,7 +289,7 @@ def test_a_rollout_without_an_order_is_seen(has_order: bool, monkeypatch: pytest
     if not has_order:
         # A slot counts as done as soon as it has moved, whether it became healthy or not.
         monkeypatch.setattr(
-            "gary.core.deployments.rollout.is_done",
+            "gary.core.deployments.updates.rollout.is_done",
             lambda state, slot: any(map(state.is_current, state.by_slot.get(slot, ()))),
         )
     cluster, safety = cluster_of(5, 1), Safely()
@@ -316,10 +316,10 @@ def test_no_update_takes_down_what_was_not_up(happened: str, monkeypatch: pytest
             super().performs(cluster, host, effect)
 
     monkeypatch.setattr(
-        "gary.core.deployments.rollout.is_done",
+        "gary.core.deployments.updates.rollout.is_done",
         lambda state, slot: any(map(state.is_current, state.by_slot.get(slot, ()))),
     )
-    cluster, books = cluster_of(5, 1), Books()
+    cluster, books = cluster_of(5, 1), DiskRecords()
     checker = Seeing(books)
     cluster.watch(books, checker)
     settled(cluster, app(5, update_parallelism=1))
@@ -392,7 +392,7 @@ def test_an_order_is_borne_as_long_as_one_disk_has_it_that_had_it_when_it_was_ac
 
 def test_containers_of_which_every_disk_has_lost_all_knowledge_are_nobody_s_fault_and_others_are() -> None:
     cluster = cluster_of(4, 1)
-    books = Books()
+    books = DiskRecords()
     cluster.watch(books)
     settled(cluster, app(4))
     checker = Wholeness(books)

@@ -11,10 +11,10 @@ from gary.errors import ErrorCode
 from gary.runtime.memory import Behaviour
 from gary.spec import Mount, MountType, Partition, Service, Spec, to_json
 from gary.storage.memory import MemoryStorage
-from simulations.checkers.histories import Histories
+from simulations.checkers.data_loss import Histories
 from simulations.cluster import Cluster
 from simulations.host import Host
-from simulations.orders import Orders
+from simulations.operator_commands import Orders
 from tests.simulations.support import SEEDS, app, cluster_of, runs, settled
 
 seeds = pytest.mark.parametrize("seed", SEEDS)

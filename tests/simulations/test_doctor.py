@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from gary.core.commands.doctor import DIALS_MAX
-from gary.core.effects import Ask, Effect
-from gary.core.questions import Dial
+from gary.core.effects import Effect, RequestIo
+from gary.core.io_requests import Dial
 from gary.storage.base import Write
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -103,10 +103,10 @@ def test_nobody_dials_for_another_than_whom_it_hears() -> None:
     dialled: list[tuple[str, str]] = []
 
     class Watcher:
-        watches = (Ask,)
+        watches = (RequestIo,)
 
         def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
-            if isinstance(effect, Ask) and isinstance(effect.question, Dial):
+            if isinstance(effect, RequestIo) and isinstance(effect.question, Dial):
                 dialled.append((host.name, effect.question.address))
 
         def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None: ...

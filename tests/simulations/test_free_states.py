@@ -10,8 +10,8 @@ import pytest
 from rich.console import Console, RenderableType
 
 from gary.cli import render
+from gary.core.host_policy import Policy
 from gary.core.messages import CallForVolunteers
-from gary.core.policy import Policy
 from gary.runtime.base import Capacity
 from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import Constraint, DeviceRequest, Mode, Mount, MountType, Order, Update

@@ -9,11 +9,11 @@ from gary.core.effects import StartContainer
 from gary.identity import Slot
 from gary.runtime.base import Labels, StartRequest
 from gary.spec import Mount, MountType, Partition, Service
-from simulations.checkers.histories import Histories
+from simulations.checkers.data_loss import Histories
 from simulations.cluster import Cluster
 from simulations.faults import engines, hosts, operators
 from simulations.faults.base import Fault
-from simulations.orders import Order, Orders
+from simulations.operator_commands import Order, Orders
 from simulations.run import Run
 from simulations.scenarios.model import Deployments, Hosts, Planned, Scenario, Where
 from tests.simulations.support import app, cluster_of, runs, settled

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from gary.content.base import Image
-from gary.core.content.questions import Fetch
+from gary.core.content.io_requests import Fetch
 from gary.spec import to_json
-from simulations.checkers.books import Books
+from gary.transfer.base import Image
+from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.images import ContentScope, Copies, SameImage, Supply
 from simulations.cluster import Cluster
+from simulations.content.image_builder import Declared, ImageBuilder
 from simulations.content.images import PLATFORM, made
-from simulations.content.workshop import Declared, Workshop
-from simulations.orders import Orders
+from simulations.operator_commands import Orders
 from simulations.run import Run
 from simulations.scenarios.library import Source, find
 from simulations.scenarios.reader import ScenarioError
@@ -30,7 +30,7 @@ def cluster() -> Cluster:
 
 
 def deploy(cluster: Cluster) -> None:
-    orders = Orders(cluster, workshop=Workshop(cluster, [Declared("img")]))
+    orders = Orders(cluster, workshop=ImageBuilder(cluster, [Declared("img")]))
     order = orders.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(3))})
     cluster.run(10.0)
     assert order.is_acknowledged
@@ -71,7 +71,7 @@ def test_replicas_of_a_tag_that_means_two_images_are_found_unless_it_is_pinned(c
 
 
 def test_a_stranger_that_gets_an_image_and_keeps_it_is_found(cluster: Cluster) -> None:
-    books = Books()
+    books = DiskRecords()
     cluster.watch(books)
     scope = ContentScope(cluster, books)
     deploy(cluster)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from gary.core.absentees import WAIT_S
-from gary.core.questions import Ask
+from gary.core.agent_restart_grace import WAIT_S
+from gary.core.io_requests import RequestIo
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import SEEDS, app, cluster_of, has_all, is_whole, runs, settled
@@ -121,7 +121,7 @@ def test_nodes_that_share_a_host_stand_for_hosts_and_are_replaced_as_these_are(s
 def test_nobody_looks_at_hosts_while_all_agents_live_or_after_one_was_given_up(seed: int) -> None:
     looked: list[str] = []
     cluster, host, _ = five_with_ten(seed, agent_wait_s=5.0)
-    cluster.driver.watch(Ask, lambda by, effect: looked.append(by.name))
+    cluster.driver.watch(RequestIo, lambda by, effect: looked.append(by.name))
     cluster.run(30.0)
     assert looked == []
     cluster.kill(host, with_host=False)

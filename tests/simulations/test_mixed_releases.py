@@ -12,13 +12,13 @@ from gary.identity import Generation
 from gary.spec import Mount, MountType, NewDirectory, Partition, Service, Spec, needed_format, to_json
 from gary.storage.base import PutRecord
 from simulations.cluster import Cluster
-from simulations.content.stand_ins import with_files
+from simulations.content.placeholders import with_files
 from simulations.releases.archive import releases
 from simulations.releases.release import release_of
 from tests.gary.spec.test_codec import EVERYTHING
 from tests.simulations.support import Safely, app, is_whole, runs, settled
+from tests.simulations.test_content import ONE
 from tests.simulations.test_private_networks import all_reach, keeper_of
-from tests.simulations.test_supply import ONE
 from tests.simulations.test_upgrading_gary import change, deploy, formats_of, refusal
 
 pytestmark = pytest.mark.long

@@ -10,7 +10,7 @@ from gary.core.effects import Reply, StartContainer
 from gary.spec import to_json
 from simulations.checkers.mounts import Uptake
 from simulations.content.files import IN_MEMORY, ON_DISK, Files
-from simulations.content.stand_ins import external, small
+from simulations.content.placeholders import external, small
 from simulations.host import Host
 from simulations.run import Run
 from simulations.scenarios.library import Source, find
@@ -79,7 +79,7 @@ def test_a_value_in_an_answer_is_found_at_a_member_too() -> None:
 
 def test_a_changed_secret_that_is_not_taken_up_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     run, host = running()
-    monkeypatch.setattr("gary.core.deployments.secret_uptake.SecretUptake.consider", lambda *arguments: None)
+    monkeypatch.setattr("gary.core.deployments.secret_propagation.SecretUptake.consider", lambda *arguments: None)
     run.cluster.deploy(host, external("token", "next"))
     run.cluster.run(5.0)
     assert list(Uptake().judge(run.cluster)) == ["app has another value of token than was set"]

@@ -12,7 +12,7 @@ import pytest
 
 from gary.cli import render
 from gary.core.effects import CreateContainer, Effect, StartContainer
-from gary.core.questions import Ask, ShapeNetwork
+from gary.core.io_requests import ApplyNetwork, RequestIo
 from gary.network.base import default_host_name
 from gary.runtime.base import ContainerState, StartRequest
 from gary.runtime.memory import Behaviour
@@ -33,7 +33,7 @@ class Containers(Checker):
     """Asks for names on behalf of containers. ``unnamed``: those that started before they could resolve themselves."""
 
     name = about = "containers"
-    watches = (Ask, CreateContainer, StartContainer)
+    watches = (RequestIo, CreateContainer, StartContainer)
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__()
@@ -45,8 +45,8 @@ class Containers(Checker):
         cluster.watch(self)
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
-        if isinstance(effect, Ask):
-            networks = effect.question.wanted.networks if isinstance(effect.question, ShapeNetwork) else ()
+        if isinstance(effect, RequestIo):
+            networks = effect.question.wanted.networks if isinstance(effect.question, ApplyNetwork) else ()
             for client in (client for network in networks for client in network.clients):
                 self._served_at_s.setdefault(client.address, cluster.clock.now + SHAPE_S)
             return

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.paths import HIDDEN
+from gary.core.path_search import HIDDEN
 from gary.spec import Constraint, Mode, Mount, MountType, NewDirectory, Partition, Spec, to_json
 from gary.spec.data import EMPTY
 from simulations.cluster import Cluster

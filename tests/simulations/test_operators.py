@@ -17,7 +17,7 @@ from gary.core.trust.replay_guard import WINDOW_S
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Constraint, Spec, to_json
 from simulations.cluster import Cluster, Watcher
-from simulations.content.stand_ins import FORMS, edited
+from simulations.content.placeholders import FORMS, edited
 from simulations.host import Host
 from tests.simulations.support import SEEDS, Safely, Tap, app, cluster_of, deployed, planted, runs, settled
 

@@ -11,7 +11,7 @@ from gary.runtime.memory import DEFAULT_CAPACITY, Behaviour
 from gary.spec import FailureAction, Mode, Order, RestartCondition, RestartPolicy, Update
 from simulations.cluster import Cluster
 from tests.simulations.support import cluster_of, is_whole, settled
-from tests.simulations.test_supply import ONE, TWO, built, id_of, status
+from tests.simulations.test_content import ONE, TWO, built, id_of, status
 
 
 def running(cluster: Cluster) -> list[str]:

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from gary.cli import failures
-from gary.cli.exits import NotWhole
+from gary.cli.exits import NotConverged
 from gary.cli.progress import wait_until_whole
-from gary.core.failures import SLOTS_MAX
+from gary.core.failure_logs import SLOTS_MAX
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
 from gary.runtime.base import Health, LogChunk
@@ -58,7 +58,7 @@ class Shop:
         """What ``gary deploy`` prints."""
         answer = self.cluster.deploy(self.at, spec).item
         client: Any = self
-        with pytest.raises(NotWhole) as raised:
+        with pytest.raises(NotConverged) as raised:
             wait_until_whole(
                 client,
                 "shop",

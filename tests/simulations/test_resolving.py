@@ -9,17 +9,17 @@ from typing import Any
 
 import pytest
 
-from gary.content.base import Blob, Login
-from gary.core.trust.cargo import Cargo, content_out
+from gary.core.client.local_artifacts import LocalArtifacts, content_out
 from gary.errors import CommandError
 from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import Origin, Pin, PullPolicy, Spec, to_json
+from gary.transfer.base import Blob, Login
 from simulations.cluster import Cluster
 from simulations.content.images import LOGIN, made
 from simulations.host import Host
 from tests.simulations import test_upgrading_gary as upgrading
 from tests.simulations.support import app, cluster_of, runs, settled
-from tests.simulations.test_supply import on
+from tests.simulations.test_content import on
 
 SHOP = app(2, resilience=2)
 BUILT: dict[str, Any] = {"at_hand": {"img": made("img")}, "built": frozenset({"img"})}
@@ -27,7 +27,9 @@ BLOB = Blob("sha256:" + "b" * 64, 1000)
 
 
 def deploy(cluster: Cluster, host: Host, spec: Spec = SHOP, *, dry_run: bool = False, **has: Any) -> Mapping[str, Any]:
-    cargo = Cargo(lambda node, ticket, content: cluster.upload(host, ticket, content), lambda line: None, **has)
+    cargo = LocalArtifacts(
+        lambda node, ticket, content: cluster.upload(host, ticket, content), lambda line: None, **has
+    )
     answer = cluster.operator(host, wait_s=300.0).deploy({"spec": to_json(spec), "dry_run": dry_run}, cargo)
     cluster.run(20.0)
     return answer
@@ -142,7 +144,7 @@ def test_only_what_the_member_lacks_is_uploaded() -> None:
 
 
 def test_nothing_is_uploaded_that_was_not_offered() -> None:
-    cargo = Cargo(lambda node, ticket, content: pytest.fail("it was uploaded"), lambda line: None)
+    cargo = LocalArtifacts(lambda node, ticket, content: pytest.fail("it was uploaded"), lambda line: None)
     with pytest.raises(CommandError, match="nothing that this deploy has offered"):
         cargo.deliver({"uploads": [content_out(BLOB)], "ticket": {"port": 1, "certificate": "c", "secret": "s"}})
 

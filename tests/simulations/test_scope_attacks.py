@@ -16,9 +16,10 @@ import msgpack
 import pytest
 
 from gary.core.advertisements import encode_profile
-from gary.core.commands.orders import Orders
+from gary.core.client.operator import AskAgent, Operator
+from gary.core.commands.signed_commands import SignedCommands
 from gary.core.deployments.document import Document
-from gary.core.deployments.placement import Requirement, Room
+from gary.core.deployments.placement import AvailableResources, Requirement
 from gary.core.effects import Effect
 from gary.core.messages import (
     Acceptance,
@@ -41,7 +42,6 @@ from gary.core.messages import (
 )
 from gary.core.requests import RemoteResponder
 from gary.core.trust.envelope import AnswerSealer, BadEnvelope, open_order
-from gary.core.trust.operator import AskAgent, Operator
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation
 from gary.spec import Service, Spec, to_json
@@ -50,7 +50,7 @@ from gossip.messages import Payload, frame, frame_head
 from gossip.messages import encode as encode_message
 from simulations.checkers.frames import messages as messages_in
 from simulations.cluster import Cluster
-from simulations.content.stand_ins import FORMS
+from simulations.content.placeholders import FORMS
 from simulations.host import Host
 from tests.simulations.support import SEEDS, Safely, Tap, app, asked, cluster_of, is_whole, planted, runs, settled
 from tests.simulations.test_operators import counted, documents, told, two_members
@@ -105,7 +105,7 @@ def forged(cluster: Cluster, hostile: Host, id: str) -> list[Message]:
         draft.invite(host.node)
     document.commit(draft)
     snapshot = document.replica.save()
-    room = Room(hostile.node, "evil", {}, ("docker",), 1e9, 1 << 50, 10_000, frozenset(), True)
+    room = AvailableResources(hostile.node, "evil", {}, ("docker",), 1e9, 1 << 50, 10_000, frozenset(), True)
     slots = ("web/1", "web/2")
     return [
         *(Sync(id, epoch, body) for epoch in (0, 1, 7) for body in (b"", b"\x00" * 40, snapshot)),
@@ -210,10 +210,10 @@ class Liar:
         assert host.agent is not None
         self.opened: list[tuple[str, Mapping[str, Any]]] = []
         self._here = host.agent.here
-        self._carry_out = Orders.carry_out
-        monkeypatch.setattr(Orders, "carry_out", lambda *arguments: self._take(*arguments))
+        self._carry_out = SignedCommands.carry_out
+        monkeypatch.setattr(SignedCommands, "carry_out", lambda *arguments: self._take(*arguments))
 
-    def _take(self, orders: Orders, envelope: bytes, responder: RemoteResponder) -> None:
+    def _take(self, orders: SignedCommands, envelope: bytes, responder: RemoteResponder) -> None:
         try:
             order = open_order(envelope, self._here.key)
         except BadEnvelope:  # It is for an honest node.

@@ -9,7 +9,7 @@ import pytest
 
 from gary.core.agent import Agent
 from gary.core.deployments.addresses import guest_slot
-from gary.core.deployments.proofs import proof_of_instance
+from gary.core.deployments.membership_proofs import proof_of_instance
 from gary.core.effects import Effect
 from gary.core.messages import OrphanQuery
 from gary.spec import DEFAULT_NETWORK, Network, Service, Spec, to_json
@@ -180,7 +180,7 @@ def test_who_does_not_know_the_key_of_a_network_does_not_get_in() -> None:
     query = OrphanQuery(id, (), (proof_of_instance("guessed", asking.node, asked.node),))
 
     def ask(agent: Agent, now: float) -> list[Effect]:
-        agent.here.mail.send(asked.node, query)
+        agent.here.outbox.send(asked.node, query)
         return agent.here.take_effects()
 
     cluster.act(asking, ask)

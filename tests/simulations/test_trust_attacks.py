@@ -15,10 +15,10 @@ from hypothesis import strategies as st
 
 from gary.core.advertisements import encode_profile
 from gary.core.agent import Agent
-from gary.core.effects import Ask, Effect, Persist, Reply
+from gary.core.effects import Effect, Persist, Reply, RequestIo
 from gary.core.messages import CertificateExchange, CompareLedger, Entrust, Entrusted, LedgerStatements, Message, encode
-from gary.core.trust.application import Application, Approval, Rejection, apply
-from gary.core.trust.application import encode as encode_entry
+from gary.core.trust.join_request import Approval, JoinRequest, Rejection, apply
+from gary.core.trust.join_request import encode as encode_entry
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.core.trust.statements import Expulsion, OperatorAdmission, Root, Rotation, sign
 from gossip import Advertisement, Lane, Send, Status
@@ -75,13 +75,13 @@ def pair() -> Cluster:
 
 
 def is_harmless(effects: list[Effect]) -> bool:
-    return not any(isinstance(effect, Persist | Ask | Reply) for effect in effects)
+    return not any(isinstance(effect, Persist | RequestIo | Reply) for effect in effects)
 
 
 ENTRIES: list[Any] = [
     apply(STRANGER, b"tls", "x", vouches=True),
-    Application(STRANGER.public, b"tls", THIEF.sign(b"tls"), True, "x"),
-    Application(b"no key".ljust(32), b"tls", THIEF.sign(b"tls"), True, "x"),
+    JoinRequest(STRANGER.public, b"tls", THIEF.sign(b"tls"), True, "x"),
+    JoinRequest(b"no key".ljust(32), b"tls", THIEF.sign(b"tls"), True, "x"),
     Approval(b"c" * 16, b"s" * 32, Root(STRANGER.public, "<root>"), (), STRANGER.public, "<leaf>", b""),
     Rejection("no"),
 ]
@@ -223,7 +223,7 @@ def test_nothing_secret_is_in_any_frame_reply_or_event(seed: int) -> None:
         watches = get_args(Effect)
 
         def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
-            if not isinstance(effect, Persist | Ask):
+            if not isinstance(effect, Persist | RequestIo):
                 seen.append(getattr(effect, "frame", b"") + repr(effect).encode())
 
         def wrote(self, cluster: Cluster, host: Host, writes: Any) -> None: ...

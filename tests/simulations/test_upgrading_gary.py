@@ -265,7 +265,7 @@ def test_a_node_that_is_given_a_document_it_cannot_read_declines_and_says_what_i
         draft.raise_format(formats.READS + 1)
         document.commit(draft)
         invitation = Invitation(here.next_number(), here.enrolment.id_of("shop"), (), document.replica.save())
-        here.mail.send(earlier.node, invitation)
+        here.outbox.send(earlier.node, invitation)
         return here.take_effects()
 
     cluster.act(later, invite)

@@ -117,11 +117,11 @@ def _deploy(cluster: DemoCluster, engine: Engine, view: DemoView) -> Mapping[str
     with as_file(files("gary") / "samples" / engine.sample) as sample:
         spec = load(sample, {})
     wanted = sum(service.replicas for service in spec.services)
-    sponsor = cluster.agents[0]
-    view.tell(f"Deploying {wanted} replicas by way of {sponsor.name} …")
+    deploy_node = cluster.agents[0]
+    view.tell(f"Deploying {wanted} replicas by way of {deploy_node.name} …")
     started = time.monotonic()
-    sponsor.client.call("deploy", spec=to_json(spec))
-    status = _watch(sponsor, spec.name, view, started, lambda status: _healthy(status) == wanted)
+    deploy_node.client.call("deploy", spec=to_json(spec))
+    status = _watch(deploy_node, spec.name, view, started, lambda status: _healthy(status) == wanted)
     elapsed_s = time.monotonic() - started
     view.tell(f"  {wanted} are healthy after {elapsed_s:.1f} s: {_holders(status)}.")
     return {f"{wanted} replicas healthy": elapsed_s}

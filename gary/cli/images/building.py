@@ -15,13 +15,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from gary.cli.images.contexts import dockerfile
+from gary.cli.images.build_contexts import dockerfile
+from gary.cli.images.build_plans import refusal
 from gary.cli.images.docker import Docker
-from gary.cli.images.plans import refusal
 from gary.cli.terminal import is_watched, say
 from gary.compose import Build
 from gary.compose.builds import OF_SERVICE
-from gary.core.abilities import Abilities
+from gary.core.capabilities import Capabilities
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Spec, Variant
 
@@ -149,7 +149,7 @@ def _run(build: Build, words: Sequence[str], platform: str, docker: Docker) -> N
                     step += 1
     if process.returncode:
         hint = f"its output is above; mend the Dockerfile, or build in {build.place.file}:{build.place.line}"
-        if not Abilities(docker.platform).runs(platform):
+        if not Capabilities(docker.platform).runs(platform):
             hint += f". To run steps for {platform} this engine needs QEMU; build.platforms can leave that one out"
         message = f"the build of {build.service} has failed{_where(build, step, last)}; nothing was deployed"
         raise CommandError(ErrorCode.UNAVAILABLE, message, hint, {"output": list(last)})
@@ -176,7 +176,7 @@ def _made(name: str, id: str, platform: str, docker: Docker) -> Variant:
         message = f"{name} is not the image that was just built, {id[:19]}; nothing was deployed"
         hint = "another build may have taken the name: deploy again. 'docker buildx ls' shows where builds go"
         raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
-    if not Abilities(platform).runs(variant.platform):
+    if not Capabilities(platform).runs(variant.platform):
         message = f"{name} was to be built for {platform}, and is for {variant.platform}; nothing was deployed"
         hint = f"install docker buildx, and use a base image that there is for {platform}; or set build.platforms"
         raise CommandError(ErrorCode.UNAVAILABLE, message, hint)

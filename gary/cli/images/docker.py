@@ -13,11 +13,11 @@ from functools import cached_property
 from typing import IO, Final
 
 from gary.cli.terminal import say
-from gary.content import api_versions
-from gary.content.archives import ArchiveError, survey
-from gary.content.identity import exact_name, id_in, pin_of
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Pin, Variant
+from gary.transfer import api_versions
+from gary.transfer.archives import ArchiveError, survey
+from gary.transfer.image_identity import exact_name, id_in, pin_of
 
 ANSWER_TIMEOUT_S: Final = 15.0
 _LOOKS_AT_ONCE: Final = 8

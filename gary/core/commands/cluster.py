@@ -7,12 +7,12 @@ from collections.abc import Callable, Mapping, Sequence
 from gary.core.advertisements import PROTOCOL
 from gary.core.commands import views
 from gary.core.commands.command import Command, Json
-from gary.core.commands.data import check_that_nothing_stays_behind, release, slots_at_home
-from gary.core.commands.names import NAMED_MAX, listed
 from gary.core.commands.node import CommandedNode
-from gary.core.commands.survey import gather
+from gary.core.commands.node_names import NAMED_MAX, listed
+from gary.core.commands.release_data import check_that_nothing_stays_behind, release, slots_at_home
+from gary.core.commands.scatter_gather import gather
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.placement import Room
+from gary.core.deployments.placement import AvailableResources
 from gary.core.deployments.state import Promise
 from gary.core.requests import Responder
 from gary.core.trust import tokens
@@ -74,7 +74,7 @@ class ClusterCommands:
             "containers": 0 if profile is None else profile.containers,
             "containers_max": 0 if profile is None else profile.containers_max,
             "deployments": 0 if advertisement is None else len(advertisement.names),
-            **_what_it_runs(room or Room(member.node)),
+            **_what_it_runs(room or AvailableResources(member.node)),
         }
 
     # Joining
@@ -124,12 +124,10 @@ class ClusterCommands:
         if peer == here.swim.address:
             message, hint = _why_not_joined(peer, JoinFailure.SELF, "")
             raise CommandError(ErrorCode.REFUSED, message, hint)
-        is_fellow = token is None and any(
-            m.address == peer and m.status is not Status.LEFT for m in here.swim.members()
-        )
+        is_peer = token is None and any(m.address == peer and m.status is not Status.LEFT for m in here.swim.members())
         # A missing peer may be at any address by now. Without a token only a node of this cluster lets this one in.
         seeks_peer = token is None and any(node not in here.cluster.alive for node in here.enrolment.peers)
-        obstacle = None if is_fellow or seeks_peer else here.why_not_join()
+        obstacle = None if is_peer or seeks_peer else here.why_not_join()
         if obstacle is not None:
             raise obstacle
 
@@ -321,7 +319,7 @@ def _count(number: int, what: str) -> str:
     return f"{number} {what}" if number == 1 else f"{number} {what}s"
 
 
-def _what_it_runs(room: Room) -> Json:
+def _what_it_runs(room: AvailableResources) -> Json:
     return {
         "platform": room.abilities.platform,
         "emulates": list(room.abilities.emulates),

@@ -6,13 +6,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from functools import partial
 
-from gary.content.base import Image, Ticket
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node import CommandedNode
-from gary.core.content.fellows import HOLDINGS, TICKET, Holding
-from gary.core.content.needs import Parcel, parcels_of
-from gary.core.content.questions import IssueTicket
-from gary.core.content.stock import Stock
+from gary.core.content.artifacts import Artifact, artifacts_of
+from gary.core.content.deployment_content import DeploymentContent
+from gary.core.content.io_requests import IssueTicket
+from gary.core.content.peer_requests import HOLDINGS, TICKET, Holding
 from gary.core.deployments.assignment import resilience
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.deployment import Deployment
@@ -20,6 +19,7 @@ from gary.core.deployments.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.spec.pins import Origin
+from gary.transfer.base import Image, Ticket
 
 
 class ContentCommands:
@@ -65,7 +65,7 @@ class ContentCommands:
         )
 
 
-def report(stock: Stock) -> Json:
+def report(stock: DeploymentContent) -> Json:
     """This member's part of ``images`` and ``large_files``. It looks how far its transfers are, for the next report."""
     said: Json = {}
     for key, item in stock.items.items():
@@ -95,25 +95,25 @@ def large_files(
 def _copies(
     state: State, view: ClusterView, names: Callable[[NodeId], str], reports: Mapping[NodeId, Json], *, of_images: bool
 ) -> list[Json]:
-    def row(parcel: Parcel) -> Json:
-        is_public = parcel.origin is Origin.PUBLIC
+    def row(artifact: Artifact) -> Json:
+        is_public = artifact.origin is Origin.PUBLIC
         counts = any if is_public else all
-        said = {node: [one.get("content", {}).get(key, {}) for key in parcel.keys] for node, one in reports.items()}
+        said = {node: [one.get("content", {}).get(key, {}) for key in artifact.keys] for node, one in reports.items()}
         reasons = {f"{names(node)}: {one['reason']}" for node in said for one in said[node] if one.get("reason")}
-        ids = {names(node): _engine_ids(parcel, said[node]) for node in said}
+        ids = {names(node): _engine_ids(artifact, said[node]) for node in said}
         return {
-            "name": parcel.name,
-            "origin": parcel.origin.value,
+            "name": artifact.name,
+            "origin": artifact.origin.value,
             "held_by": sorted(names(node) for node in said if counts(one.get("held") for one in said[node])),
             "wanted": 0 if is_public else resilience(state, view),
             "reason": min(reasons, default=""),
             "stored_bytes": sum(one.get("stored_bytes", 0) for node in said for one in said[node]),
         } | ({"engine_ids": {name: ids[name] for name in sorted(ids) if ids[name]}} if of_images else {})
 
-    return [] if state.spec is None else [row(one) for one in parcels_of(state.spec) if one.is_image is of_images]
+    return [] if state.spec is None else [row(one) for one in artifacts_of(state.spec) if one.is_image is of_images]
 
 
-def _engine_ids(parcel: Parcel, said: list[Json]) -> dict[str, str]:
+def _engine_ids(artifact: Artifact, said: list[Json]) -> dict[str, str]:
     """By platform, the ids that one member's engine has for an image. ``said``: its report of each variant."""
-    variants = zip(parcel.contents, said, strict=True)
+    variants = zip(artifact.contents, said, strict=True)
     return {image.platform: id for image, one in variants if isinstance(image, Image) and (id := one.get("engine_id"))}

@@ -9,22 +9,22 @@ from functools import partial
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import forecast, networks, updates, views
-from gary.core.commands.checks import check_not_expelled
+from gary.core.commands import deploy_warnings, networks, updates, views
 from gary.core.commands.command import Command, Json
-from gary.core.commands.data import notes_on
-from gary.core.commands.host_paths import host_paths_to_search, with_new_directories
 from gary.core.commands.lookup import DeploymentLookup
-from gary.core.commands.names import listed
+from gary.core.commands.mounts.carry_over import former_sources, seeds_of, with_host_paths, with_sources
+from gary.core.commands.mounts.host_paths import host_paths_to_search, with_new_directories
+from gary.core.commands.mounts.initial_contents import Hosts, Seeding, seeded, tell_of_host_paths, to_search
+from gary.core.commands.mounts.path_search import Found, PathSearch
 from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_names import listed
 from gary.core.commands.operators import credential_in
-from gary.core.commands.search import Found, PathSearch
-from gary.core.commands.seeding import Hosts, Seeding, seeded, tell_of_host_paths, to_search
-from gary.core.commands.succession import former_sources, seeds_of, with_host_paths, with_sources
+from gary.core.commands.preconditions import check_not_expelled
+from gary.core.commands.release_data import notes_on
 from gary.core.deployments.assignment import resilience
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.homes import HEARSAY, HOMES_SINCE
+from gary.core.deployments.home_nodes import HEARSAY, HOMES_SINCE
 from gary.core.deployments.new_directories import without_used_directories
 from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.reconciler import COMPLETED
@@ -245,11 +245,11 @@ class DeploymentCommands:
         for node in sorted(cluster.alive):
             if (profile := cluster.profile(node)) is not None:
                 kept = () if state is None else map(state.promised, state.promises_of(node))
-                rooms.append(forecast.room_at_best(profile, filter(None, kept)))
-        warnings = forecast.too_many(spec, rooms) if len(rooms) == len(cluster.alive) else []
+                rooms.append(deploy_warnings.room_at_best(profile, filter(None, kept)))
+        warnings = deploy_warnings.too_many(spec, rooms) if len(rooms) == len(cluster.alive) else []
         if command.operation != "scale":
             warnings += updates.warnings(None if state is None else state.spec, spec)
-        return warnings + (forecast.immovable(spec, rooms) if command.operation == "deploy" else [])
+        return warnings + (deploy_warnings.immovable(spec, rooms) if command.operation == "deploy" else [])
 
     def _first_document(self, id: DeploymentId, spec: Spec, operator: Credential | None, seeding: Seeding) -> Document:
         """A document with the first generation and this node as its only member. ``operator`` may command it."""

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 from ipaddress import IPv4Network, collapse_addresses
 
-from gary.core.commands.names import listed
+from gary.core.commands.node_names import listed
 from gary.core.engines import START_ENGINE, EngineFacts
-from gary.core.questions import DiskFacts
+from gary.core.io_requests import DiskFacts
 from gary.network.base import MTU_MIN
 
 FREE_BYTES_LOW = 1024**3
@@ -37,7 +37,7 @@ _REJOIN = (
 )
 
 
-class Verdict(StrEnum):
+class Severity(StrEnum):
     OK = "ok"
     WARNING = "warning"
     PROBLEM = "problem"
@@ -48,7 +48,7 @@ class Finding:
     """The result of ``check``. ``what``: what was found. ``why``: why it matters. ``remedy``: what to do about it."""
 
     check: str
-    verdict: Verdict
+    verdict: Severity
     what: str
     why: str = ""
     remedy: str = ""
@@ -244,18 +244,18 @@ Check = Callable[[HostFacts], Iterable[Finding]]
 def agent(facts: HostFacts) -> Iterable[Finding]:
     seen = facts.socket
     if seen is not None and seen.answers:
-        yield Finding("agent", Verdict.OK, seen.what)
+        yield Finding("agent", Severity.OK, seen.what)
     elif seen is not None:
         why = "without its agent a host runs on what it runs, and nobody looks after it"
-        yield Finding("agent", Verdict.PROBLEM, seen.what, why, seen.remedy)
+        yield Finding("agent", Severity.PROBLEM, seen.what, why, seen.remedy)
 
 
 def settings(facts: HostFacts) -> Iterable[Finding]:
     if facts.settings:
         why = "an agent that is started without flags will end at once"
-        yield Finding("settings", Verdict.PROBLEM, "; ".join(facts.settings), why, "'gary agent --help' lists them")
+        yield Finding("settings", Severity.PROBLEM, "; ".join(facts.settings), why, "'gary agent --help' lists them")
     elif facts.settings is not None:
-        yield Finding("settings", Verdict.OK, "they can be read")
+        yield Finding("settings", Severity.OK, "they can be read")
 
 
 def disk(facts: HostFacts) -> Iterable[Finding]:
@@ -263,19 +263,19 @@ def disk(facts: HostFacts) -> Iterable[Finding]:
     if facts.write_failure:
         why = "what cannot be written is promised to nobody: this node takes on nothing and changes nothing"
         remedy = "make room or repair the disk; the agent goes on by itself"
-        yield Finding("disk", Verdict.PROBLEM, f"writing fails: {facts.write_failure}", why, remedy)
+        yield Finding("disk", Severity.PROBLEM, f"writing fails: {facts.write_failure}", why, remedy)
     if seen is None:
         return
     if seen.failure:
         why = "the node's identity and its documents are there"
-        yield Finding("disk", Verdict.PROBLEM, f"{seen.path}: {seen.failure}", why, "run this as the agent's user")
+        yield Finding("disk", Severity.PROBLEM, f"{seen.path}: {seen.failure}", why, "run this as the agent's user")
         return
     files = "" if seen.free_files is None else f" and {seen.free_files} files"
     what = f"{seen.path} has {_size(seen.free_bytes)}{files} free"
     low = _level(seen.free_bytes, FREE_BYTES_LOW, FREE_BYTES_MIN)
-    few = Verdict.OK if seen.free_files is None else _level(seen.free_files, FREE_FILES_LOW, FREE_FILES_MIN)
+    few = Severity.OK if seen.free_files is None else _level(seen.free_files, FREE_FILES_LOW, FREE_FILES_MIN)
     verdict = worst([low, few])
-    if verdict is Verdict.OK:
+    if verdict is Severity.OK:
         yield Finding("disk", verdict, what)
     else:
         yield Finding("disk", verdict, what, "a node with a full disk takes on nothing", _MAKE_ROOM)
@@ -286,13 +286,13 @@ def privacy(facts: HostFacts) -> Iterable[Finding]:
     if seen is None or seen.failure:
         return
     if not seen.exposed:
-        yield Finding("privacy", Verdict.OK, f"{seen.path} is for the agent's user alone")
+        yield Finding("privacy", Severity.OK, f"{seen.path} is for the agent's user alone")
         return
     why = "whoever can read the node's keys can be this node, and read what its containers are told"
     remedy = f"chmod go-rwx {shlex.quote(seen.path)} (without -R: containers need the modes of their mounted files)"
     if len(seen.exposed) > 1:
         remedy += "; if an untrusted user may have copied the keys, read 'Expel a node' in docs/operating/nodes.md"
-    yield Finding("privacy", Verdict.PROBLEM, f"others may use {listed(seen.exposed)}", why, remedy)
+    yield Finding("privacy", Severity.PROBLEM, f"others may use {listed(seen.exposed)}", why, remedy)
 
 
 def engines(facts: HostFacts) -> Iterable[Finding]:
@@ -301,14 +301,14 @@ def engines(facts: HostFacts) -> Iterable[Finding]:
         check = f"engine {engine.name}"
         reason = f": {engine.reason}" if engine.reason else ""
         if engine.answers:
-            yield Finding(check, Verdict.OK, "it answers")
+            yield Finding(check, Severity.OK, "it answers")
         elif answering and not engine.has_answered:
             why = f"this node runs only what {' or '.join(other.name for other in answering)} can run"
             remedy = f"start it, or say which runtimes there are: --runtime {answering[0].name}"
-            yield Finding(check, Verdict.WARNING, f"it does not answer{reason}", why, remedy)
+            yield Finding(check, Severity.WARNING, f"it does not answer{reason}", why, remedy)
         else:
             why = "the node's slots there are given to others after 30 s"
-            yield Finding(check, Verdict.PROBLEM, f"it does not answer{reason}", why, START_ENGINE)
+            yield Finding(check, Severity.PROBLEM, f"it does not answer{reason}", why, START_ENGINE)
 
 
 def clock(facts: HostFacts) -> Iterable[Finding]:
@@ -318,16 +318,16 @@ def clock(facts: HostFacts) -> Iterable[Finding]:
         )
         why = "by this clock the cluster's certificates are not valid yet, so this node can talk to no peer"
         remedy = "set it, and the node rejoins by itself: timedatectl set-ntp true"
-        yield Finding("clock", Verdict.PROBLEM, what, why, remedy)
+        yield Finding("clock", Severity.PROBLEM, what, why, remedy)
     if facts.clocks is None:
         return
     if not facts.clocks:
-        yield Finding("clock", Verdict.OK, "no peer has told its time, so it cannot be compared")
+        yield Finding("clock", Severity.OK, "no peer has told its time, so it cannot be compared")
         return
     median = sorted(facts.clocks, key=lambda seen: seen.ahead_s)[len(facts.clocks) // 2]
     off, error_s = median.ahead_s, median.error_s
     verdict = _level(-max(0.0, abs(off) - error_s), -CLOCK_WARNING_S, -CLOCK_PROBLEM_S)
-    if verdict is not Verdict.OK:
+    if verdict is not Severity.OK:
         way = "behind" if off > 0 else "ahead of"
         what = f"it is {abs(off):.1f} s {way} the clocks of {_listed_peers(facts.clocks)}"
         why = "of specs deployed at the same time the later clock wins, and certificates and invitations have times"
@@ -336,7 +336,9 @@ def clock(facts: HostFacts) -> Iterable[Finding]:
     strays = [seen for seen in facts.clocks if abs(seen.ahead_s) - seen.error_s > CLOCK_WARNING_S]
     if strays:
         what = f"right, but those of {listed([f'{seen.peer} ({seen.ahead_s:+.1f} s)' for seen in strays])} are not"
-        yield Finding("clock", Verdict.WARNING, what, "theirs may be the ones that win", "'gary doctor' on those hosts")
+        yield Finding(
+            "clock", Severity.WARNING, what, "theirs may be the ones that win", "'gary doctor' on those hosts"
+        )
         return
     yield Finding("clock", verdict, f"within {max(0.1, abs(off)):.1f} s of {_listed_peers(facts.clocks)}")
 
@@ -345,7 +347,7 @@ def versions(facts: HostFacts) -> Iterable[Finding]:
     if facts.unspoken:
         what = f"{facts.unspoken} frames came in a protocol that is not spoken here"
         why = "nodes of different protocols do not understand each other"
-        yield Finding("versions", Verdict.PROBLEM, what, why, _UPGRADE_OLDER)
+        yield Finding("versions", Severity.PROBLEM, what, why, _UPGRADE_OLDER)
     if facts.peers is None:
         return
     here = [peer for peer in facts.peers if peer.away_s is None]
@@ -353,14 +355,14 @@ def versions(facts: HostFacts) -> Iterable[Finding]:
     if others:
         what = f"{listed([f'{peer.name} (protocol {peer.protocol})' for peer in others])}, here {facts.protocol}"
         why = "nodes of different protocols may misunderstand each other"
-        yield Finding("versions", Verdict.PROBLEM, what, why, _UPGRADE_OLDER)
+        yield Finding("versions", Severity.PROBLEM, what, why, _UPGRADE_OLDER)
         return
     others = [peer for peer in here if peer.version != facts.version]
     if others:
         what = f"{listed([f'{peer.name} has {peer.version}' for peer in others])}, this node {facts.version}"
-        yield Finding("versions", Verdict.WARNING, what, "fine during an upgrade only", "upgrade one node at a time")
+        yield Finding("versions", Severity.WARNING, what, "fine during an upgrade only", "upgrade one node at a time")
     elif not facts.unspoken:
-        yield Finding("versions", Verdict.OK, f"{facts.version} here" + (" and everywhere" if here else ""))
+        yield Finding("versions", Severity.OK, f"{facts.version} here" + (" and everywhere" if here else ""))
 
 
 def upgrade(facts: HostFacts) -> Iterable[Finding]:
@@ -370,14 +372,14 @@ def upgrade(facts: HostFacts) -> Iterable[Finding]:
     if seen.is_older:
         why = "it is told nothing of deployments that use what is new"
         what = "this node has an older Gary than others"
-        yield Finding("upgrade", Verdict.WARNING, what, why, "upgrade it: 'gary upgrade' on another node shows which")
+        yield Finding("upgrade", Severity.WARNING, what, why, "upgrade it: 'gary upgrade' on another node shows which")
     elif seen.has_ended:
-        yield Finding("upgrade", Verdict.OK, "none is under way")
+        yield Finding("upgrade", Severity.OK, "none is under way")
     else:
         why = "until it has, nothing is used that an older Gary does not know"
         first = f"upgrade {listed(seen.older)}, then " if seen.older else ""
         remedy = f"{first}'gary upgrade --finish'; after that no node can go back to the older version"
-        yield Finding("upgrade", Verdict.WARNING, "it has not ended", why, remedy)
+        yield Finding("upgrade", Severity.WARNING, "it has not ended", why, remedy)
 
 
 def health(facts: HostFacts) -> Iterable[Finding]:
@@ -389,20 +391,20 @@ def health(facts: HostFacts) -> Iterable[Finding]:
         what = "peers do not answer, or suspect this node, where others are fine" + (f"; {often}" if often else "")
         why = "it is slower to notice deaths, and its word alone does not count"
         remedy = "is the host short of CPU, or its network lossy? top, ping; 'gary doctor' on another node"
-        yield Finding("health", Verdict.WARNING, what, why, remedy)
+        yield Finding("health", Severity.WARNING, what, why, remedy)
     else:
-        yield Finding("health", Verdict.OK, f"peers answer in time{f'; {often}' if often else ''}")
+        yield Finding("health", Severity.OK, f"peers answer in time{f'; {often}' if often else ''}")
 
 
 def address(facts: HostFacts) -> Iterable[Finding]:
     if facts.dials is None:
         return
     if not facts.dials:
-        yield Finding("address", Verdict.OK, f"{facts.address}; there was no peer to try whether it can be reached")
+        yield Finding("address", Severity.OK, f"{facts.address}; there was no peer to try whether it can be reached")
         return
     failed = [seen for seen in facts.dials if seen.failures]
     if not failed:
-        yield Finding("address", Verdict.OK, f"{facts.address} is reached by {_listed_peers(facts.dials)}")
+        yield Finding("address", Severity.OK, f"{facts.address} is reached by {_listed_peers(facts.dials)}")
         return
     told = listed([f"{seen.peer} ({'; '.join(seen.failures)})" for seen in failed])
     what = f"{facts.address} cannot be reached by {told}"
@@ -410,7 +412,7 @@ def address(facts: HostFacts) -> Iterable[Finding]:
     remedy = (
         "open the ports of agents in the firewalls between them; is it the address that others should use? --advertise"
     )
-    verdict = Verdict.PROBLEM if len(failed) == len(facts.dials) else Verdict.WARNING
+    verdict = Severity.PROBLEM if len(failed) == len(facts.dials) else Severity.WARNING
     yield Finding("address", verdict, what, why, remedy)
 
 
@@ -420,37 +422,37 @@ def transfers(facts: HostFacts) -> Iterable[Finding]:
         what = f"the port for images and files cannot be reached at {listed(failed)}"
         why = "a firewall is likely in the way: this node cannot take over a service whose image only they have"
         remedy = "open that TCP port between the hosts, or name another there with the setting content_port"
-        yield Finding("transfers", Verdict.WARNING, what, why, remedy)
+        yield Finding("transfers", Severity.WARNING, what, why, remedy)
     elif facts.couriers:
         peers = listed([peer for peer, _ in facts.couriers])
-        yield Finding("transfers", Verdict.OK, f"no firewall drops connections for images and files to {peers}")
+        yield Finding("transfers", Severity.OK, f"no firewall drops connections for images and files to {peers}")
 
 
 def members(facts: HostFacts) -> Iterable[Finding]:
     if facts.peers is None:
         return
     if not facts.peers:
-        yield Finding("members", Verdict.OK, "this node is a cluster of one")
+        yield Finding("members", Severity.OK, "this node is a cluster of one")
         return
     away = [peer for peer in facts.peers if peer.away_s is not None]
     here = len(facts.peers) - len(away)
     if not away:
-        yield Finding("members", Verdict.OK, f"all {here} others are alive" if here > 1 else "the other one is alive")
+        yield Finding("members", Severity.OK, f"all {here} others are alive" if here > 1 else "the other one is alive")
         return
     what = f"away: {listed([_absence(peer) for peer in away])}"
     if here:
         remedy = "bring them back: services whose data they have stay down until then, see 'gary ps'"
         moved = f"; {_REJOIN}" if any(peer.lost_at for peer in away) else ""
-        yield Finding("members", Verdict.WARNING, what, f"{here} others are alive", remedy + moved)
+        yield Finding("members", Severity.WARNING, what, f"{here} others are alive", remedy + moved)
     elif cause := _cause_of_isolation(facts):
-        yield Finding("members", Verdict.PROBLEM, what, "this node is alone", f"mend what '{cause}' says first")
+        yield Finding("members", Severity.PROBLEM, what, "this node is alone", f"mend what '{cause}' says first")
     else:
         why = "this node is alone: it replaces what it can, and nobody takes over from it"
         remedy = (
             f"is this host's network up? 'gary doctor' on another node; {_REJOIN}. Only if you know that a host is "
             "gone for good: 'gary expel NODE', which cannot be undone"
         )
-        yield Finding("members", Verdict.PROBLEM, what, why, remedy)
+        yield Finding("members", Severity.PROBLEM, what, why, remedy)
 
 
 def data(facts: HostFacts) -> Iterable[Finding]:
@@ -460,7 +462,7 @@ def data(facts: HostFacts) -> Iterable[Finding]:
             "bring that host back. Only if it is gone for good: restore a backup on another host and run "
             f"'gary release {held.slot} --to HOST'; without --to the service starts EMPTY"
         )
-        yield Finding("data", Verdict.WARNING, what, "Gary does not start a service without its data", remedy)
+        yield Finding("data", Severity.WARNING, what, "Gary does not start a service without its data", remedy)
 
 
 def _absence(peer: PeerFacts) -> str:
@@ -491,7 +493,7 @@ def names(facts: HostFacts) -> Iterable[Finding]:
                 "constraints on node.hostname then need the new name"
             )
             yield Finding(
-                "names", Verdict.WARNING, f"{len(nodes)} nodes are called {name}: {listed(nodes)}", why, remedy
+                "names", Severity.WARNING, f"{len(nodes)} nodes are called {name}: {listed(nodes)}", why, remedy
             )
 
 
@@ -505,9 +507,9 @@ def certificate(facts: HostFacts) -> Iterable[Finding]:
             "the cluster's root was probably changed while this node was away, for longer than the old one was trusted"
             "; or a clock, here or there, is days off: compare 'date' first"
         )
-        yield Finding("certificate", Verdict.PROBLEM, "the peers of this node refuse it", why, _REINVITE)
+        yield Finding("certificate", Severity.PROBLEM, "the peers of this node refuse it", why, _REINVITE)
     elif left_s < CERTIFICATE_LOW_S:
-        verdict = Verdict.PROBLEM if left_s < CERTIFICATE_MIN_S else Verdict.WARNING
+        verdict = Severity.PROBLEM if left_s < CERTIFICATE_MIN_S else Severity.WARNING
         what = f"it ends in {_duration(left_s)}" if left_s > 0 else "it has ended"
         why = "peers refuse a certificate that has ended"
         rotate = "while all nodes are alive, 'gary rotate' on a node that vouches renews all certificates"
@@ -515,9 +517,9 @@ def certificate(facts: HostFacts) -> Iterable[Finding]:
     elif not seen.is_present:
         why = "it is refused once the old root is no longer trusted"
         remedy = "nothing, if this is seconds old; else see that a node that vouches is alive: 'gary nodes'"
-        yield Finding("certificate", Verdict.WARNING, "it is of a root that was replaced", why, remedy)
+        yield Finding("certificate", Severity.WARNING, "it is of a root that was replaced", why, remedy)
     else:
-        yield Finding("certificate", Verdict.OK, f"of the cluster's present root, good for {_duration(left_s)}")
+        yield Finding("certificate", Severity.OK, f"of the cluster's present root, good for {_duration(left_s)}")
 
 
 def roots(facts: HostFacts) -> Iterable[Finding]:
@@ -526,19 +528,19 @@ def roots(facts: HostFacts) -> Iterable[Finding]:
         return
     if seen.lacks_secret:
         what = "this node ought to vouch for the cluster and has lost the secret that it takes"
-        yield Finding("roots", Verdict.WARNING, what, "one node less can let others in", _REINVITE)
+        yield Finding("roots", Severity.WARNING, what, "one node less can let others in", _REINVITE)
         return
     role = "this node vouches: it can let others in" if seen.vouches else "this node does not vouch"
     if not seen.others_until_s:
-        yield Finding("roots", Verdict.OK, f"one is trusted; {role}")
+        yield Finding("roots", Severity.OK, f"one is trusted; {role}")
         return
     what = f"an old one is trusted for {_duration(max(seen.others_until_s))} more; {role}"
     away = [peer.name for peer in facts.peers or () if peer.away_s is not None]
     if away:
         why = "who is not back by then needs an invitation"
-        yield Finding("roots", Verdict.WARNING, what, why, f"bring back those who are away: {listed(away)}")
+        yield Finding("roots", Severity.WARNING, what, why, f"bring back those who are away: {listed(away)}")
     else:
-        yield Finding("roots", Verdict.OK, what)
+        yield Finding("roots", Severity.OK, what)
 
 
 def expulsions(facts: HostFacts) -> Iterable[Finding]:
@@ -548,13 +550,13 @@ def expulsions(facts: HostFacts) -> Iterable[Finding]:
     if seen.is_expelled:
         why = "every other node refuses it; it keeps what it has, and takes on nothing"
         remedy = "'gary leave' stops all of that and makes it a new node, which can be invited"
-        yield Finding("expulsions", Verdict.PROBLEM, "this node was expelled", why, remedy)
+        yield Finding("expulsions", Severity.PROBLEM, "this node was expelled", why, remedy)
     for one, other in seen.contested:
         why = "two sides of a partition did that; both stand"
         remedy = "'gary leave' on either makes it a new node, which can be invited"
-        yield Finding("expulsions", Verdict.WARNING, f"{one} and {other} have expelled each other", why, remedy)
+        yield Finding("expulsions", Severity.WARNING, f"{one} and {other} have expelled each other", why, remedy)
     if not seen.is_expelled and not seen.contested:
-        yield Finding("expulsions", Verdict.OK, f"out for ever: {listed(seen.expelled)}" if seen.expelled else "none")
+        yield Finding("expulsions", Severity.OK, f"out for ever: {listed(seen.expelled)}" if seen.expelled else "none")
 
 
 def network(facts: HostFacts) -> Iterable[Finding]:
@@ -563,11 +565,11 @@ def network(facts: HostFacts) -> Iterable[Finding]:
         return
     for obstacle in seen.obstacles:
         remedy = "fix it and restart the agent; network_port = 0 turns private networks off on this host"
-        yield Finding("network", Verdict.WARNING, obstacle, why, remedy)
+        yield Finding("network", Severity.WARNING, obstacle, why, remedy)
     if seen.failure:
-        yield Finding("network", Verdict.PROBLEM, seen.failure, why, "the agent tries again every few seconds")
+        yield Finding("network", Severity.PROBLEM, seen.failure, why, "the agent tries again every few seconds")
     elif not seen.obstacles:
-        yield Finding("network", Verdict.OK, "the private networks are as they ought to be")
+        yield Finding("network", Severity.OK, "the private networks are as they ought to be")
 
 
 def tunnel(facts: HostFacts) -> Iterable[Finding]:
@@ -579,19 +581,19 @@ def tunnel(facts: HostFacts) -> Iterable[Finding]:
     if shut:
         why = "the agents hear each other, but containers here do not reach those there"
         remedy = f"open that port, and UDP port {seen.port} here, in the firewalls between them; 'gary doctor' there"
-        yield Finding("tunnel", Verdict.PROBLEM, f"nothing comes back from {listed(shut)}", why, remedy)
+        yield Finding("tunnel", Severity.PROBLEM, f"nothing comes back from {listed(shut)}", why, remedy)
     if narrow:
         what = f"packets of {seen.mtu} bytes are lost on the way to {listed([path.peer for path in narrow])}"
         why = "connections open, and stall as soon as they carry much"
-        yield Finding("tunnel", Verdict.PROBLEM, what, why, _mtu_remedy(min(path.size_bytes for path in narrow)))
+        yield Finding("tunnel", Severity.PROBLEM, what, why, _mtu_remedy(min(path.size_bytes for path in narrow)))
     if seen.failure:
         why, remedy = "a port that is shut would not be noticed", "mend what 'network' says, and try again"
-        yield Finding("tunnel", Verdict.WARNING, f"it was not tried: {seen.failure}", why, remedy)
+        yield Finding("tunnel", Severity.WARNING, f"it was not tried: {seen.failure}", why, remedy)
     elif not seen.paths:
-        yield Finding("tunnel", Verdict.OK, "no other live host shares a network with this one, so it was not tried")
+        yield Finding("tunnel", Severity.OK, "no other live host shares a network with this one, so it was not tried")
     elif not shut and not narrow:
         peers = listed([path.peer for path in seen.paths])
-        yield Finding("tunnel", Verdict.OK, f"packets of {seen.mtu} bytes reach {peers}")
+        yield Finding("tunnel", Severity.OK, f"packets of {seen.mtu} bytes reach {peers}")
 
 
 def _mtu_remedy(size_bytes: int) -> str:
@@ -610,25 +612,25 @@ def ranges(facts: HostFacts) -> Iterable[Finding]:
     remedy = "set network_range on all hosts to addresses that none of them uses, and restart the agents"
     if seen.failure:
         what, why = f"this host's routes cannot be read: {seen.failure}", "a network may take addresses that it needs"
-        yield Finding("range", Verdict.WARNING, what, why, "see that 'ip route show table all' works")
+        yield Finding("range", Severity.WARNING, what, why, "see that 'ip route show table all' works")
     elif any(map(seen.space.subnet_of, routes)):
         what = f"this host has routes to all of {seen.space}"
-        yield Finding("range", Verdict.PROBLEM, what, "no range is left for a new private network", remedy)
+        yield Finding("range", Severity.PROBLEM, what, "no range is left for a new private network", remedy)
     elif clashing:
         what = f"this host has routes to {listed(clashing)}, where a private network here has addresses"
-        yield Finding("range", Verdict.PROBLEM, what, "one hides the other until the network has moved", remedy)
+        yield Finding("range", Severity.PROBLEM, what, "one hides the other until the network has moved", remedy)
     elif within:
         what = f"this host has routes to {listed(within)}, within {seen.space}"
         why = "it takes no part in a network that another host has put there, or makes that network move"
-        yield Finding("range", Verdict.WARNING, what, why, remedy)
+        yield Finding("range", Severity.WARNING, what, why, remedy)
     else:
-        yield Finding("range", Verdict.OK, f"this host uses {seen.space} for nothing else")
+        yield Finding("range", Severity.OK, f"this host uses {seen.space} for nothing else")
 
 
 def content(facts: HostFacts) -> Iterable[Finding]:
     why = "what needs it cannot start here, and this host keeps no copy for the others"
     for lack in facts.lacks:
-        yield Finding("content", Verdict.WARNING, lack, why, "mend what it names; the agent goes on trying")
+        yield Finding("content", Severity.WARNING, lack, why, "mend what it names; the agent goes on trying")
 
 
 CHECKS: tuple[Check, ...] = (
@@ -643,8 +645,8 @@ def examine(facts: HostFacts) -> list[Finding]:
     return [finding for check in CHECKS for finding in check(facts)]
 
 
-def worst(verdicts: Iterable[Verdict]) -> Verdict:
-    return max(verdicts, key=list(Verdict).index, default=Verdict.OK)
+def worst(verdicts: Iterable[Severity]) -> Severity:
+    return max(verdicts, key=list(Severity).index, default=Severity.OK)
 
 
 def finding_from(value: Mapping[str, object]) -> Finding:
@@ -652,11 +654,11 @@ def finding_from(value: Mapping[str, object]) -> Finding:
     check, verdict, what, why, remedy = (
         str(value.get(name, "")) for name in ("check", "verdict", "what", "why", "remedy")
     )
-    return Finding(check, Verdict(verdict) if verdict in set(Verdict) else Verdict.WARNING, what, why, remedy)
+    return Finding(check, Severity(verdict) if verdict in set(Severity) else Severity.WARNING, what, why, remedy)
 
 
-def _level(amount: float, low: float, minimum: float) -> Verdict:
-    return Verdict.PROBLEM if amount < minimum else Verdict.WARNING if amount < low else Verdict.OK
+def _level(amount: float, low: float, minimum: float) -> Severity:
+    return Severity.PROBLEM if amount < minimum else Severity.WARNING if amount < low else Severity.OK
 
 
 def _listed_peers(seen: Sequence[ClockFacts] | Sequence[DialFacts]) -> str:

@@ -10,6 +10,7 @@ from typing import Any
 
 from gary import formats
 from gary.core.advertisements import PROTOCOL
+from gary.core.certificate_requests import YEARS
 from gary.core.commands.command import Command
 from gary.core.commands.diagnosis import (
     ClockFacts,
@@ -30,8 +31,7 @@ from gary.core.commands.diagnosis import (
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.upgrade import readers
 from gary.core.commands.views import remembering
-from gary.core.notary import YEARS
-from gary.core.questions import Dial, DiskFacts, InspectDisk, SeeAddresses, TryPort, TryTunnel
+from gary.core.io_requests import Dial, DiskFacts, InspectDisk, ListRoutes, ProbePort, ProbeTunnel
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.network.base import Taken, Wanted
@@ -92,7 +92,7 @@ class _Examination:
         self._disk = DiskFacts("the state directory", failure=f"it was not read within {EXAMINATION_WAIT_S:g} s")
         self._clocks: list[ClockFacts] = []
         self._dials: list[DialFacts] = []
-        self._couriers: dict[NodeId, tuple[str, str]] = {}
+        self._workers: dict[NodeId, tuple[str, str]] = {}
         self._tunnel: TunnelFacts | None = None
         self._ranges: RangeFacts | None = None
         self._open = 0
@@ -129,7 +129,7 @@ class _Examination:
             self._tunnel = replace(facts, paths=tuple(sorted(paths, key=lambda path: path.peer)), failure=failure)
             self._settled()
 
-        question = TryTunnel(Wanted(here.networks.networks(), tuple(tried.values())))
+        question = ProbeTunnel(Wanted(here.networks.networks(), tuple(tried.values())))
         here.questions.ask(question, settle, lambda failure: settle({}, failure))
 
     def _see_routes(self) -> None:
@@ -142,7 +142,7 @@ class _Examination:
             self._ranges = RangeFacts(networks.space, used, routes, failure)
             self._settled()
 
-        self._node.questions.ask(SeeAddresses(), settle, lambda failure: settle((), failure))
+        self._node.questions.ask(ListRoutes(), settle, lambda failure: settle((), failure))
 
     def _ask(
         self, node: NodeId, operation: str, wait_s: float, heard: Callable[[NodeId, float, Mapping[str, Any]], None]
@@ -174,20 +174,20 @@ class _Examination:
             way_s = (clock.now - asked_at) / 2
             ahead_s = at_s + way_s - clock.wall_s()
             self._clocks.append(ClockFacts(self._node.cluster.display_name(node), ahead_s, way_s))
-        self._try_courier(node, item.get("content_port"))
+        self._try_worker(node, item.get("content_port"))
 
-    def _try_courier(self, node: NodeId, port: object) -> None:
+    def _try_worker(self, node: NodeId, port: object) -> None:
         """At the host that membership has for the node."""
         member = self._node.swim.member(node)
         if member is None or type(port) is not int or not 0 < port < 2**16:
             return
 
         def tried(failure: str) -> None:
-            self._couriers[node] = (self._node.cluster.display_name(node), failure)
+            self._workers[node] = (self._node.cluster.display_name(node), failure)
             self._settled()
 
         self._open += 1
-        self._node.questions.ask(TryPort(member.address, port), tried, tried)
+        self._node.questions.ask(ProbePort(member.address, port), tried, tried)
 
     def _dialled_back(self, node: NodeId, asked_at: float, item: Mapping[str, Any]) -> None:
         failures = item.get("failures")
@@ -231,7 +231,7 @@ class _Examination:
             network=self._network(),
             tunnel=self._tunnel,
             ranges=self._ranges,
-            couriers=tuple(sorted(self._couriers.values())),
+            couriers=tuple(sorted(self._workers.values())),
             lacks=tuple(sorted(set(self._lacks()))),
             held=tuple(sorted(self._held(), key=lambda held: held.slot)),
         )
@@ -246,7 +246,7 @@ class _Examination:
     def _lacks(self) -> Iterator[str]:
         for id, deployment in self._node.deployments.items():
             for item in self._node.supply.stock(id).items.values():
-                if (lack := item.lack()) and lack.is_in_vain:
+                if (lack := item.lack()) and lack.is_failing:
                     yield f"{deployment.name}: {lack.reason}"
 
     def _trust(self) -> TrustFacts:

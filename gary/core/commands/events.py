@@ -8,11 +8,11 @@ from functools import partial
 from math import isfinite
 from typing import Any
 
-from gary.core.commands.checks import is_fellow
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node import CommandedNode
+from gary.core.commands.preconditions import is_peer
+from gary.core.commands.scatter_gather import gather
 from gary.core.commands.streams import Streams
-from gary.core.commands.survey import gather
 from gary.core.deployments.deployment import Deployment
 from gary.core.effects import Event
 from gary.core.requests import Responder
@@ -99,7 +99,7 @@ class Events:
         if not asker or not event.deployment:
             return True
         deployment = self._node.deployments.get(self._node.enrolment.id_of(event.deployment))
-        return deployment is not None and is_fellow(deployment, asker)
+        return deployment is not None and is_peer(deployment, asker)
 
     def _item(self, event: Event) -> Json:
         return {

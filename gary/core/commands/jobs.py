@@ -9,10 +9,10 @@ import re
 from collections.abc import Iterable
 
 from gary.core.commands.command import Json
-from gary.core.deployments.assignment import Keeping
+from gary.core.deployments.assignment import SlotAssignment
 from gary.core.deployments.reconciler import COMPLETED, ENDED
 from gary.core.deployments.state import Promise, PromiseState, State
-from gary.core.deployments.update_plan import is_job
+from gary.core.deployments.updates.plan import is_job
 from gary.identity import Slot, service_of
 from gary.spec import Mode, RestartCondition
 
@@ -31,7 +31,7 @@ def has_completed(state: State, promise: Promise) -> bool:
     return promise.reason == COMPLETED if ending is None else not ending.reason
 
 
-def needs_no_keeper(state: State, keeping: Keeping) -> bool:
+def needs_no_keeper(state: State, keeping: SlotAssignment) -> bool:
     """Whether nobody keeps the slot, and nothing is missing: it has completed, and no data are away with its host."""
     ending = state.last_endings.get(keeping.slot)
     if ending is None or keeping.holder is not None or keeping.held or state.has_data(keeping.slot):
@@ -39,7 +39,7 @@ def needs_no_keeper(state: State, keeping: Keeping) -> bool:
     return state.has_completed(keeping.slot, ending.node)
 
 
-def exited(state: State, situation: Iterable[Keeping]) -> list[Slot]:
+def exited(state: State, situation: Iterable[SlotAssignment]) -> list[Slot]:
     """The slots whose container has exited with 0 and stays so, although the file does not declare a job."""
     declared = names(state)
     return [
@@ -59,7 +59,7 @@ def hint(state: State, promise: Promise) -> str:
     return f"to run it only once, set 'mode: {mode}' under 'deploy'; a server must stay in the foreground"
 
 
-def progress(state: State, keeping: Keeping, jobs: set[str]) -> Json:
+def progress(state: State, keeping: SlotAssignment, jobs: set[str]) -> Json:
     """``job`` and ``exit_code`` of a slot in a status, where they apply. ``jobs``: see ``names``."""
     promise = keeping.holder
     if needs_no_keeper(state, keeping) or (promise is not None and has_completed(state, promise)):

@@ -10,7 +10,7 @@ from typing import Protocol
 from gary.core.advertising import Advertising, Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.content.supply import Supply
+from gary.core.content.manager import ContentManager
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document
 from gary.core.effects import Effect
@@ -18,15 +18,15 @@ from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
-from gary.core.failures import Failures
+from gary.core.failure_logs import Failures
+from gary.core.io_requests import IoRequests
 from gary.core.networking import Networking
-from gary.core.questions import Questions
 from gary.core.requests import Requests
 from gary.core.retained_data import RetainedData
 from gary.core.tombstones import Tombstones
 from gary.core.trust.invitations import Invitations
 from gary.core.trust.keys import KeyPair
-from gary.core.trust.standing import Standing
+from gary.core.trust.state import TrustState
 from gary.core.trust.trust import Trust
 from gary.core.upgrade import Upgrade
 from gary.core.volumes import Volumes
@@ -46,7 +46,7 @@ class CommandedNode(Protocol):
     counters: Counter[str]
     clock: Clock
     events: EventLog
-    questions: Questions
+    questions: IoRequests
     requests: Requests
     write_queue: WriteQueue
     swim: Swim
@@ -57,7 +57,7 @@ class CommandedNode(Protocol):
     engines: Engines
     failures: Failures
     volumes: Volumes
-    standing: Standing
+    standing: TrustState
     invitations: Invitations
     trust: Trust
     deployments: dict[DeploymentId, Deployment]
@@ -65,7 +65,7 @@ class CommandedNode(Protocol):
     retained_data: RetainedData
     networks: Networking
     secrets: ExternalSecrets
-    supply: Supply
+    supply: ContentManager
 
     @property
     def is_expelled(self) -> bool:

@@ -6,25 +6,25 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
-from gary.core.commands.checks import held_deployment, is_fellow
 from gary.core.commands.cluster import ClusterCommands
 from gary.core.commands.command import Command, LocalResponder
 from gary.core.commands.content import ContentCommands
-from gary.core.commands.data import DataCommands
 from gary.core.commands.deployments import DeploymentCommands
 from gary.core.commands.doctor import Doctor
 from gary.core.commands.events import Events
-from gary.core.commands.failures import LOCAL_PREVIOUS_LOGS, PreviousLogs
+from gary.core.commands.images.member_engines import ASK_ENGINE, MemberEngines
+from gary.core.commands.images.resolve import ResolveCommands
 from gary.core.commands.logs import Logs
 from gary.core.commands.lookup import INTRODUCTIONS_S, DeploymentLookup
-from gary.core.commands.member_engines import ASK_ENGINE, MemberEngines
+from gary.core.commands.mounts.path_search import SEARCH_PATHS, answer_search
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.operators import OperatorCommands
-from gary.core.commands.orders import ClusterOperation, DeploymentOperation, OrderedOperations, Orders
+from gary.core.commands.preconditions import held_deployment, is_peer
+from gary.core.commands.previous_logs import LOCAL_PREVIOUS_LOGS, PreviousLogs
 from gary.core.commands.relays import ORDER, Relays
-from gary.core.commands.resolve import ResolveCommands
-from gary.core.commands.search import SEARCH_PATHS, answer_search
+from gary.core.commands.release_data import DataCommands
 from gary.core.commands.secrets import SecretCommands
+from gary.core.commands.signed_commands import ClusterOperation, DeploymentOperation, SignedCommands, SignedOperations
 from gary.core.commands.status import StatusCommands
 from gary.core.commands.streams import Streams
 from gary.core.commands.trust import TrustCommands
@@ -98,7 +98,7 @@ class Commands:
             SEARCH_PATHS: partial(answer_search, here),
             "local_events": events.local_events,
         }
-        self._of_fellows: Mapping[str, DeploymentOperation] = {
+        self._of_peers: Mapping[str, DeploymentOperation] = {
             ASK_ENGINE: engines.answer,
             "report": status.report,
             "local_logs": logs.local_logs,
@@ -128,7 +128,7 @@ class Commands:
             "summary": status.summary,
         }
         ordered_of_cluster = {"expel": trust.expel, "rotate": trust.rotate, "admit": trust.admit}
-        self._orders = Orders(here, lookup, OrderedOperations(ordered, ordered_of_cluster))
+        self._orders = SignedCommands(here, lookup, SignedOperations(ordered, ordered_of_cluster))
 
     # Requests
 
@@ -185,11 +185,11 @@ class Commands:
             self._orders.carry_out(command.arguments.get("envelope"), responder)
         elif command.operation in self._of_any_node:
             self._of_any_node[command.operation](command)
-        elif command.operation in self._of_fellows:
+        elif command.operation in self._of_peers:
             deployment = held_deployment(self._node, command)
-            if not is_fellow(deployment, command.asker):
+            if not is_peer(deployment, command.asker):
                 raise self._refused(f"{command.operation} is for the fellow members of a deployment")
-            self._of_fellows[command.operation](command, deployment)
+            self._of_peers[command.operation](command, deployment)
         else:
             raise self._refused(f"{command.operation!r} is not for other nodes to ask")
 

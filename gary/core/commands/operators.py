@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from gary.core.commands.checks import check_not_expelled
 from gary.core.commands.command import Command
 from gary.core.commands.node import CommandedNode
+from gary.core.commands.preconditions import check_not_expelled
 from gary.core.deployments.deployment import Deployment
 from gary.core.trust.credentials import BadCredential, Credential, read_credential, read_key
 from gary.errors import CommandError, ErrorCode

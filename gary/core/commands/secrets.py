@@ -8,12 +8,12 @@ from dataclasses import replace
 from gary import formats
 from gary import spec as specs
 from gary.core.commands import views
-from gary.core.commands.checks import not_held
 from gary.core.commands.command import Command
 from gary.core.commands.deployments import DeploymentCommands, spec_in
 from gary.core.commands.lookup import DeploymentLookup
-from gary.core.commands.names import listed
 from gary.core.commands.node import CommandedNode
+from gary.core.commands.node_names import listed
+from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.secret_values import filled, origin_of, origins
 from gary.errors import CommandError, ErrorCode

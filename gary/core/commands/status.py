@@ -6,13 +6,13 @@ from collections.abc import Callable, Mapping
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import content, failures, networks, views
+from gary.core.commands import content, networks, previous_logs, views
 from gary.core.commands.command import Command, Json
 from gary.core.commands.lookup import INTRODUCTIONS_S, DeploymentLookup
 from gary.core.commands.node import CommandedNode
-from gary.core.commands.survey import OnAnswers, gather
+from gary.core.commands.scatter_gather import OnAnswers, gather
 from gary.core.commands.volumes import sizes_of
-from gary.core.deployments.assignment import keepings_at_hand, live_members
+from gary.core.deployments.assignment import current_assignments, live_members
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
@@ -137,7 +137,7 @@ class StatusCommands:
     def _own_report(self, deployment: Deployment, sizes: Mapping[str, int], *, is_brief: bool) -> Json:
         here, state = self._node, deployment.state
         view = deployment.view()
-        situation = keepings_at_hand(state, view)
+        situation = current_assignments(state, view)
         declined = deployment.recruitment.missing_report(views.briefly(situation) if is_brief else situation)
         trouble = [f"cannot write: {deployment.replication.failure}"] if deployment.replication.failure else []
         used = {here.engines.runtime_for(service) for service in state.services.values()}
@@ -148,7 +148,7 @@ class StatusCommands:
             state,
             view,
             containers,
-            deployment.keeper.slates,
+            deployment.keeper.restart_states,
             declined,
             address,
             "; ".join(trouble),
@@ -156,7 +156,7 @@ class StatusCommands:
             sizes_of(deployment, here.node, sizes),
         )
         report["reasons"] |= here.supply.progress(deployment.id)
-        report["failures"] = failures.unresolved(here, deployment)
+        report["failures"] = previous_logs.unresolved(here, deployment)
         is_held = deployment.id in here.deployments
         return {**report, **content.report(here.supply.stock(deployment.id))} if is_held else report
 

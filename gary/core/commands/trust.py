@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from gary.core.certificate_requests import YEARS
 from gary.core.commands.command import Command, Json
 from gary.core.commands.lookup import addressees
-from gary.core.commands.names import listed, node_called
 from gary.core.commands.node import CommandedNode
-from gary.core.notary import YEARS
+from gary.core.commands.node_names import listed, node_called
 from gary.core.trust import tokens
 from gary.core.trust.credentials import BadCredential, read_key
 from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations

@@ -6,11 +6,11 @@ from collections.abc import Iterable
 
 from gary.core.commands.command import Json
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.keeper import NOT_UPDATED
-from gary.core.deployments.rollbacks import due_rollback
 from gary.core.deployments.state import PromiseState, Stage, State
-from gary.core.deployments.trials import failed_trials, is_halted
-from gary.core.deployments.update_plan import plan, reason_to_stop_first
+from gary.core.deployments.supervisor import NOT_UPDATED
+from gary.core.deployments.updates.plan import plan, reason_to_stop_first
+from gary.core.deployments.updates.rollbacks import due_rollback
+from gary.core.deployments.updates.slot_status import failed_trials, is_halted
 from gary.identity import NodeId, service_of
 from gary.runtime.base import Container
 from gary.spec import FailureAction, Order, Service, Spec

@@ -13,12 +13,13 @@ from typing import Any
 from gary import spec as specs
 from gary.core.commands import jobs, updates
 from gary.core.commands.command import Json
-from gary.core.deployments.addresses import Guest
+from gary.core.deployments.address_claims import is_internal
+from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.assignment import (
-    Keeping,
+    SlotAssignment,
+    assignments,
+    current_assignments,
     is_believed_healthy,
-    keepings,
-    keepings_at_hand,
     live_members,
     live_promises,
     resilience,
@@ -26,10 +27,9 @@ from gary.core.deployments.assignment import (
 )
 from gary.core.deployments.assignment import keeping as keeping_of
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.homes import home_of
+from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.network_services import guest_applications
-from gary.core.deployments.networks import is_internal
-from gary.core.deployments.reconciler import ENDED_CLEANLY, PAUSED, Slate
+from gary.core.deployments.reconciler import ENDED_CLEANLY, PAUSED, RestartState
 from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
@@ -46,7 +46,7 @@ def stamp(generation: Generation) -> str:
     return f"{generation.clock}-{generation.author}"  # Without the instance, which is a secret.
 
 
-def briefly(situation: Mapping[Slot, Keeping]) -> dict[Slot, Keeping]:
+def briefly(situation: Mapping[Slot, SlotAssignment]) -> dict[Slot, SlotAssignment]:
     """``situation`` with only the first few of each service's slots that nobody keeps and that wait for no host."""
     unkept: Counter[str] = Counter()
     found = {}
@@ -72,7 +72,7 @@ def report(
     state: State,
     view: ClusterView,
     containers: Sequence[Container],
-    slates: Mapping[Slot, Slate],
+    restart_states: Mapping[Slot, RestartState],
     declined: Mapping[Slot, Mapping[str, int]],
     address: str,
     trouble: str,
@@ -91,7 +91,7 @@ def report(
                 "slot": container.labels.slot,
                 "id": container.id,
                 "state": container.state.value,
-                "restarts": slates.get(container.labels.slot, Slate()).restarts,
+                "restarts": restart_states.get(container.labels.slot, RestartState()).restarts,
                 "ports": [
                     {
                         "container_port": port.container_port,
@@ -104,8 +104,12 @@ def report(
             }
             for container in updates.promised_first(state, view.node, containers)
         ],
-        "restarts": {slot: slate.restarts for slot, slate in slates.items() if slate.restarts},
-        "reasons": {slot: slate.reason for slot, slate in slates.items() if slate.reason},
+        "restarts": {
+            slot: restart_state.restarts for slot, restart_state in restart_states.items() if restart_state.restarts
+        },
+        "reasons": {
+            slot: restart_state.reason for slot, restart_state in restart_states.items() if restart_state.reason
+        },
         "assessments": {
             f"{promise.node}/{promise.slot}": assessment(promise, view)
             for promise in state.promises
@@ -194,7 +198,7 @@ def condition(state: State, view: ClusterView) -> str:
     """``whole``, ``degraded`` when a slot has no keeper or a failing one, otherwise ``converging``."""
     if is_whole(state, view):
         return "whole"
-    for keeping in keepings_at_hand(state, view).values():
+    for keeping in current_assignments(state, view).values():
         if jobs.needs_no_keeper(state, keeping):
             continue
         if keeping.holder is None or keeping.holder.state is PromiseState.FAILING:
@@ -205,13 +209,13 @@ def condition(state: State, view: ClusterView) -> str:
 def healthy_slots(state: State, view: ClusterView) -> list[Slot]:
     return [
         slot
-        for slot, keeping in keepings_at_hand(state, view).items()
+        for slot, keeping in current_assignments(state, view).items()
         if (keeping.holder is not None and is_believed_healthy(keeping.holder, view))
         or jobs.needs_no_keeper(state, keeping)
     ]
 
 
-def present_guests(state: State, view: ClusterView) -> list[Guest]:
+def present_guests(state: State, view: ClusterView) -> list[SharedEndpoint]:
     """The containers in a network that applications share, as far as their hosts are there."""
     there = {*view.alive, *view.awaited}
     return [guest for guest in state.guests if guest.node in there and not state.is_gone(guest.node)]
@@ -285,7 +289,7 @@ def status(
     """
     assert state.effective is not None
     names = remembering(state, names)
-    situation = briefly(keepings_at_hand(state, view)) if is_brief else keepings(state, view)
+    situation = briefly(current_assignments(state, view)) if is_brief else assignments(state, view)
     wanted = Counter(map(service_of, wanted_slots(state, view)))
     unlisted = wanted - Counter(map(service_of, situation))
     holders = [keeping.holder for keeping in situation.values() if keeping.holder is not None]
@@ -388,7 +392,7 @@ def remembering(state: State, names: Naming) -> Naming:
     return name
 
 
-def missing(situation: Mapping[Slot, Keeping], names: Naming, reports: Mapping[NodeId, Json]) -> list[Json]:
+def missing(situation: Mapping[Slot, SlotAssignment], names: Naming, reports: Mapping[NodeId, Json]) -> list[Json]:
     """Each slot that has no keeper or a failing one, with the reasons for which nodes have declined it."""
     found: list[Json] = []
     for slot, keeping in situation.items():
@@ -418,7 +422,7 @@ def missing(situation: Mapping[Slot, Keeping], names: Naming, reports: Mapping[N
 def data(state: State, names: Naming, reports: Mapping[NodeId, Json]) -> list[Json]:
     """Where the data of each slot are, and how large, if that is known."""
     found: list[Json] = []
-    for slot in state.replicas_at_hand:
+    for slot in state.current_replicas:
         node = home_of(state, slot)
         service = state.service(slot)
         if not node or service is None:
@@ -447,7 +451,7 @@ def _live(slot: Slot, node: NodeId, reports: Mapping[NodeId, Json]) -> Json:
     return dict((running or entries or [{}])[0])
 
 
-def _slot(state: State, slot: Slot, keeping: Keeping, names: Naming, reports: Mapping[NodeId, Json]) -> Json:
+def _slot(state: State, slot: Slot, keeping: SlotAssignment, names: Naming, reports: Mapping[NodeId, Json]) -> Json:
     holder = keeping.holder
     if holder is not None:
         return _surplus(state, holder, names, reports)
@@ -530,7 +534,7 @@ def promises(state: State, names: Naming, reports: Mapping[NodeId, Json], member
 def endpoints(state: State, view: ClusterView, names: Naming, reports: Mapping[NodeId, Json]) -> Json:
     """``gary endpoints``: the addresses at which healthy slots can be reached now."""
     found: list[Json] = []
-    for slot, keeping in keepings_at_hand(state, view).items():
+    for slot, keeping in current_assignments(state, view).items():
         holder = keeping.holder
         if holder is None or not is_believed_healthy(holder, view):
             continue

@@ -8,7 +8,7 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node import CommandedNode
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import State
-from gary.core.questions import VolumesSeen
+from gary.core.io_requests import VolumesSeen
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import Volume

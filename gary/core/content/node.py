@@ -11,19 +11,19 @@ from gary.core.cluster import Cluster
 from gary.core.deployments.deployment import Deployment
 from gary.core.engines import Engines
 from gary.core.events import EventLog
-from gary.core.questions import Questions
+from gary.core.io_requests import IoRequests
 from gary.core.requests import Requests
 from gary.identity import DeploymentId, NodeId
 from gossip import Swim
 
 
-class SuppliedNode(Protocol):
+class ContentNode(Protocol):
     node: NodeId
     pace: float
     rng: random.Random
     clock: Clock
     events: EventLog
-    questions: Questions
+    questions: IoRequests
     requests: Requests
     swim: Swim
     cluster: Cluster

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
-from gary.content.base import Content, Image
-from gary.core.content.needs import contents_of, key_of
-from gary.core.content.node import SuppliedNode
-from gary.core.content.questions import Find, Presence
+from gary.core.content.artifacts import contents_of, key_of
+from gary.core.content.io_requests import Find, Presence
+from gary.core.content.node import ContentNode
 from gary.identity import DeploymentId
+from gary.transfer.base import Content, Image
 
 STAGED_S = 3600.0
 """How long it is kept after the last byte has come. A deploy that is given again goes on from there."""
@@ -30,7 +30,7 @@ class _Arrival:
 class Staging:
     """``changed`` is told of a deployment whose deploy has fallen quiet, or whose content has expired."""
 
-    def __init__(self, here: SuppliedNode, changed: Callable[[DeploymentId], None]) -> None:
+    def __init__(self, here: ContentNode, changed: Callable[[DeploymentId], None]) -> None:
         self._node = here
         self._changed = changed
         self._arrivals: dict[_Place, _Arrival] = {}

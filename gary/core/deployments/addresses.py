@@ -119,7 +119,7 @@ class SlotAddress:
 
 
 @dataclass(frozen=True, slots=True)
-class Guest:
+class SharedEndpoint:
     """A node's own statement about a network that applications share: "This container of one of them is there".
 
     ``slot``: see ``guest_slot``. ``service`` and ``aliases``: how others may call it. ``has_virtual``: its service's

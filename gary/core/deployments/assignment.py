@@ -16,7 +16,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from gary.core.deployments.cluster_view import BootEpochs, ClusterView
-from gary.core.deployments.homes import (
+from gary.core.deployments.home_nodes import (
     companions,
     follows_owner,
     home_of,
@@ -34,7 +34,7 @@ FAILURES_THAT_TOUR_MAX = 2
 
 
 @dataclass(frozen=True, slots=True)
-class Keeping:
+class SlotAssignment:
     """A slot that the spec wants, and who keeps it.
 
     ``holder``: of the promises of live nodes the one that takes precedence. ``lost``: nodes that promised the slot and
@@ -62,9 +62,9 @@ def wanted_slots(state: State, view: ClusterView) -> tuple[Slot, ...]:
     return _with_global_slots(state.replicas, state, view)
 
 
-def slots_at_hand(state: State, view: ClusterView) -> tuple[Slot, ...]:
-    """The wanted slots about which there is something to decide now: see ``State.replicas_at_hand``."""
-    return _with_global_slots(state.replicas_at_hand, state, view)
+def current_slots(state: State, view: ClusterView) -> tuple[Slot, ...]:
+    """The wanted slots about which there is something to decide now: see ``State.current_replicas``."""
+    return _with_global_slots(state.current_replicas, state, view)
 
 
 def is_wanted(state: State, view: ClusterView, slot: Slot) -> bool:
@@ -100,19 +100,19 @@ def is_believed_healthy(promise: Promise, view: ClusterView) -> bool:
     return promise.state is PromiseState.HEALTHY and view.alive.get(promise.node) == promise.boot_epoch
 
 
-def keeping(state: State, view: ClusterView, slot: Slot) -> Keeping:
+def keeping(state: State, view: ClusterView, slot: Slot) -> SlotAssignment:
     live, where = live_promises(state, view, slot), places(state, view, slot)
     if live:
         working = [promise for promise in live if not promise.yielding]
         is_bound = any(promise.node in where for promise in live)
         replaceable = not working and not is_bound and _may_fare_better(state, slot)
-        return Keeping(slot, (working or live)[0], places=where, replaceable=replaceable)
+        return SlotAssignment(slot, (working or live)[0], places=where, replaceable=replaceable)
     lost = [promise for promise in state.standing.get(slot, ()) if promise.node not in view.alive]
     where = where or reserved_for(state, view, slot)
     # Who has data from before says first of which slots they are.
     held = bool(where) and (where == view.owners or not any(node in view.alive for node in where))
     awaited = any(promise.node in view.awaited and _runs_on(state, promise) for promise in lost)
-    return Keeping(slot, None, tuple(promise.node for promise in lost), where, held, awaited=awaited)
+    return SlotAssignment(slot, None, tuple(promise.node for promise in lost), where, held, awaited=awaited)
 
 
 def _may_fare_better(state: State, slot: Slot) -> bool:
@@ -129,13 +129,13 @@ def _runs_on(state: State, promise: Promise) -> bool:
     return promise.state is PromiseState.HEALTHY and not promise.yielding and not is_released
 
 
-def keepings(state: State, view: ClusterView) -> dict[Slot, Keeping]:
+def assignments(state: State, view: ClusterView) -> dict[Slot, SlotAssignment]:
     """Every wanted slot, in order."""
     return {slot: keeping(state, view, slot) for slot in wanted_slots(state, view)}
 
 
-def keepings_at_hand(state: State, view: ClusterView) -> dict[Slot, Keeping]:
-    return {slot: keeping(state, view, slot) for slot in slots_at_hand(state, view)}
+def current_assignments(state: State, view: ClusterView) -> dict[Slot, SlotAssignment]:
+    return {slot: keeping(state, view, slot) for slot in current_slots(state, view)}
 
 
 OBSERVERS_MIN = 2

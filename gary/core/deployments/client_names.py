@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
+from gary.core.deployments.address_claims import in_order
+from gary.core.deployments.address_keys import address_key, slot_at
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import compose_name
 from gary.core.deployments.network_services import Addresses, Connected, own_addresses_in, own_services_in, services_in
-from gary.core.deployments.networks import in_order
-from gary.core.deployments.seats import seat, slot_at
 from gary.core.deployments.service_names import (
     Names,
     aliases_of,
@@ -63,7 +63,7 @@ class ClientNames:
         """``Client.names`` for the container that runs ``service`` on ``slot``."""
         # Private networks come first: their virtual addresses also lead to starting replicas.
         networks = sorted(in_order(self._state, service), key=self._shared.__contains__)
-        place = self._view.node, seat(slot, service)
+        place = self._view.node, address_key(slot, service)
         parts = [part for part in map(self._part, networks) if part is not None and place in part.addresses]
         names = dict(self._of_application(parts)) if any(part.network in self._shared for part in parts) else {}
         for part in reversed(parts):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.assignment import is_believed_healthy, keeping, slots_at_hand
+from gary.core.deployments.assignment import current_slots, is_believed_healthy, keeping
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.reconciler import ENDED, UNHEALTHY
 from gary.core.deployments.state import Promise, PromiseState, State
@@ -18,7 +18,7 @@ def awaited(state: State, view: ClusterView, slot: Slot) -> str:
     """What the effective spec has ``slot`` wait for, in words; empty: nothing. What goes back waits for nobody."""
     service = state.service(slot)
     for dependency in () if service is None or service.name in state.gone_back else service.depends_on:
-        for other in slots_at_hand(state, view):
+        for other in current_slots(state, view):
             if service_of(other) == dependency.service and (reason := _unmet(state, view, dependency, other)):
                 return reason
     return ""

@@ -1,6 +1,7 @@
 """One deployment on one of its members.
 
-``Replication`` has the document, ``Keeper`` this node's promises and containers, and ``Recruitment`` the search for
+``Replication`` has the document, ``SlotSupervisor`` this node's promises and containers, and ``Recruitment`` the search
+for
 nodes that keep what nobody keeps. ``Deployment`` gives them what comes in, and brings them together in ``evaluate``.
 
 ``evaluate`` is level-triggered. Whatever happened, it looks at the state anew, decides with the pure functions of
@@ -18,35 +19,35 @@ from functools import partial
 from gary import spec as specs
 from gary.core import records
 from gary.core.cluster import NodeChange
+from gary.core.deployments.address_claims import NETWORKS_SINCE, claims, state_claims
 from gary.core.deployments.assignment import (
-    Keeping,
+    SlotAssignment,
+    current_assignments,
     depends_on_all,
     is_believed_healthy,
     is_dispensable,
-    keepings_at_hand,
     live_members,
     live_promises,
     resilience,
     staying_members,
 )
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.deploy_notices import Notices
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.drains import Drains, Wait
-from gary.core.deployments.homes import HEARSAY, HOMES_SINCE, unclaimed, uses_data
-from gary.core.deployments.keeper import Keeper
-from gary.core.deployments.networks import NETWORKS_SINCE, claims, state_claims
+from gary.core.deployments.home_nodes import HEARSAY, HOMES_SINCE, unclaimed, uses_data
+from gary.core.deployments.membership_proofs import digest, is_proven, proof_of_instance, proofs
 from gary.core.deployments.node import MemberNode
-from gary.core.deployments.notices import Notices
 from gary.core.deployments.pending_deploy import PendingDeploy
-from gary.core.deployments.proofs import digest, is_proven, proof_of_instance, proofs
 from gary.core.deployments.reconciler import Containers
 from gary.core.deployments.recruitment import Placement, Recruitment
 from gary.core.deployments.removal import LOOK_AGAIN_S, Removal
 from gary.core.deployments.replication import Replication
-from gary.core.deployments.rollbacks import way_back
-from gary.core.deployments.secret_uptake import SecretUptake
+from gary.core.deployments.secret_propagation import SecretPropagation
 from gary.core.deployments.state import GONE, Move, Role, State
 from gary.core.deployments.stopping import NetworkState
+from gary.core.deployments.supervisor import SlotSupervisor
+from gary.core.deployments.updates.rollbacks import rollback_plan
 from gary.core.deployments.wake_up import WakeUp
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.messages import Acceptance, Dismissed, Gone, Invitation, OrphanQuery, Released, Snapshot, Sync, Without
@@ -84,13 +85,13 @@ class Deployment:
         self.id = id
         self.pending_deploy = pending_deploy
         self.recruitment = Recruitment(id, here)
-        self.keeper = Keeper(id, here, lambda: self.replication.is_synced_with_all, Drains(self._announce))
+        self.keeper = SlotSupervisor(id, here, lambda: self.replication.is_synced_with_all, Drains(self._announce))
         self.replication = Replication(
             id, document, here, lambda: self.keeper.slots_here(self.state), now, is_restored=is_restored
         )
         self._node = here
         self._notices = Notices(here, document.state)
-        self._uptake = SecretUptake(here)
+        self._propagation = SecretPropagation(here)
         self._network_state = NetworkState()
         self._removed_at: float | None = None
         """When this agent heard of the removal."""
@@ -169,7 +170,7 @@ class Deployment:
         """
         own = sorted({generation.instance for generation in self.state.specs})
         removed = [instance for instance in own if digest(instance) in told.digests]
-        if not self.replication.is_fellow(sender):
+        if not self.replication.is_peer(sender):
             is_named, here = sender in self.state.members, self._node.node
             known = [one for one in removed if not is_named and proof_of_instance(one, sender, here) in told.proofs]
             if not known:
@@ -230,13 +231,13 @@ class Deployment:
             snapshot, waits_begun = self.replication.snapshot()
             invitation = Invitation(self._node.next_number(), self.id, (), snapshot)
             self.replication.snapshot_sent(invitation.id, member, waits_begun)
-            self._node.mail.send(member, invitation)
+            self._node.outbox.send(member, invitation)
 
     # Messages about slots
 
     def received_invitation(self, sender: NodeId, invitation: Invitation, now: float) -> None:
         """Take on what can be taken on, say so in the document, and answer once that is durable."""
-        if not self.replication.is_fellow(sender):
+        if not self.replication.is_peer(sender):
             self.replication.refuse(sender, now)
             self.evaluate(now)
             return
@@ -259,7 +260,7 @@ class Deployment:
         answer = Acceptance(invitation.id, self.id, tuple(accepted), tuple(declined))
         self._idle_since = None
         self.replication.cancel_leaving()
-        self.write(draft, now, lambda at: self._node.mail.send(sender, answer))
+        self.write(draft, now, lambda at: self._node.outbox.send(sender, answer))
         if invitation.snapshot and any(uses_data(state, slot) for slot in accepted):
             self.replication.ask_all(now)
         self._node.advertising.publish_soon()
@@ -291,7 +292,7 @@ class Deployment:
         ]
         released = tuple(slot for slot in slots if slot not in vacant)
         if released:
-            self._node.mail.send(sender, Released(self.id, released, proofs(state, self._node.node, sender)))
+            self._node.outbox.send(sender, Released(self.id, released, proofs(state, self._node.node, sender)))
         # It shows that an application of its own may use this network or secret.
         is_guest = state.takes_guests and not slots
         if not (vacant or is_guest) or self.replication.unwritten or self.replication.refuse_if_too_old(sender):
@@ -349,7 +350,7 @@ class Deployment:
             self._removed_at = None  # The name may have been deployed anew.
         compare_at = self.replication.compare_if_due(now)
         if state.is_removed:
-            self._wind_up(now, wake_up)
+            self._finish_removal(now, wake_up)
         elif self.replication.is_leaving or self._is_gone(state):
             self.leave(now)
             self._finish_leaving(now)
@@ -358,7 +359,7 @@ class Deployment:
             self._deploy_what_waited(now)
             self._go_back(now)
             self._take_up_secrets(now, wake_up)
-            self._keep_house(self.state, now, wake_up)
+            self._reconcile(self.state, now, wake_up)
             if self._go_back(now):
                 wake_up.by(now)
             self.replication.consider_next_epoch(live_members(state, self.view()), now)
@@ -376,7 +377,7 @@ class Deployment:
             self._alarm_token += 1
             self._node.emit([SetAlarm(Alarm("deployment", self.id, self._alarm_token), at - now)])
 
-    def _keep_house(self, state: State, now: float, wake_up: WakeUp) -> None:
+    def _reconcile(self, state: State, now: float, wake_up: WakeUp) -> None:
         """State in one change what this node has to state, then invite whom it needs and operate its containers."""
         view, draft, containers = self.view(), self.document.draft(), self.keeper.containers()
         self.replication.check_synced(now, wake_up)
@@ -445,7 +446,7 @@ class Deployment:
         """Look for nodes that keep what nobody keeps, unless nothing could come of it."""
         if self._node.is_expelled or self.replication.failure:
             return Placement()
-        placement, look_at = self.recruitment.step(state, view, keepings_at_hand(state, view), draft, now)
+        placement, look_at = self.recruitment.step(state, view, current_assignments(state, view), draft, now)
         wake_up.by(look_at)
         for invite in (self.recruitment.invite_owners, self.recruitment.invite_entries):
             invited, ask_at = invite(state, view, draft, now)
@@ -466,11 +467,11 @@ class Deployment:
                 return
             view = self.view()
             for node, invitation in self.recruitment.invitations(
-                placement, keepings_at_hand(state, view), state, view, snapshot
+                placement, current_assignments(state, view), state, view, snapshot
             ):
                 if invitation.snapshot:
                     self.replication.snapshot_sent(invitation.id, node, waits_begun)
-                self._node.mail.send(node, invitation)
+                self._node.outbox.send(node, invitation)
 
         self.write(draft, now, invite)
         # The document as it is now. When this is durable the document may have later changes that are not.
@@ -509,7 +510,7 @@ class Deployment:
         """Write the generation in which services whose update has failed are as before. Whether that was due."""
         state = self.state
         may_be_due = (state.failed_trials or state.gone_back) and self.replication.is_synced
-        due = way_back(state, self.view()) if may_be_due and not self._node.is_expelled else None
+        due = rollback_plan(state, self.view()) if may_be_due and not self._node.is_expelled else None
         if due is None:
             return False
         draft = self.document.draft()
@@ -526,7 +527,7 @@ class Deployment:
         if not self.state.secrets or not self.replication.is_synced or self._node.is_expelled:
             return
         draft = self.document.draft()
-        self._uptake.consider(self.state, self.view(), draft, now, wake_up)
+        self._propagation.consider(self.state, self.view(), draft, now, wake_up)
         if draft:
             self.write(draft, now)
 
@@ -632,7 +633,7 @@ class Deployment:
         holders = {node for node in cluster.responsible(self.id) if node in cluster.alive}
         return Removal(state, holders, self._node.node, self.keeper.slots_here(state))
 
-    def _wind_up(self, now: float, wake_up: WakeUp) -> None:
+    def _finish_removal(self, now: float, wake_up: WakeUp) -> None:
         """Removed: stop what runs, in the order of ``removal``, then leave nothing but a tombstone."""
         if self._removed_at is None:
             self._removed_at = now
@@ -727,5 +728,5 @@ class Deployment:
         kept = (self.state.promised(promise) for promise in self.state.promises_of(self._node.node))
         return [service for service in kept if service is not None]
 
-    def situation(self) -> dict[Slot, Keeping]:
-        return keepings_at_hand(self.state, self.view())
+    def situation(self) -> dict[Slot, SlotAssignment]:
+        return current_assignments(self.state, self.view())

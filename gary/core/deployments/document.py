@@ -41,12 +41,13 @@ import msgpack
 from crdt import Replica
 from gary import formats
 from gary import spec as specs
+from gary.core.deployments.address_keys import slot_at
 from gary.core.deployments.addresses import (
     MEMBER_SUBNETS,
     NOWHERE,
     OFFSETS,
-    Guest,
     RangeClaim,
+    SharedEndpoint,
     SlotAddress,
     SubnetClaim,
     VirtualClaim,
@@ -86,10 +87,8 @@ from gary.core.deployments.facts import (
     read,
     register,
 )
-from gary.core.deployments.seats import slot_at
 from gary.core.deployments.state import (
     DocumentMember,
-    Ending,
     Grant,
     Home,
     Move,
@@ -99,9 +98,10 @@ from gary.core.deployments.state import (
     Rollback,
     Stage,
     State,
-    Trial,
+    TerminalStatus,
+    UpdateStatus,
 )
-from gary.core.trust.credentials import KEY_SIZE_BYTES, WATCHWORD_SIZE_BYTES
+from gary.core.trust.credentials import KEY_SIZE_BYTES, VERIFICATION_SECRET_SIZE_BYTES
 from gary.identity import Claim, Generation, NodeId, Slot, is_instance, is_node_id, slot_order
 from gary.spec import Spec
 from gary.spec.limits import HOST_NAME, NAME
@@ -152,7 +152,7 @@ class Draft:
         """What this node has promised so far is void, unless it is stated anew, now or later."""
         self._writes[BREAKS, self._node] = _pack(self._breaks + 1)
 
-    def state_anew(self, facts: Facts, slots: Container[Slot] = ()) -> None:
+    def state_again(self, facts: Facts, slots: Container[Slot] = ()) -> None:
         """Make void what this node has promised, and state again what still counts: its membership and what it keeps,
         with the addresses of that.
 
@@ -236,13 +236,13 @@ class Draft:
     def move(self, move: Move) -> None:
         self._writes[MOVES, f"{self._node}/{move.slot}"] = _pack([move.turn, move.to])
 
-    def end(self, ending: Ending) -> None:
+    def end(self, ending: TerminalStatus) -> None:
         """What this node kept on a slot has ended for good, or that counts no more."""
         assert ending.node == self._node
         reason = ending.reason[:REASON_LENGTH_MAX]
         self._writes[ENDINGS, f"{ending.node}/{ending.slot}"] = _pack([ending.turn, ending.fingerprint, reason])
 
-    def try_out(self, trial: Trial) -> None:
+    def try_out(self, trial: UpdateStatus) -> None:
         assert trial.node == self._node
         generations = map(str, (trial.generation, trial.replaces, trial.before))
         said = [*generations, trial.stage, trial.reason[:REASON_LENGTH_MAX]]
@@ -273,7 +273,7 @@ class Draft:
         assert given.node == self._node
         self._writes[ADDRESSES, f"{given.node}/{given.network}/{given.slot}"] = _pack([given.offset, self._breaks])
 
-    def connect(self, guest: Guest) -> None:
+    def connect(self, guest: SharedEndpoint) -> None:
         assert guest.node == self._node
         said = [guest.service, list(guest.aliases), guest.is_healthy, guest.has_virtual, self._breaks]
         if guest.application:
@@ -325,7 +325,7 @@ class Document:
         """
         has_entered = not self.epoch or self.replica.get(BREAKS, self.node) is not None
         if draft and not has_entered and (BREAKS, self.node) not in draft.writes:
-            draft.state_anew(self.facts)
+            draft.state_again(self.facts)
         return self._put(draft.writes)
 
     def commit_all(self, draft: Draft) -> list[bytes]:
@@ -579,17 +579,19 @@ def _home(key: str, raw: bytes) -> Home:
     return Home(_node(node), _slot(slot), _count(turn), _count(since), tuple(map(str, sources)), str(host))
 
 
-def _ending(key: str, raw: bytes) -> Ending:
+def _ending(key: str, raw: bytes) -> TerminalStatus:
     node, _, slot = key.partition("/")
     turn, fingerprint, reason, *_ = _unpack(raw)
-    return Ending(_node(node), _slot(slot), _count(turn), str(fingerprint), str(reason))
+    return TerminalStatus(_node(node), _slot(slot), _count(turn), str(fingerprint), str(reason))
 
 
-def _trial(key: str, raw: bytes) -> Trial:
+def _trial(key: str, raw: bytes) -> UpdateStatus:
     node, _, slot = key.partition("/")
     generation, replaces, before, stage, reason, *_ = _unpack(raw)
     generation, replaces, before = (Generation.parse(str(one)) for one in (generation, replaces, before))
-    return Trial(_node(node), _slot(slot), generation, replaces, before, Stage(stage), str(reason)[:REASON_LENGTH_MAX])
+    return UpdateStatus(
+        _node(node), _slot(slot), generation, replaces, before, Stage(stage), str(reason)[:REASON_LENGTH_MAX]
+    )
 
 
 def _rollback(key: str, raw: bytes) -> Rollback:
@@ -631,7 +633,7 @@ def _address(key: str, raw: bytes) -> SlotAddress:
     return SlotAddress(node, network, _slot(slot), _one_of(OFFSETS, offset))
 
 
-def _guests(key: str, raw: bytes) -> tuple[Guest, ...]:
+def _guests(key: str, raw: bytes) -> tuple[SharedEndpoint, ...]:
     """One, or none any more."""
     node, _, slot = key.partition("/")
     if raw == GONE_GUEST:
@@ -641,7 +643,9 @@ def _guests(key: str, raw: bytes) -> tuple[Guest, ...]:
     application, host_name, epoch = [*further[1:], "", "", ""][:3]  # The first is the number of the node's breaks.
     later = (_name_or_nothing(application, NAME), _name_or_nothing(host_name, HOST_NAME).lower())
     boot_epoch = epoch if isinstance(epoch, int) else 0
-    return (Guest(_node(node), _slot(slot), *names, is_healthy is True, has_virtual is True, *later, boot_epoch),)
+    return (
+        SharedEndpoint(_node(node), _slot(slot), *names, is_healthy is True, has_virtual is True, *later, boot_epoch),
+    )
 
 
 def _name_or_nothing(value: object, pattern: re.Pattern[str]) -> str:
@@ -683,7 +687,9 @@ def _grant(key: str, raw: bytes) -> tuple[tuple[str, bytes], Grant]:
     public = bytes.fromhex(operator)
     if not instance or len(public) != KEY_SIZE_BYTES or public.hex() != operator:
         raise ValueError("not an operator")
-    if not isinstance(watchword, bytes) or len(watchword) != (WATCHWORD_SIZE_BYTES if is_granted is True else 0):
+    if not isinstance(watchword, bytes) or len(watchword) != (
+        VERIFICATION_SECRET_SIZE_BYTES if is_granted is True else 0
+    ):
         raise ValueError("not a watchword")
     return (instance, public), Grant(is_granted is True, _node(by), watchword)
 

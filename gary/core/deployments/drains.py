@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from gary.core.deployments.assignment import slots_at_hand
+from gary.core.deployments.address_keys import may_overlap
+from gary.core.deployments.assignment import current_slots
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.seats import may_overlap
 from gary.core.deployments.serving import reachable, serves
 from gary.core.deployments.state import State
 from gary.core.deployments.wake_up import WakeUp
@@ -94,7 +94,7 @@ def _duration_s(state: State, view: ClusterView, container: Container) -> float:
         return OVERLAP_DRAIN_S if service is not None and may_overlap(service) else 0.0
     if not container.labels.wiring:
         return 0.0  # It is in no private network, so Gary sends it no traffic.
-    replicas = (one for one in slots_at_hand(state, view) if service_of(one) == service_of(slot))
+    replicas = (one for one in current_slots(state, view) if service_of(one) == service_of(slot))
     return DRAIN_S if any(_is_served(state, view, one) for one in replicas) else 0.0
 
 

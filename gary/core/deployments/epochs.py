@@ -95,7 +95,7 @@ def taken_along(before: Document, present: Document, slots: Container[Slot] = ()
     break_there = known.get((BREAKS, node))
     has_entered = break_there is not None and break_there.epoch >= present.epoch
     if not has_entered:
-        draft.state_anew(facts, slots)
+        draft.state_again(facts, slots)
     role = _role(known, node)
     # A node that was forgotten meanwhile, or has left and does not know that any more, has old news of the others.
     has_old_news = role in GONE and not (role is _role(before.facts, node) is Role.LEFT)

@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from gary.core.deployments.addresses import Guest, address_at, guest_slot, networks_of
-from gary.core.deployments.assignment import slots_at_hand
+from gary.core.deployments.address_keys import address_key, address_keys, slot_at, version
+from gary.core.deployments.addresses import SharedEndpoint, address_at, guest_slot, networks_of
+from gary.core.deployments.assignment import current_slots
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import host_name
 from gary.core.deployments.dependencies import STARTED
 from gary.core.deployments.reconciler import PAUSED
-from gary.core.deployments.seats import seat, seats, slot_at, version
 from gary.core.deployments.serving import may_run, reachable, serves
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
@@ -118,14 +118,14 @@ def _promised_services(
 def _replicas(state: State, view: ClusterView, network: str, addresses: Addresses) -> Mapping[str, list[Replica]]:
     """The wanted slots of each service in that network, in order."""
     found: dict[str, list[Replica]] = {}
-    for slot in slots_at_hand(state, view):
+    for slot in current_slots(state, view):
         promise = reachable(state, view, slot)
         # A container of an earlier spec may be in other networks than the one that is to replace it.
         service = None if promise is None else state.promised(promise)
         if promise is None or network not in networks_of(service):
             replica = Replica(slot, "", is_healthy=False)
         else:
-            address, is_healthy = addresses.get((promise.node, seat(slot, service)), ""), serves(promise)
+            address, is_healthy = addresses.get((promise.node, address_key(slot, service)), ""), serves(promise)
             replica = Replica(slot, address, is_healthy, not is_healthy and _is_starting(state, promise))
         found.setdefault(service_of(slot), []).append(replica)
     return found
@@ -160,7 +160,7 @@ def _guest_services(state: State, view: ClusterView, virtual: Mapping[str, str])
 
 
 def guest_applications(state: State) -> Mapping[str, str]:
-    """The names of the applications in a shared network by ``Guest.application_id``, where a guest has stated one."""
+    """The names of the applications in a shared network, by ``SharedEndpoint.application_id``."""
     return {guest.application_id: guest.application for guest in state.guests if guest.application}
 
 
@@ -181,13 +181,13 @@ def _guest_replicas(state: State, view: ClusterView) -> Mapping[str, list[Replic
 
 def guests(
     id: DeploymentId, state: State, view: ClusterView, slots: Collection[Slot]
-) -> Iterator[tuple[Network, Guest]]:
+) -> Iterator[tuple[Network, SharedEndpoint]]:
     """What this node has to say in the documents of shared networks. ``slots``: where its containers are, or may be."""
     node = view.node
     for slot in sorted({*slots, *(promise.slot for promise in state.promises_of(node))}, key=slot_order):
         promise, wanted = state.promise(node, slot), state.service(slot)
         present = None if promise is None else state.promised(promise)
-        seated_here, boot_epoch = seats(state, node, slot), 0 if promise is None else promise.boot_epoch
+        seated_here, boot_epoch = address_keys(state, node, slot), 0 if promise is None else promise.boot_epoch
         for network in state.shared:
             versions = (wanted, present, *seated_here.values())
             service = next((one for one in versions if network.name in networks_of(one)), None)
@@ -199,11 +199,11 @@ def guests(
             aliases = tuple(alias.name for alias in service.aliases if alias.network in ("", network.name))
             has_virtual = service.endpoint_mode is EndpointMode.VIP
             for one, seated in seated_here.items():
-                is_healthy = is_there and not is_second and one == seat(slot, present)
+                is_healthy = is_there and not is_second and one == address_key(slot, present)
                 host = "" if seated is None else host_name(state.name, slot, node, seated, version(seated), view)
                 yield (
                     network,
-                    Guest(
+                    SharedEndpoint(
                         node,
                         guest_slot(id, one),
                         service.name,

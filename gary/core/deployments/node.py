@@ -12,17 +12,17 @@ from typing import Protocol
 from gary.core.advertising import Advertising, Settings
 from gary.core.clock import Clock
 from gary.core.cluster import Cluster
-from gary.core.deployments.addresses import Guest
-from gary.core.deployments.connections import Shared
+from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.document import Document
+from gary.core.deployments.host_networks import Shared
 from gary.core.deployments.secret_values import Value
 from gary.core.deployments.state import State
 from gary.core.effects import Effect
 from gary.core.engines import Engines
 from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
-from gary.core.failures import Failures
-from gary.core.mail import Mail
+from gary.core.failure_logs import Failures
+from gary.core.outbox import Outbox
 from gary.core.retained_data import RetainedData
 from gary.core.upgrade import Upgrade
 from gary.identity import DeploymentId, Generation, NodeId
@@ -49,7 +49,7 @@ class PrivateNetworks(Protocol):
     def shared(self, state: State) -> Shared:
         """The networks that an application shares with others, if their documents are here and it may use them."""
 
-    def guests(self, network: DeploymentId) -> Collection[Guest]:
+    def guests(self, network: DeploymentId) -> Collection[SharedEndpoint]:
         """The containers here that are in that shared network, or are to be."""
 
     def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
@@ -71,7 +71,7 @@ class Secrets(Protocol):
     def values(self, origins: Mapping[str, Generation]) -> Mapping[str, Value]:
         """Of those that are here, and have come as far as these generations."""
 
-    def guests(self, secret: DeploymentId) -> Collection[Guest]:
+    def guests(self, secret: DeploymentId) -> Collection[SharedEndpoint]:
         """The applications here that use it."""
 
     def look_soon(self) -> None:
@@ -79,18 +79,18 @@ class Secrets(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Lack:
-    """Some content is not here. ``is_in_vain``: the attempts to get it fail. ``is_local``: another host may get it."""
+class MissingContent:
+    """Some content is not here. ``is_failing``: the attempts to get it fail. ``is_local``: another host may get it."""
 
     reason: str
-    is_in_vain: bool = False
+    is_failing: bool = False
     is_local: bool = False
 
 
-class ContentSupply(Protocol):
+class ContentProvider(Protocol):
     """Brings the images that this node's promises need. It has a deployment evaluated when an answer changes."""
 
-    def lack(self, deployment: DeploymentId, service: Service) -> Lack | None:
+    def lack(self, deployment: DeploymentId, service: Service) -> MissingContent | None:
         """What is known to be missing for a container of ``service``."""
 
     def check(self, deployment: DeploymentId, service: Service) -> bool:
@@ -122,7 +122,7 @@ class MemberNode(Protocol):
     cluster: Cluster
     engines: Engines
     failures: Failures
-    mail: Mail
+    outbox: Outbox
     events: EventLog
     advertising: Advertising
     enrolment: Enrolment
@@ -140,7 +140,7 @@ class MemberNode(Protocol):
     def secrets(self) -> Secrets: ...
 
     @property
-    def supply(self) -> ContentSupply: ...
+    def supply(self) -> ContentProvider: ...
 
     def next_number(self) -> int:
         """A number that this process has not used yet."""

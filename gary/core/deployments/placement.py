@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from gary.core.abilities import Abilities, needs_gpus
-from gary.core.policy import HostUse, Policy, host_use
+from gary.core.capabilities import Capabilities, needs_gpus
+from gary.core.host_policy import HostUse, Policy, host_use
 from gary.identity import DeploymentId, NodeId, Slot, index_of, rendezvous, service_of
 from gary.spec import Constraint, Mode, RuntimeName, Service
 from gary.spec.platforms import architecture
@@ -53,7 +53,7 @@ class Requirement:
 
 
 @dataclass(frozen=True, slots=True)
-class Room:
+class AvailableResources:
     """What a node has to offer. ``free_*`` is what its promises leave; ``ports`` are its fixed host ports in use."""
 
     node: NodeId
@@ -65,7 +65,7 @@ class Room:
     free_containers: int = 0
     ports: frozenset[tuple[int, str]] = frozenset()
     accepting: bool = True
-    abilities: Abilities = field(default_factory=Abilities)
+    abilities: Capabilities = field(default_factory=Capabilities)
     policy: Policy = field(default_factory=Policy)
 
     @property
@@ -114,7 +114,7 @@ def requirement(service: Service) -> Requirement:
     )
 
 
-def unmet_constraint(constraints: Iterable[Constraint], room: Room) -> str | None:
+def unmet_constraint(constraints: Iterable[Constraint], room: AvailableResources) -> str | None:
     """The first constraint that the node does not satisfy, in words."""
     for constraint in constraints:
         if _is_equal(constraint, room.attribute(constraint.attribute)) is not constraint.equal:
@@ -123,7 +123,7 @@ def unmet_constraint(constraints: Iterable[Constraint], room: Room) -> str | Non
     return None
 
 
-def case_mismatches(constraints: Iterable[Constraint], rooms: Sequence[Room]) -> list[str]:
+def case_mismatches(constraints: Iterable[Constraint], rooms: Sequence[AvailableResources]) -> list[str]:
     """A warning for each value that Swarm, which ignores letter case, would match on a node, and Gary does not."""
     return [
         f"{constraint.attribute} is {actual!r} on a node, and a constraint has {constraint.value!r}: letter case counts"
@@ -139,7 +139,7 @@ def _is_equal(constraint: Constraint, actual: str) -> bool:
     return actual == (constraint.value.lower() if constraint.attribute == "node.platform.os" else constraint.value)
 
 
-def objection(needed: Requirement, room: Room) -> str | None:
+def objection(needed: Requirement, room: AvailableResources) -> str | None:
     """Why the node does not run that however much room it has: it will not, or its engine cannot."""
     prefers_process = not needed.has_image or RuntimeName.DOCKER not in room.runtimes
     is_process = needed.runtime is RuntimeName.PROCESS or (
@@ -150,13 +150,13 @@ def objection(needed: Requirement, room: Room) -> str | None:
     return unable or (None if is_process else _foreign_image(needed.image_platforms, room.abilities))
 
 
-def _foreign_image(platforms: Collection[str], abilities: Abilities) -> str | None:
+def _foreign_image(platforms: Collection[str], abilities: Capabilities) -> str | None:
     if not platforms or not abilities.platform or any(map(abilities.runs, platforms)):
         return None
     return f"its platform is {abilities.platform}, and the image is for {' and '.join(sorted(platforms))}"
 
 
-def suits(service: Service, room: Room, *, is_kept: bool) -> bool:
+def suits(service: Service, room: AvailableResources, *, is_kept: bool) -> bool:
     """Whether the node is of the kind that runs the service.
 
     ``is_kept``: it does already. Then what only its engine can tell counts only while that answers (rule 5).
@@ -169,11 +169,11 @@ def suits(service: Service, room: Room, *, is_kept: bool) -> bool:
     return not (unmet_constraint(service.constraints, room) or objection(requirement(service), room))
 
 
-def supports(runtime: RuntimeName, room: Room) -> bool:
+def supports(runtime: RuntimeName, room: AvailableResources) -> bool:
     return bool(room.runtimes) if runtime is RuntimeName.ANY else runtime.value in room.runtimes
 
 
-def refusal(needed: Requirement, room: Room) -> str | None:
+def refusal(needed: Requirement, room: AvailableResources) -> str | None:
     """Why a node with this room cannot take one such replica; None if it can."""
     if not room.accepting:
         return "the node is draining"
@@ -194,7 +194,7 @@ def refusal(needed: Requirement, room: Room) -> str | None:
     return None
 
 
-def after(room: Room, needed: Requirement) -> Room:
+def after(room: AvailableResources, needed: Requirement) -> AvailableResources:
     """The room that is left once one such replica has moved in."""
     return replace(
         room,
@@ -249,11 +249,11 @@ def per_node_max(service: Service) -> int:
 
 def distribute(
     vacancies: Sequence[Vacancy],
-    rooms: Sequence[Room],
+    rooms: Sequence[AvailableResources],
     kept: Mapping[NodeId, Sequence[Slot]],
     members: Mapping[NodeId, str],
     failing: Collection[tuple[NodeId, str]] = (),
-    keepers: Iterable[Room] = (),
+    keepers: Iterable[AvailableResources] = (),
 ) -> Distribution:
     """Spread ``vacancies`` over the nodes that offered, one group after the other.
 
@@ -317,7 +317,9 @@ def distribute(
 
 
 def _crowding(
-    together: Sequence[Vacancy], rooms: Mapping[NodeId, Room], of_service: Mapping[tuple[NodeId, str], int]
+    together: Sequence[Vacancy],
+    rooms: Mapping[NodeId, AvailableResources],
+    of_service: Mapping[tuple[NodeId, str], int],
 ) -> dict[NodeId, tuple[int, ...]]:
     """For each node how many replicas those have that are like it: in the first preference, in the first two, …"""
     service = next((vacancy.service for vacancy in together if vacancy.service.spread), None)
@@ -331,7 +333,9 @@ def _crowding(
     return {node: tuple(replicas[group] for group in own) for node, own in groups.items()}
 
 
-def guardians(rooms: Iterable[Room], count: int, zones: Iterable[str], deployment: DeploymentId) -> list[NodeId]:
+def guardians(
+    rooms: Iterable[AvailableResources], count: int, zones: Iterable[str], deployment: DeploymentId
+) -> list[NodeId]:
     """Up to ``count`` of the nodes that offered, to guard a document whose other holders are in ``zones``.
 
     First come those in zones in which fewer hold it: it is lost only with all of its holders. Among those each
@@ -360,7 +364,7 @@ def _groups(vacancies: Sequence[Vacancy]) -> list[list[Vacancy]]:
 
 
 def _refusals(
-    together: Sequence[tuple[Vacancy, Requirement]], room: Room, kept: Callable[[str], int]
+    together: Sequence[tuple[Vacancy, Requirement]], room: AvailableResources, kept: Callable[[str], int]
 ) -> dict[Slot, str]:
     """Which of these a node does not take, and why. ``kept``: how many replicas of a service it has already."""
     refused: dict[Slot, str] = {}
@@ -386,7 +390,7 @@ def unsuitable(vacancy: Vacancy, node: NodeId, *, is_accepting: bool) -> str | N
     return vacancy.unconnected.get(node)
 
 
-def _refusal_for(vacancy: Vacancy, needed: Requirement, room: Room, kept_here: int) -> str | None:
+def _refusal_for(vacancy: Vacancy, needed: Requirement, room: AvailableResources, kept_here: int) -> str | None:
     reason = unsuitable(vacancy, room.node, is_accepting=room.accepting)
     if reason is not None:
         return reason
@@ -408,9 +412,9 @@ class Call:
     vacancies: tuple[Vacancy, ...]
     witnesses: int
     asked: tuple[NodeId, ...]
-    offers: dict[NodeId, Room] = field(default_factory=dict)
+    offers: dict[NodeId, AvailableResources] = field(default_factory=dict)
 
-    def offer(self, room: Room) -> None:
+    def offer(self, room: AvailableResources) -> None:
         if room.node in self.asked:
             self.offers[room.node] = room
 

@@ -1,6 +1,7 @@
 """From promises and containers to operations, and from containers back to promises: pure, level-triggered.
 
-``Slate`` is what the reconciler remembers of one slot between two looks: failures in a row and when to try again. None
+``RestartState`` is what the reconciler remembers of one slot between two looks: failures in a row and when to try
+again. None
 of it goes into the document (rule 6): the document hears of transitions alone.
 """
 
@@ -37,7 +38,7 @@ PAUSED = "the container is paused"
 
 
 @dataclass(frozen=True, slots=True)
-class Slate:
+class RestartState:
     """What is remembered of one slot.
 
     ``failures``: how often it has failed in a row, for ``reason``. ``retry_at_s``: when it is tried again.
@@ -99,7 +100,7 @@ def operations(
     wanted: Mapping[Slot, Wanted],
     unwanted: frozenset[Slot],
     containers: Containers,
-    slates: Mapping[Slot, Slate],
+    restart_states: Mapping[Slot, RestartState],
     busy: frozenset[Slot],
     now: float,
 ) -> list[Operation]:
@@ -122,12 +123,12 @@ def operations(
         if surplus:
             todo.extend(Stop(c, "replaced") for c in surplus)
             continue
-        slate = slates.get(slot, Slate())
-        if slate.completed or now < slate.retry_at_s:
+        restart_state = restart_states.get(slot, RestartState())
+        if restart_state.completed or now < restart_state.retry_at_s:
             continue
         if keep is None or keep.state is not ContainerState.RUNNING:
             todo.append(Start(slot, want.service))
-        elif keep.health is Health.UNHEALTHY and not keep.is_paused and slate.counted == _incarnation(keep):
+        elif keep.health is Health.UNHEALTHY and not keep.is_paused and restart_state.counted == _incarnation(keep):
             todo.append(Stop(keep, UNHEALTHY))
     return todo
 
@@ -138,73 +139,83 @@ def backoff_s(policy: RestartPolicy, failures: int) -> float:
     return float(max(delay_s, min(BACKOFF_S_MAX, delay_s * 2**doublings)))
 
 
-def failed(slate: Slate, policy: RestartPolicy, reason: str, now: float, *, container: str = "") -> Slate:
+def failed(
+    restart_state: RestartState, policy: RestartPolicy, reason: str, now: float, *, container: str = ""
+) -> RestartState:
     """Count a start that did not work, or a ``container`` that ended or is unhealthy."""
-    failures = slate.failures + 1
+    failures = restart_state.failures + 1
     return replace(
-        slate,
+        restart_state,
         failures=failures,
         retry_at_s=now + backoff_s(policy, failures),
         reason=reason,
-        counted=container or slate.counted,
+        counted=container or restart_state.counted,
         running="",
-        restarts=slate.restarts + 1,
-        attempts=slate.attempts + 1,
+        restarts=restart_state.restarts + 1,
+        attempts=restart_state.attempts + 1,
     )
 
 
-def observe(slate: Slate, container: Container | None, policy: RestartPolicy, now: float) -> Slate:
+def observe(
+    restart_state: RestartState, container: Container | None, policy: RestartPolicy, now: float
+) -> RestartState:
     """Take in what a slot's container looks like now."""
-    slate = _without_old_failures(slate, policy, now)
+    restart_state = _without_old_failures(restart_state, policy, now)
     if container is None or container.state is ContainerState.CREATED:
-        return replace(slate, running="") if slate.running else slate
+        return replace(restart_state, running="") if restart_state.running else restart_state
     incarnation = _incarnation(container)
     if container.state is ContainerState.RUNNING:
-        if slate.running != incarnation:
-            slate = replace(slate, running=incarnation, since_s=now, well_since_s=math.inf, completed=False)
+        if restart_state.running != incarnation:
+            restart_state = replace(
+                restart_state, running=incarnation, since_s=now, well_since_s=math.inf, completed=False
+            )
         if container.is_paused:
-            return replace(slate, well_since_s=math.inf)
+            return replace(restart_state, well_since_s=math.inf)
         if container.health in (Health.NONE, Health.HEALTHY):
-            return replace(slate, well_since_s=min(slate.well_since_s, now))
-        slate = replace(slate, well_since_s=math.inf)
-        if container.health is Health.STARTING or slate.counted == incarnation or not _may_restart(policy, slate):
-            return slate
-        return replace(failed(slate, policy, UNHEALTHY, now, container=incarnation), running=incarnation)
-    if slate.counted == incarnation or slate.completed:
-        return replace(slate, running="") if slate.running else slate
+            return replace(restart_state, well_since_s=min(restart_state.well_since_s, now))
+        restart_state = replace(restart_state, well_since_s=math.inf)
+        if (
+            container.health is Health.STARTING
+            or restart_state.counted == incarnation
+            or not _may_restart(policy, restart_state)
+        ):
+            return restart_state
+        return replace(failed(restart_state, policy, UNHEALTHY, now, container=incarnation), running=incarnation)
+    if restart_state.counted == incarnation or restart_state.completed:
+        return replace(restart_state, running="") if restart_state.running else restart_state
     clean = container.exit_code == 0
     if clean and policy.condition is RestartCondition.ON_FAILURE:
-        return replace(slate, counted=incarnation, running="", completed=True, completed_at_s=now, reason="")
-    if not _may_restart(policy, slate):
+        return replace(restart_state, counted=incarnation, running="", completed=True, completed_at_s=now, reason="")
+    if not _may_restart(policy, restart_state):
         is_done = clean and policy.condition is RestartCondition.NONE
         reason = "" if is_done else _ending(container)
-        return replace(slate, counted=incarnation, running="", completed=True, reason=reason)
-    ended = failed(slate, policy, _ending(container), now, container=incarnation)
-    if slate.running == incarnation and _is_steady(slate, policy, now):
+        return replace(restart_state, counted=incarnation, running="", completed=True, reason=reason)
+    ended = failed(restart_state, policy, _ending(container), now, container=incarnation)
+    if restart_state.running == incarnation and _is_steady(restart_state, policy, now):
         # It ran well for a while: restart it at once, and count from there.
         return replace(ended, retry_at_s=now)
     return ended
 
 
-def anew(container: Container | None) -> Slate:
+def reset(container: Container | None) -> RestartState:
     """Try again at once, whatever has become of ``container``."""
-    return Slate() if container is None or container.is_paused else Slate(counted=_incarnation(container))
+    return RestartState() if container is None or container.is_paused else RestartState(counted=_incarnation(container))
 
 
-def interrupted(slate: Slate, container: Container | None) -> Slate:
-    """``slate`` for an ``on-failure`` server whose host, engine or agent was down for a while.
+def interrupted(restart_state: RestartState, container: Container | None) -> RestartState:
+    """``restart_state`` for an ``on-failure`` server whose host, engine or agent was down for a while.
 
     A server exits with 0 when a shutdown stops it. That must not count as finished, nor as a failure.
     """
-    if container is None or container.exit_code != 0 or slate.completed:
-        return slate
-    return replace(slate, counted=_incarnation(container), running="")
+    if container is None or container.exit_code != 0 or restart_state.completed:
+        return restart_state
+    return replace(restart_state, counted=_incarnation(container), running="")
 
 
-def engine_lost(slate: Slate, away_since_s: float) -> Slate:
-    """``slate`` for a server whose engine is down. An exit with 0 just before that was part of the shutdown."""
-    is_recent = away_since_s - slate.completed_at_s <= SHUTDOWN_S
-    return replace(slate, completed=False, completed_at_s=-math.inf) if is_recent else slate
+def engine_lost(restart_state: RestartState, away_since_s: float) -> RestartState:
+    """``restart_state`` for a server whose engine is down. An exit with 0 just before that was part of the shutdown."""
+    is_recent = away_since_s - restart_state.completed_at_s <= SHUTDOWN_S
+    return replace(restart_state, completed=False, completed_at_s=-math.inf) if is_recent else restart_state
 
 
 def may_have_been_shut_down(container: Container) -> bool:
@@ -220,18 +231,23 @@ def failure_of(container: Container, policy: RestartPolicy) -> str:
     return UNHEALTHY if container.health is Health.UNHEALTHY else ""
 
 
-def _without_old_failures(slate: Slate, policy: RestartPolicy, now: float) -> Slate:
+def _without_old_failures(restart_state: RestartState, policy: RestartPolicy, now: float) -> RestartState:
     """Forget former failures once the container has run well for long enough."""
-    if slate.attempts and policy.window_s and slate.running and now >= slate.well_since_s + policy.window_s:
-        slate = replace(slate, attempts=0)
-    if slate.failures and _is_steady(slate, policy, now):
-        slate = replace(slate, failures=0, retry_at_s=0.0, reason="")
-    return slate
+    if (
+        restart_state.attempts
+        and policy.window_s
+        and restart_state.running
+        and now >= restart_state.well_since_s + policy.window_s
+    ):
+        restart_state = replace(restart_state, attempts=0)
+    if restart_state.failures and _is_steady(restart_state, policy, now):
+        restart_state = replace(restart_state, failures=0, retry_at_s=0.0, reason="")
+    return restart_state
 
 
-def _is_steady(slate: Slate, policy: RestartPolicy, now: float) -> bool:
-    steady_s = max(STEADY_S, backoff_s(policy, slate.failures))
-    return slate.running != "" and now >= slate.well_since_s + steady_s
+def _is_steady(restart_state: RestartState, policy: RestartPolicy, now: float) -> bool:
+    steady_s = max(STEADY_S, backoff_s(policy, restart_state.failures))
+    return restart_state.running != "" and now >= restart_state.well_since_s + steady_s
 
 
 def _incarnation(container: Container) -> str:
@@ -239,10 +255,10 @@ def _incarnation(container: Container) -> str:
     return f"{container.id}@{container.started_at_s}"
 
 
-def _may_restart(policy: RestartPolicy, slate: Slate) -> bool:
+def _may_restart(policy: RestartPolicy, restart_state: RestartState) -> bool:
     if policy.condition is RestartCondition.NONE:
         return False
-    return not policy.attempts_max or slate.attempts < policy.attempts_max
+    return not policy.attempts_max or restart_state.attempts < policy.attempts_max
 
 
 def _ending(container: Container) -> str:
@@ -250,13 +266,13 @@ def _ending(container: Container) -> str:
     return f"{ENDED} with {code}" + (f": {container.reason}" if container.reason else "")
 
 
-def settles_at_s(slate: Slate) -> float:
+def settles_at_s(restart_state: RestartState) -> float:
     """When a running container counts as healthy, if it runs until then."""
-    needed = SETTLE_S if slate.failures == 0 else max(STEADY_S, SETTLE_S)
-    return slate.since_s + needed
+    needed = SETTLE_S if restart_state.failures == 0 else max(STEADY_S, SETTLE_S)
+    return restart_state.since_s + needed
 
 
-def outcome(promise: Promise, container: Container | None, slate: Slate, now: float) -> Promise:
+def outcome(promise: Promise, container: Container | None, restart_state: RestartState, now: float) -> Promise:
     """The promise as its promiser now has to state it; equal to ``promise`` when nothing changed.
 
     Failing takes failures in a row or a long pause, and healthy after failing takes a container that stays up, so a
@@ -267,29 +283,29 @@ def outcome(promise: Promise, container: Container | None, slate: Slate, now: fl
         return replace(promise, state=PromiseState.FAILING, reason=PAUSED)
     if promise.reason == PAUSED:
         promise = replace(promise, state=PromiseState.STARTING, reason="")
-    if slate.completed:
-        if slate.reason:
-            return replace(promise, state=PromiseState.FAILING, reason=slate.reason)
+    if restart_state.completed:
+        if restart_state.reason:
+            return replace(promise, state=PromiseState.FAILING, reason=restart_state.reason)
         return _healthy(promise, COMPLETED)
     running = container is not None and container.state is ContainerState.RUNNING
     if running and container is not None:
         if container.health is Health.UNHEALTHY:
-            return _failing(promise, slate, UNHEALTHY)
+            return _failing(promise, restart_state, UNHEALTHY)
         well = container.health is Health.HEALTHY or (
-            container.health is Health.NONE and slate.running != "" and now >= settles_at_s(slate)
+            container.health is Health.NONE and restart_state.running != "" and now >= settles_at_s(restart_state)
         )
-        if well and (slate.failures == 0 or now >= settles_at_s(slate)):
+        if well and (restart_state.failures == 0 or now >= settles_at_s(restart_state)):
             return _healthy(promise, container.warning[:REASON_LENGTH_MAX])
         return promise
-    if slate.failures >= FAILURES_TO_FAIL or slate.retry_at_s > now + STEADY_S:
-        return _failing(promise, slate, slate.reason)
+    if restart_state.failures >= FAILURES_TO_FAIL or restart_state.retry_at_s > now + STEADY_S:
+        return _failing(promise, restart_state, restart_state.reason)
     return promise
 
 
-def _failing(promise: Promise, slate: Slate, reason: str) -> Promise:
+def _failing(promise: Promise, restart_state: RestartState, reason: str) -> Promise:
     """``promise`` as one that is not kept. The first reason stays: each new one would be a write."""
     first = promise.reason if promise.state is PromiseState.FAILING and promise.reason else reason
-    yielding = promise.yielding or slate.failures >= FAILURES_TO_YIELD
+    yielding = promise.yielding or restart_state.failures >= FAILURES_TO_YIELD
     return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=first)
 
 

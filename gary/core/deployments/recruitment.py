@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, fields
 from gary import formats
 from gary.core.deployments.assignment import (
     Confidence,
-    Keeping,
+    SlotAssignment,
     callers,
     live_members,
     live_promises,
@@ -25,15 +25,16 @@ from gary.core.deployments.assignment import (
     staying_members,
     witnesses_needed,
 )
+from gary.core.deployments.attachments import reason_to_decline
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
-from gary.core.deployments.homes import group_of, places
+from gary.core.deployments.home_nodes import group_of, places
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.placement import (
     NO_NETWORKS,
+    AvailableResources,
     Call,
     Requirement,
-    Room,
     Vacancy,
     distribute,
     guardians,
@@ -44,7 +45,6 @@ from gary.core.deployments.placement import (
 )
 from gary.core.deployments.state import PromiseState, State
 from gary.core.deployments.wake_up import WakeUp
-from gary.core.deployments.wiring import reason_to_decline
 from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, ContactQuery, Invitation, Offer
 from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
 from gary.spec import needs_network
@@ -184,17 +184,17 @@ class Recruitment:
     # What follows from it
 
     def step(
-        self, state: State, view: ClusterView, keepings: Mapping[Slot, Keeping], draft: Draft, now: float
+        self, state: State, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], draft: Draft, now: float
     ) -> tuple[Placement, float]:
         """Do what is due. Returns whom to invite for what, and when to look again."""
         wake_up = WakeUp(now + NOTHING_DUE_S)
         self._failed_at_s = {verdict: self._failed_at_s.get(verdict, now) for verdict in state.verdicts}
-        self._forget_what_passed(view, keepings, now)
+        self._forget_what_passed(view, assignments, now)
         if self._call is not None:
             if not self._call.is_answered and now < self._call_until:
                 return Placement(), self._call_until
-            return self._close(state, view, keepings, draft, now), now
-        due = self._due(state, view, keepings, now, wake_up)
+            return self._close(state, view, assignments, draft, now), now
+        due = self._due(state, view, assignments, now, wake_up)
         short = self._witnesses_due(state, view, now, wake_up)
         if not due and not short:
             return Placement(), wake_up.at
@@ -207,7 +207,7 @@ class Recruitment:
         vacancies = tuple(self._vacancy(state, view, slot) for slot, _ in due)
         call = self._open(state, view, vacancies, short, now)
         if call.is_answered:
-            return self._close(state, view, keepings, draft, now), now
+            return self._close(state, view, assignments, draft, now), now
         return Placement(), self._call_until
 
     def invite_owners(
@@ -253,18 +253,18 @@ class Recruitment:
             self._invited_until[node] = now + self._waits.invitation_wait_s
         return dict.fromkeys(invited, ()), min((self._invited_until[node] for node in due), default=now + NOTHING_DUE_S)
 
-    def _forget_what_passed(self, view: ClusterView, keepings: Mapping[Slot, Keeping], now: float) -> None:
+    def _forget_what_passed(self, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], now: float) -> None:
         for node in [node for node in self._absences if node in view.alive]:
             del self._absences[node]
         self._slots_invited = {
             slot: (node, until)
             for slot, (node, until) in self._slots_invited.items()
-            if until > now and node in view.alive and slot in keepings and keepings[slot].is_needed
+            if until > now and node in view.alive and slot in assignments and assignments[slot].is_needed
         }
         self._invited_until = {
             node: until for node, until in self._invited_until.items() if until > now and node in view.alive
         }
-        needed = {slot for slot, keeping in keepings.items() if keeping.is_needed}
+        needed = {slot for slot, keeping in assignments.items() if keeping.is_needed}
         for slot in [slot for slot in self._vacant_since if slot not in needed and slot != WITNESSES]:
             del self._vacant_since[slot]
         for memory in (self._declined_offers, self._declined_invitations):
@@ -274,13 +274,13 @@ class Recruitment:
             self._attempts = 0
 
     def _due(
-        self, state: State, view: ClusterView, keepings: Mapping[Slot, Keeping], now: float, wake_up: WakeUp
+        self, state: State, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], now: float, wake_up: WakeUp
     ) -> list[tuple[Slot, NodeId]]:
         """The vacant slots for which this member is to act now, each with the missing node that kept it, if any did."""
         due: list[tuple[Slot, NodeId]] = []
         due_at: dict[NodeId, float] = {}
         turn_s = self._rank(state, view, "") * self._waits.step_in_s
-        for slot, keeping in keepings.items():
+        for slot, keeping in assignments.items():
             if not state.is_understood(slot):
                 continue  # Those who know what the service needs look for its keepers.
             if slot in self._slots_invited:
@@ -389,7 +389,7 @@ class Recruitment:
         absence.answers.clear()
         absence.asked_at = now
         for fellow in absence.asked:
-            self._node.mail.send(fellow, ContactQuery(self._node.next_number(), missing))
+            self._node.outbox.send(fellow, ContactQuery(self._node.next_number(), missing))
 
     def _confidence(self, view: ClusterView, missing: NodeId, absence: _Absence, now: float) -> Confidence:
         is_well = self._node.cluster.is_well
@@ -433,7 +433,7 @@ class Recruitment:
         call = self._call = Call(self._node.next_number(), vacancies, witnesses, tuple(asked))
         self._call_until = now + self._waits.answers_wait_s
         for node in asked:
-            self._node.mail.send(node, CallForVolunteers(call.id, self._deployment, requirements))
+            self._node.outbox.send(node, CallForVolunteers(call.id, self._deployment, requirements))
         return call
 
     def _preferred(
@@ -467,7 +467,7 @@ class Recruitment:
         return weights
 
     def _close(
-        self, state: State, view: ClusterView, keepings: Mapping[Slot, Keeping], draft: Draft, now: float
+        self, state: State, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], draft: Draft, now: float
     ) -> Placement:
         """Choose among the offers, and decide what to do about what is left over."""
         call = self._call
@@ -476,7 +476,7 @@ class Recruitment:
         vacancies = [
             self._vacancy(state, view, vacancy.slot)
             for vacancy in call.vacancies
-            if vacancy.slot in keepings and keepings[vacancy.slot].is_needed
+            if vacancy.slot in assignments and assignments[vacancy.slot].is_needed
         ]
         offers = (room for node, room in sorted(call.offers.items()) if node in view.alive)
         rooms = [self._node.advertising.room(), *offers]
@@ -509,7 +509,7 @@ class Recruitment:
             kept.setdefault(node, []).append(slot)
         return kept
 
-    def _rooms(self, nodes: Iterable[NodeId]) -> list[Room]:
+    def _rooms(self, nodes: Iterable[NodeId]) -> list[AvailableResources]:
         """Of those that have introduced themselves."""
         return [room for node in sorted(nodes) if (room := self._node.cluster.room(node)) is not None]
 
@@ -536,7 +536,12 @@ class Recruitment:
             self._not_before = now + backoff * self._node.rng.uniform(0.75, 1.25)
 
     def invitations(
-        self, placement: Placement, keepings: Mapping[Slot, Keeping], state: State, view: ClusterView, snapshot: bytes
+        self,
+        placement: Placement,
+        assignments: Mapping[Slot, SlotAssignment],
+        state: State,
+        view: ClusterView,
+        snapshot: bytes,
     ) -> list[tuple[NodeId, Invitation]]:
         """The messages for a placement; the document goes to those that do not hold it yet.
 
@@ -545,7 +550,7 @@ class Recruitment:
         holding = frozenset(live_members(state, view))
         messages: list[tuple[NodeId, Invitation]] = []
         for node, placed in sorted(placement.invited.items()):
-            slots = tuple(slot for slot in placed if slot in keepings and keepings[slot].is_needed)
+            slots = tuple(slot for slot in placed if slot in assignments and assignments[slot].is_needed)
             if slots or not placed:
                 given = b"" if node in holding else snapshot
                 messages.append((node, Invitation(self._node.next_number(), self._deployment, slots, given)))
@@ -563,6 +568,6 @@ class Recruitment:
         return report
 
 
-def _unfit(vacancy: Vacancy, needed: Requirement, node: NodeId, room: Room | None) -> str | None:
+def _unfit(vacancy: Vacancy, needed: Requirement, node: NodeId, room: AvailableResources | None) -> str | None:
     reason = unsuitable(vacancy, node, is_accepting=room is None or room.accepting)
     return reason if reason or room is None else refusal(needed, room)

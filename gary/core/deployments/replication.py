@@ -15,11 +15,11 @@ from gary import formats
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.epochs import changes_until, is_overgrown, is_reachable, taken_along
 from gary.core.deployments.facts import MEMBERS, Fact
+from gary.core.deployments.membership_proofs import is_proven, knows_all, proofs, proofs_of_instances
 from gary.core.deployments.node import MemberNode
-from gary.core.deployments.permission import permit_in
-from gary.core.deployments.proofs import is_proven, knows_all, proofs, proofs_of_instances
 from gary.core.deployments.state import GONE, Role, State
 from gary.core.deployments.wake_up import WakeUp
+from gary.core.deployments.write_permissions import permit_in
 from gary.core.effects import Alarm, SetAlarm
 from gary.core.messages import Acceptance, Acquaintance, Behind, Dismissed, Snapshot, Sync, TooOld
 from gary.core.write_queue import After, WriteQueue
@@ -28,7 +28,7 @@ from gary.storage.base import AppendChanges, PutSnapshot, Write
 
 BOOT_GRACE_S = 3.0
 """How long a restarted node waits for news before it trusts its own disk; twice as long if fellows are there."""
-ASK_FELLOWS_S = 0.5
+ASK_PEERS_S = 0.5
 """How soon fellows are asked about an unknown node, which they may have invited meanwhile."""
 ASK_AGAIN_S = 2.0
 """How soon a fellow in a later epoch is asked again for its document."""
@@ -104,9 +104,9 @@ class Replication:
         """Who has shown that it holds the document, and what the document said of its membership at that time."""
         self._reported: set[NodeId] = set()
         """Nodes of which operators were told that they say so, and that nothing is exchanged with them."""
-        self._ask_fellows_at = now
+        self._ask_peers_at = now
         self._ask_snapshot_at = now
-        self._fellows_behind: set[NodeId] = set()
+        self._peers_behind: set[NodeId] = set()
         """Who has asked for the document of this epoch, and has not got it yet."""
 
     @property
@@ -128,10 +128,10 @@ class Replication:
     def fellows(self) -> list[NodeId]:
         """The live nodes to exchange with, in the order of their ids."""
         alive, state = self._node.cluster.alive, self.state
-        permitted = {*state.holders, *filter(self.is_fellow, self._proven)}
+        permitted = {*state.holders, *filter(self.is_peer, self._proven)}
         return sorted(node for node in permitted if node in alive and node != self._node.node and self._can_read(node))
 
-    def is_fellow(self, node: NodeId) -> bool:
+    def is_peer(self, node: NodeId) -> bool:
         """Whether ``node`` may have the document.
 
         The document names it as a holder. Or it has shown that it holds the document, and what the document says of its
@@ -147,7 +147,7 @@ class Replication:
         if self._can_read(node):
             return False
         self._node.counters["readers_too_old"] += 1
-        self._node.mail.send(node, TooOld(self._id, self.state.format))
+        self._node.outbox.send(node, TooOld(self._id, self.state.format))
         return True
 
     def _can_read(self, node: NodeId) -> bool:
@@ -191,7 +191,7 @@ class Replication:
 
         def durable(at: float) -> None:
             for to, message in messages:
-                self._node.mail.send(to, message)
+                self._node.outbox.send(to, message)
             if after is not None:
                 after(at)
 
@@ -211,7 +211,7 @@ class Replication:
             self._persist((), outgoing, now, None)
             return
         for message in outgoing:
-            self._node.mail.send(message.to, Sync(self._id, self.document.epoch, message.message))
+            self._node.outbox.send(message.to, Sync(self._id, self.document.epoch, message.message))
 
     def persisted(self, token: int, now: float) -> bool:
         """The disk has taken a write. False: it was not one of this document's."""
@@ -339,7 +339,7 @@ class Replication:
 
     def received_sync(self, sender: NodeId, sync: Sync, now: float) -> bool:
         """A message of the exchange. Returns whether the deployment has to be evaluated."""
-        if not self.is_fellow(sender):
+        if not self.is_peer(sender):
             return self.refuse(sender, now)
         if self.refuse_if_too_old(sender):
             return False
@@ -375,7 +375,7 @@ class Replication:
         """Ask some fellows what they know: the slow repair of whatever was lost on the way."""
         self._send(self._exchange.compare(self.fellows()), now)
         for node in self._node.cluster.responsible(self._id):
-            if node in self._node.cluster.alive and node != self._node.node and not self.is_fellow(node):
+            if node in self._node.cluster.alive and node != self._node.node and not self.is_peer(node):
                 self._ask_for_proof(node)
 
     def compare_if_due(self, now: float) -> float:
@@ -425,10 +425,10 @@ class Replication:
         was_member = sender in self.state.members
         if was_member:
             self._dismiss(sender)
-        if now < self._ask_fellows_at:
+        if now < self._ask_peers_at:
             return False
-        self._ask_fellows_at = now + ASK_AGAIN_S
-        self._compare_at = min(self._compare_at, now + ASK_FELLOWS_S)
+        self._ask_peers_at = now + ASK_AGAIN_S
+        self._compare_at = min(self._compare_at, now + ASK_PEERS_S)
         if not was_member:
             self._send_acquaintance(sender, asks=True)
         return True
@@ -437,11 +437,11 @@ class Replication:
         """Tell ``node``, which has been a member, that it is none any more."""
         gone = self.document.facts[MEMBERS, node]
         known = proofs_of_instances(self.state, self._node.node, node)
-        self._node.mail.send(node, Dismissed(self._id, gone.epoch, gone.counter, known))
+        self._node.outbox.send(node, Dismissed(self._id, gone.epoch, gone.counter, known))
 
     def node_came(self, node: NodeId, now: float) -> None:
         """``node`` has come, or come back: ask what it knows, if it may have the document or says that it holds it."""
-        if self.is_fellow(node):
+        if self.is_peer(node):
             self.probe(node, now)
         elif node in self._node.cluster.responsible(self._id):
             self._ask_for_proof(node)
@@ -458,13 +458,13 @@ class Replication:
         """Show ``node`` that this one holds the document, once it is on the disk; nothing while that fails."""
         shown = Acquaintance(self._id, proofs(self.state, self._node.node, node), asks)
         if not self._outbox:
-            self._node.mail.send(node, shown)
+            self._node.outbox.send(node, shown)
         elif not self.failure:
-            self._outbox.add((), lambda _: self._node.mail.send(node, shown))
+            self._outbox.add((), lambda _: self._node.outbox.send(node, shown))
 
     def received_acquaintance(self, sender: NodeId, told: Acquaintance, now: float) -> None:
         """Exchange with ``sender`` from now on, if it has shown that it holds what is held here."""
-        if not self.is_fellow(sender):
+        if not self.is_peer(sender):
             if is_proven(self.state, told.proofs, sender, self._node.node):
                 self._proven[sender] = self._membership_of(sender)
                 self.probe(sender, now)
@@ -500,7 +500,7 @@ class Replication:
         if theirs is not None and theirs.role is not Role.MEMBER and not self.is_leaving:
             self._send_acquaintance(sender, asks=True)
             return False
-        if mine is None or not self.is_fellow(sender):
+        if mine is None or not self.is_peer(sender):
             self._node.counters["strangers_refused"] += 1
             return False
         if knows_all(self.state, told.proofs, sender, self._node.node):
@@ -539,7 +539,7 @@ class Replication:
             self._node.counters["epochs_refused"] += 1
         elif now >= self._ask_snapshot_at:
             self._ask_snapshot_at = now + ASK_AGAIN_S
-            self._node.mail.send(sender, Behind(self._id, self.document.epoch))
+            self._node.outbox.send(sender, Behind(self._id, self.document.epoch))
             # The question or its answer may get lost. The next comparison leads here again.
             self._compare_at = min(self._compare_at, self._ask_snapshot_at)
             return True
@@ -547,23 +547,23 @@ class Replication:
 
     def received_behind(self, sender: NodeId, asked: Behind, now: float) -> None:
         """A fellow in an earlier epoch asks for the document of this one."""
-        if not self.is_fellow(sender):
+        if not self.is_peer(sender):
             self.refuse(sender, now)
         elif asked.epoch < self.document.epoch and not self.refuse_if_too_old(sender):
-            self._fellows_behind.add(sender)
+            self._peers_behind.add(sender)
             self._send_snapshot_to_those_behind()
 
     def _send_snapshot_to_those_behind(self) -> None:
         """Send this epoch's document to who asked for it, as soon as all of it is durable."""
-        if self._fellows_behind and not self._outbox:
+        if self._peers_behind and not self._outbox:
             snapshot = Snapshot(self._id, self.document.epoch, self.document.replica.save())
-            for fellow in sorted(self._fellows_behind):
-                self._node.mail.send(fellow, snapshot)
-            self._fellows_behind.clear()
+            for fellow in sorted(self._peers_behind):
+                self._node.outbox.send(fellow, snapshot)
+            self._peers_behind.clear()
 
     def received_snapshot(self, sender: NodeId, told: Snapshot, now: float) -> bool:
         """The document of a later epoch, from a fellow that is there. Returns whether to evaluate the deployment."""
-        if not self.is_fellow(sender):
+        if not self.is_peer(sender):
             return self.refuse(sender, now)
         if told.epoch <= self.document.epoch:
             return False

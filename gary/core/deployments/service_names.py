@@ -17,11 +17,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from gary.core.deployments.address_keys import address_keys, version
 from gary.core.deployments.addresses import networks_of
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import compose_name, host_name
 from gary.core.deployments.network_services import Addresses, Connected
-from gary.core.deployments.seats import seats, version
 from gary.core.deployments.serving import is_reachable
 from gary.core.deployments.state import State
 from gary.identity import Slot, index_of
@@ -156,8 +156,8 @@ def promised_host_names(state: State, view: ClusterView, network: str, addresses
     for promise in (promise for standing in state.standing.values() for promise in standing):
         if not is_reachable(state, view, promise.node):
             continue
-        for seat, service in seats(state, promise.node, promise.slot).items():
-            address = addresses.get((promise.node, seat))
+        for address_key, service in address_keys(state, promise.node, promise.slot).items():
+            address = addresses.get((promise.node, address_key))
             if service is None or address is None or network not in networks_of(service):
                 continue
             if id(service) not in versions:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.addresses import Guest
+from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.reconciler import COMPLETED
 from gary.core.deployments.state import Promise, PromiseState, State
@@ -21,7 +21,7 @@ def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:
     return next(iter(there), None)
 
 
-def may_run(state: State, view: ClusterView, report: Promise | Guest) -> bool:
+def may_run(state: State, view: ClusterView, report: Promise | SharedEndpoint) -> bool:
     """Whether the reported container can be reached. One from before its host's boot has died with the host."""
     return is_reachable(state, view, report.node) and report.boot_epoch >= view.host_epoch(report.node)
 

@@ -14,16 +14,16 @@ from itertools import islice
 
 from gary import formats
 from gary import spec as specs
+from gary.core.deployments.address_allocation import Allocation
 from gary.core.deployments.addresses import (
-    Guest,
     RangeClaim,
+    SharedEndpoint,
     SlotAddress,
     SubnetClaim,
     VirtualClaim,
     layout_of,
     networks_of,
 )
-from gary.core.deployments.allocation import Allocation
 from gary.core.deployments.secret_values import origins
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
@@ -112,7 +112,7 @@ class Move:
 
 
 @dataclass(frozen=True, slots=True)
-class Ending:
+class TerminalStatus:
     """A node's own statement: "What I kept on this slot has ended for good".
 
     ``turn``: how often anybody has said so of the slot before. ``fingerprint``: of the container; empty: what was said
@@ -135,7 +135,7 @@ class Stage(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Trial:
+class UpdateStatus:
     """A node's own statement: "So it goes with the update of this slot to ``generation``".
 
     ``replaces``: the generation of the container that ran here. ``before``: the last one that ran well on the slot.
@@ -190,14 +190,14 @@ class State:
     superseded: frozenset[Generation] = frozenset()
     homes: tuple[Home, ...] = ()
     moves: tuple[Move, ...] = ()
-    endings: tuple[Ending, ...] = ()
-    trials: tuple[Trial, ...] = ()
+    endings: tuple[TerminalStatus, ...] = ()
+    trials: tuple[UpdateStatus, ...] = ()
     rollbacks: tuple[Rollback, ...] = ()
     ranges: tuple[RangeClaim, ...] = ()
     subnets: tuple[SubnetClaim, ...] = ()
     virtuals: tuple[VirtualClaim, ...] = ()
     addresses: tuple[SlotAddress, ...] = ()
-    guests: tuple[Guest, ...] = ()
+    guests: tuple[SharedEndpoint, ...] = ()
     removed: frozenset[str] = frozenset()
     members: Mapping[NodeId, DocumentMember] = field(default_factory=dict)
     promises: tuple[Promise, ...] = ()
@@ -336,7 +336,7 @@ class State:
         return {name: one.replicas for name, one in sorted(self.services.items()) if one.mode is Mode.REPLICATED}
 
     @cached_property
-    def replicas_at_hand(self) -> tuple[Slot, ...]:
+    def current_replicas(self) -> tuple[Slot, ...]:
         """Those that are kept or have data, and of each service the first of the others, in order.
 
         Somebody may ask for far more than there is room for. The rest gets its turn as these are taken.
@@ -474,15 +474,15 @@ class State:
         return None if spec is None else spec.service(service_of(promise.slot))
 
     @cached_property
-    def last_endings(self) -> Mapping[Slot, Ending]:
+    def last_endings(self) -> Mapping[Slot, TerminalStatus]:
         """The latest word on each slot on which anything has ended for good."""
         return {ending.slot: ending for ending in sorted(self.endings, key=lambda ending: (ending.turn, ending.node))}
 
     @cached_property
-    def _endings_by_place(self) -> Mapping[tuple[NodeId, Slot], Ending]:
+    def _endings_by_place(self) -> Mapping[tuple[NodeId, Slot], TerminalStatus]:
         return {(ending.node, ending.slot): ending for ending in self.endings}
 
-    def ending(self, promise: Promise) -> Ending | None:
+    def ending(self, promise: Promise) -> TerminalStatus | None:
         """How the container that ``promise`` is about has ended for good, if it has."""
         ending = self._endings_by_place.get((promise.node, promise.slot))
         promised = self.fingerprints.get((promise.generation, service_of(promise.slot)))
@@ -499,21 +499,21 @@ class State:
         return ending.fingerprint == self.fingerprints.get((self.effective, service_of(slot)))
 
     @cached_property
-    def _trials_by_place(self) -> Mapping[tuple[NodeId, Slot], Trial]:
+    def _trials_by_place(self) -> Mapping[tuple[NodeId, Slot], UpdateStatus]:
         return {(trial.node, trial.slot): trial for trial in self.trials}
 
-    def trial(self, node: NodeId, slot: Slot) -> Trial | None:
+    def trial(self, node: NodeId, slot: Slot) -> UpdateStatus | None:
         return self._trials_by_place.get((node, slot))
 
     @cached_property
-    def last_trials(self) -> Mapping[Slot, Trial]:
+    def last_trials(self) -> Mapping[Slot, UpdateStatus]:
         """Of each slot the trial of the latest generation that has come farthest."""
         stages, living = list(Stage), (one for one in self.trials if one.generation.instance not in self.removed)
         in_order = sorted(living, key=lambda one: (one.generation.order, stages.index(one.stage), one.node))
         return {trial.slot: trial for trial in in_order}
 
     @cached_property
-    def failed_trials(self) -> tuple[Trial, ...]:
+    def failed_trials(self) -> tuple[UpdateStatus, ...]:
         """Of the slots whose update to the effective generation has failed."""
         last = self.last_trials.values()
         return tuple(one for one in last if one.stage is Stage.FAILED and one.generation == self.effective)
@@ -535,7 +535,7 @@ class State:
     @property
     def is_failing(self) -> bool:
         """Whether a slot or its update fails, or it has failed for good on a node."""
-        promises = (promise for slot in self.replicas_at_hand for promise in self.standing.get(slot, ()))
+        promises = (promise for slot in self.current_replicas for promise in self.standing.get(slot, ()))
         has_failed = bool(self.failures or self.failed_trials)
         return has_failed or any(promise.state is PromiseState.FAILING for promise in promises)
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from gary.core.trust.keys import KeyPair
 
 KEY_SIZE_BYTES = 32
-WATCHWORD_SIZE_BYTES = 16
+VERIFICATION_SECRET_SIZE_BYTES = 16
 _PREFIX = b"gary watchword\0"
 
 
@@ -40,7 +40,7 @@ class Credential:
 def credential(operator: KeyPair, name: str, cluster: bytes) -> Credential:
     """The operator's credential for the deployment called ``name`` in the cluster with this id. It never changes."""
     signature = operator.sign(_PREFIX + cluster + name.encode())
-    return Credential(operator.public, hashlib.sha256(signature).digest()[:WATCHWORD_SIZE_BYTES])
+    return Credential(operator.public, hashlib.sha256(signature).digest()[:VERIFICATION_SECRET_SIZE_BYTES])
 
 
 def read_credential(text: str) -> Credential:
@@ -48,7 +48,7 @@ def read_credential(text: str) -> Credential:
     key, colon, watchword = text.partition(":")
     if not colon:
         raise BadCredential("a key alone says whom to obey, and not by what its owner knows a member")
-    return Credential(read_key(key), _bytes(watchword, WATCHWORD_SIZE_BYTES, "a watchword"))
+    return Credential(read_key(key), _bytes(watchword, VERIFICATION_SECRET_SIZE_BYTES, "a watchword"))
 
 
 def read_key(text: str) -> bytes:

@@ -50,7 +50,7 @@ class BadEnvelope(GaryError):
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class SignedCommand:
     """What ``operator`` (a public key) wants of ``node`` in the life that began with ``boot_epoch``.
 
     ``deployment``: its id or its pseudonym; empty if the order is about the cluster. ``at_s``: seconds since 1970 by
@@ -77,10 +77,12 @@ class AnswerItem:
     lost: int
 
 
-class SentOrder:
+class SentCommand:
     """The operator's side: an order in its ``envelope``, and the key that opens the items of its answer."""
 
-    def __init__(self, order: Order, node_key: bytes, operator: KeyPair, answers: KeyPair, entropy: Entropy) -> None:
+    def __init__(
+        self, order: SignedCommand, node_key: bytes, operator: KeyPair, answers: KeyPair, entropy: Entropy
+    ) -> None:
         self.envelope = seal_order(order, node_key, operator, entropy)
         self._order = order
         self._channel = answers.channel(node_key)
@@ -125,15 +127,15 @@ def write_order(
     operation: str,
     arguments: Mapping[str, Any],
     entropy: Entropy,
-) -> SentOrder:
+) -> SentCommand:
     """An order for the owner of ``node_key``. Raises ``BadEnvelope`` if that is no key, or the order is too large."""
     answers = KeyPair(entropy(SEED_SIZE_BYTES))
     id = entropy(ORDER_ID_SIZE_BYTES)
-    order = Order(operator.public, deployment, node, boot_epoch, at_s, id, operation, arguments, answers.public)
-    return SentOrder(order, node_key, operator, answers, entropy)
+    order = SignedCommand(operator.public, deployment, node, boot_epoch, at_s, id, operation, arguments, answers.public)
+    return SentCommand(order, node_key, operator, answers, entropy)
 
 
-def seal_order(order: Order, node_key: bytes, operator: KeyPair, entropy: Entropy) -> bytes:
+def seal_order(order: SignedCommand, node_key: bytes, operator: KeyPair, entropy: Entropy) -> bytes:
     """``order`` as it travels. Raises ``BadEnvelope``."""
     body: bytes = msgpack.packb(
         [
@@ -158,7 +160,7 @@ def seal_order(order: Order, node_key: bytes, operator: KeyPair, entropy: Entrop
     return envelope
 
 
-def open_order(envelope: bytes, node: KeyPair) -> Order:
+def open_order(envelope: bytes, node: KeyPair) -> SignedCommand:
     """The order that was sealed to ``node``, which its operator has signed. Raises ``BadEnvelope``."""
     if len(envelope) > ENVELOPE_SIZE_BYTES_MAX:
         raise BadEnvelope("larger than any envelope")
@@ -176,7 +178,7 @@ def open_order(envelope: bytes, node: KeyPair) -> Order:
 class AnswerSealer:
     """The node's side: seals the items of an answer. Raises ``BadEnvelope`` if the order has no valid key for them."""
 
-    def __init__(self, order: Order, node: KeyPair, entropy: Entropy) -> None:
+    def __init__(self, order: SignedCommand, node: KeyPair, entropy: Entropy) -> None:
         self._order = order
         self._entropy = entropy
         self._sequence = 0
@@ -191,7 +193,7 @@ class AnswerSealer:
         return self._channel.seal(packed, self._entropy)
 
 
-def _order(fields: object) -> Order:
+def _order(fields: object) -> SignedCommand:
     match fields:
         case [
             int(version),
@@ -222,7 +224,7 @@ def _order(fields: object) -> Order:
     )
     if not is_sound:
         raise BadEnvelope("an order that says what none says")
-    return Order(operator, deployment, node, boot_epoch, at_s, id, operation, arguments, answers)
+    return SignedCommand(operator, deployment, node, boot_epoch, at_s, id, operation, arguments, answers)
 
 
 def _unpacked(packed: bytes) -> object:

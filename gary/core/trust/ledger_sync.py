@@ -63,7 +63,7 @@ class LedgerSync:
         def durable(at: float) -> None:
             if standing.take(signed, cluster):
                 self._compare_at = max(self._compare_at, here.clock.now + SETTLED_S)
-                here.mail.broadcast(signed.id.hex(), signed.raw)
+                here.outbox.broadcast(signed.id.hex(), signed.raw)
                 self._accepted(signed)
                 here.standing_changed()
             done()
@@ -79,7 +79,7 @@ class LedgerSync:
         here = self._node
         if here.clock.now >= self._compare_at and not here.standing.is_moving:
             self._compare_at = here.clock.now + COMPARE_AGAIN_S * here.rng.uniform(0.75, 1.25)
-            here.mail.send(node, CompareLedger(here.standing.ledger.ids, is_answer=False))
+            here.outbox.send(node, CompareLedger(here.standing.ledger.ids, is_answer=False))
 
     def compare_ledger(self, sender: NodeId, message: CompareLedger) -> None:
         """Send ``sender`` the statements that it lacks, and ask it for those that this node lacks."""
@@ -91,9 +91,9 @@ class LedgerSync:
             return
         lacking = ledger.without(message.ids)
         for start in range(0, len(lacking), STATEMENTS_PER_MESSAGE):
-            here.mail.send(sender, LedgerStatements(tuple(lacking[start : start + STATEMENTS_PER_MESSAGE])))
+            here.outbox.send(sender, LedgerStatements(tuple(lacking[start : start + STATEMENTS_PER_MESSAGE])))
         if not message.is_answer and set(message.ids) - set(ledger.ids):
-            here.mail.send(sender, CompareLedger(ledger.ids, is_answer=True))
+            here.outbox.send(sender, CompareLedger(ledger.ids, is_answer=True))
 
     def ledger_statements(self, message: LedgerStatements) -> None:
         for raw in message.statements:

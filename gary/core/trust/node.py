@@ -12,13 +12,13 @@ from gary.core.clock import Clock
 from gary.core.cluster import Cluster
 from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
-from gary.core.mail import Mail
-from gary.core.questions import Questions
-from gary.core.trust.application import Approval
+from gary.core.io_requests import IoRequests
+from gary.core.outbox import Outbox
 from gary.core.trust.callbacks import OnDone, OnFailure
 from gary.core.trust.invitations import Invitations
+from gary.core.trust.join_request import Approval
 from gary.core.trust.keys import KeyPair
-from gary.core.trust.standing import Standing
+from gary.core.trust.state import TrustState
 from gary.core.write_queue import After
 from gary.identity import NodeId
 from gary.storage.base import Write
@@ -33,12 +33,12 @@ class TrustingNode(Protocol):
     counters: Counter[str]
     clock: Clock
     events: EventLog
-    questions: Questions
-    mail: Mail
+    questions: IoRequests
+    outbox: Outbox
     swim: Swim
     cluster: Cluster
     enrolment: Enrolment
-    standing: Standing
+    standing: TrustState
     invitations: Invitations
 
     def random_bytes(self, size_bytes: int) -> bytes: ...

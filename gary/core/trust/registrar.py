@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from gary.core.notary import Certified, Certify
-from gary.core.trust.application import Application, Approval, Decision, Rejection
+from gary.core.certificate_requests import Certified, Certify
 from gary.core.trust.invitations import ClusterInvitation
+from gary.core.trust.join_request import Approval, Decision, JoinRequest, Rejection
 from gary.core.trust.keys import seal
 from gary.core.trust.node import TrustingNode
 from gary.core.trust.rate_limit import RateLimit
@@ -36,7 +36,7 @@ class Registrar:
         """The former root's secret was stolen. From now on only ``members`` get certificates without an invitation."""
         self._members_before = frozenset(members)
 
-    def guest_application(self, id: str, application: Application, reply: Callable[[Decision], None]) -> None:
+    def guest_application(self, id: str, application: JoinRequest, reply: Callable[[Decision], None]) -> None:
         """A guest who holds the invitation ``id`` applies."""
         here = self._node
         invitation = here.invitations.get(id)
@@ -56,7 +56,7 @@ class Registrar:
         here.persist(uses, lambda at: self._admit(invitation, application, reply))
 
     def _admit(
-        self, invitation: ClusterInvitation, application: Application, reply: Callable[[Decision], None]
+        self, invitation: ClusterInvitation, application: JoinRequest, reply: Callable[[Decision], None]
     ) -> None:
         """``invitation``: as it was before this use."""
         reason = self._why_not(application)
@@ -68,7 +68,7 @@ class Registrar:
             left = invitation.uses_max - len(invitation.admitted) - 1
             self._node.events.tell("invitation", f"{_called(application)} was let in; {left} more may come")
 
-    def member_application(self, member: NodeId, application: Application, reply: Callable[[Decision], None]) -> None:
+    def member_application(self, member: NodeId, application: JoinRequest, reply: Callable[[Decision], None]) -> None:
         """A member applies for a certificate of the present root."""
         here = self._node
         if not self._asked.allows(member, here.clock.now):
@@ -87,13 +87,13 @@ class Registrar:
         had_vouched = application.has_vouched(here.standing.ledger.entitling_roots())
         self._certify(application, reply, gives_secret=application.vouches and had_vouched)
 
-    def _why_not_member(self, member: NodeId, application: Application) -> str:
+    def _why_not_member(self, member: NodeId, application: JoinRequest) -> str:
         """Why ``member`` gets no certificate; empty if it does."""
         if self._members_before is not None and member not in self._members_before:
             return "the root's secret was stolen, and this node was not a member before that was known"
         return "the applicant is another node" if application.node != member else self._why_not(application)
 
-    def _why_not(self, application: Application) -> str:
+    def _why_not(self, application: JoinRequest) -> str:
         """Why nobody gets a certificate by this application; empty if somebody does."""
         here = self._node
         if not application.is_genuine:
@@ -104,7 +104,7 @@ class Registrar:
             return DOES_NOT_VOUCH
         return ""
 
-    def _certify(self, application: Application, reply: Callable[[Decision], None], *, gives_secret: bool) -> None:
+    def _certify(self, application: JoinRequest, reply: Callable[[Decision], None], *, gives_secret: bool) -> None:
         here, root = self._node, self._node.standing.ledger.present
         secret = here.standing.secret(root.public)
         assert secret is not None
@@ -131,6 +131,6 @@ class Registrar:
         here.questions.ask(certify, certified, failed)
 
 
-def _called(application: Application) -> str:
+def _called(application: JoinRequest) -> str:
     """What people know the applicant by."""
     return application.name or application.node[:8]

@@ -12,12 +12,12 @@ Demers and others, 1987, 1.3): the number of nodes that have it doubles with eve
 
 from __future__ import annotations
 
+from gary.core.certificate_requests import Certified, Certify, Examine, Keys, MakeKeys
+from gary.core.io_requests import InstallCredentials
 from gary.core.messages import CertificateExchange
-from gary.core.notary import Certified, Certify, Examine, Keys, MakeKeys
-from gary.core.questions import ShowCredentials
-from gary.core.trust.application import Approval, Decision, Rejection, apply, encode
+from gary.core.trust.join_request import Approval, Decision, Rejection, apply, encode
 from gary.core.trust.node import TrustingNode
-from gary.core.trust.standing import Tls
+from gary.core.trust.state import Tls
 from gary.core.trust.statements import BadStatement
 from gary.identity import NodeId
 from gossip.transport import Credentials
@@ -80,7 +80,7 @@ class Renewal:
         if credentials != self._shown:
             self._shown = credentials
             here.questions.ask(
-                ShowCredentials(credentials), lambda done: None, lambda reason: here.events.tell("trust", reason)
+                InstallCredentials(credentials), lambda done: None, lambda reason: here.events.tell("trust", reason)
             )
         due = [until_s - wall_s for until_s in standing.ledger.until_s() if until_s > wall_s]
         is_out_of_date = not standing.is_certified or self._lacks_secret
@@ -144,7 +144,7 @@ class Renewal:
             vouched=None if former is None else former.key,
         )
         self._asked = voucher
-        here.mail.send(voucher, CertificateExchange(encode(application)))
+        here.outbox.send(voucher, CertificateExchange(encode(application)))
 
     def decision(self, sender: NodeId, decision: Decision) -> None:
         """``sender`` has decided about an application of this node."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import heapq
 
-from gary.core.trust.envelope import Order
+from gary.core.trust.envelope import SignedCommand
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 
@@ -28,7 +28,7 @@ class ReplayGuard:
         self._oldest: list[tuple[float, bytes]] = []
         self._forgotten_at_s = float("-inf")
 
-    def check(self, order: Order, boot_epoch: int, wall_s: float) -> None:
+    def check(self, order: SignedCommand, boot_epoch: int, wall_s: float) -> None:
         """Raises ``CommandError`` if the order is not for this node in its present life, or may be a repeated one."""
         if order.node != self._node:
             raise CommandError(ErrorCode.REFUSED, "the order is for another node")
@@ -48,7 +48,7 @@ class ReplayGuard:
             message = "the order is older than those that the node remembers: it may have been carried out before"
             raise CommandError(ErrorCode.UNAVAILABLE, message, "try again, or on another node")
 
-    def take(self, order: Order) -> None:
+    def take(self, order: SignedCommand) -> None:
         """Remember a checked order, so that ``check`` refuses it from now on."""
         self._taken.add(order.id)
         heapq.heappush(self._oldest, (order.at_s, order.id))

@@ -7,30 +7,30 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from gary.core.certificate_requests import BACKDATED_DAYS, CertifyGuest, GuestCertified
+from gary.core.io_requests import InstallCredentials
 from gary.core.messages import CertificateExchange, CompareLedger, Entrust, Entrusted, LedgerStatements
-from gary.core.notary import BACKDATED_DAYS, CertifyGuest, GuestCertified
-from gary.core.questions import ShowCredentials
 from gary.core.records import put_peer
-from gary.core.trust.applicant import Applicant
-from gary.core.trust.application import (
-    Application,
+from gary.core.trust.ca_rotation import CaRotation
+from gary.core.trust.callbacks import OnDone, OnFailure
+from gary.core.trust.invitations import ClusterInvitation
+from gary.core.trust.join_client import JoinClient
+from gary.core.trust.join_request import (
     Approval,
-    BadApplication,
     Decision,
+    InvalidJoinRequest,
+    JoinRequest,
     addressee,
     decode,
     open_answer,
     seal_answer,
 )
-from gary.core.trust.callbacks import OnDone, OnFailure
-from gary.core.trust.invitations import ClusterInvitation
 from gary.core.trust.ledger_sync import LedgerSync
 from gary.core.trust.node import TrustingNode
 from gary.core.trust.rate_limit import RateLimit
 from gary.core.trust.registrar import Registrar
 from gary.core.trust.renewal import Renewal
 from gary.core.trust.statements import Expulsion, OperatorAdmission, Rotation, Signed
-from gary.core.trust.succession import Succession
 from gary.core.trust.tokens import Token
 from gary.identity import NodeId
 from gossip.transport import GUEST, NOT_TRUSTED, Peer
@@ -52,10 +52,10 @@ class Trust:
     def __init__(self, here: TrustingNode) -> None:
         self._node = here
         self.registrar = Registrar(here)
-        self.applicant = Applicant(here)
+        self.applicant = JoinClient(here)
         self.renewal = Renewal(here)
         self.ledger_sync = LedgerSync(here, self._accepted)
-        self.succession = Succession(here, self.ledger_sync.publish)
+        self.succession = CaRotation(here, self.ledger_sync.publish)
         self._told = RateLimit(TELL_AGAIN_S)
         self._refused_at = float("-inf")
         self._is_watching_clock = False
@@ -104,29 +104,31 @@ class Trust:
             return
         application = self._application(body)
         if application is not None:
-            reply = self._sealing(application, lambda answer: self._node.mail.send(sender, CertificateExchange(answer)))
+            reply = self._sealing(
+                application, lambda answer: self._node.outbox.send(sender, CertificateExchange(answer))
+            )
             self.registrar.member_application(sender, application, reply)
 
     def _answer(self, sender: NodeId, sealed: bytes) -> None:
         try:
             answer = open_answer(sealed, self._node.key)
-        except BadApplication:
+        except InvalidJoinRequest:
             self._node.counters["entries_malformed"] += 1
             return
-        if not isinstance(answer, Application):
+        if not isinstance(answer, JoinRequest):
             self.renewal.decision(sender, answer)
 
-    def _application(self, frame: bytes) -> Application | None:
+    def _application(self, frame: bytes) -> JoinRequest | None:
         try:
             message = decode(frame)
-        except BadApplication:
+        except InvalidJoinRequest:
             message = None
-        if isinstance(message, Application):
+        if isinstance(message, JoinRequest):
             return message
         self._node.counters["entries_malformed"] += 1
         return None
 
-    def _sealing(self, application: Application, reply: Callable[[bytes], None]) -> Callable[[Decision], None]:
+    def _sealing(self, application: JoinRequest, reply: Callable[[bytes], None]) -> Callable[[Decision], None]:
         """A ``reply`` that seals each decision, so that only the applicant can read it."""
         return lambda decision: reply(seal_answer(decision, application.public, self._node.random_bytes))
 
@@ -235,7 +237,7 @@ class Trust:
                 here.cut(node)
             credentials = here.standing.credentials(here.clock.wall_s())
             self.renewal.credentials_shown(credentials)
-            here.questions.ask(ShowCredentials(credentials), lambda done: entered(), refused)
+            here.questions.ask(InstallCredentials(credentials), lambda done: entered(), refused)
 
         here.persist(writes, durable)
 
@@ -271,6 +273,6 @@ class Trust:
         if not is_first:
             return
         here.events.tell("expelled", f"{expulsion.name} was expelled by {by}")
-        here.mail.send(node, LedgerStatements((signed.raw,)))
+        here.outbox.send(node, LedgerStatements((signed.raw,)))
         here.cast_out(node)
         here.clock.after(FAREWELL_S, lambda now: here.cut(node))

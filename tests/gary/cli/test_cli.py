@@ -24,9 +24,9 @@ from typer.testing import CliRunner
 from gary import __version__
 from gary.cli import render, terminal
 from gary.cli.app import app
-from gary.cli.exits import AgentUnreachable, NotWhole
+from gary.cli.exits import AgentUnreachable, NotConverged
 from gary.cli.key_file import VARIABLE
-from gary.cli.prefixes import Prefixes
+from gary.cli.log_prefixes import Prefixes
 from gary.cli.progress import AGENT_AWAY_S, SETTLE_S, Progress, ProgressTable, Watch, wait_until_whole
 from gary.cli.reference import reference
 from gary.cli.tables import TextTable
@@ -572,7 +572,7 @@ def test_what_is_missing_is_said_with_every_reason() -> None:
         a_slot("web/3", "healthy"),
         missing=[{"slot": "web/2", "asked": 4, "declined": {"full": 1, "label": 2}, "detail": "next call in 8 s"}],
     )
-    with pytest.raises(NotWhole) as caught:
+    with pytest.raises(NotConverged) as caught:
         _wait(stuck)
     assert str(caught.value).splitlines() == [
         "shop is not whole: nothing has changed for 15 s.",
@@ -594,7 +594,7 @@ def test_a_reason_that_is_known_from_two_sides_is_said_once() -> None:
 
 
 def test_a_deployment_that_nobody_answers_for_is_waited_for_until_the_limit() -> None:
-    with pytest.raises(NotWhole, match="no node that holds it answered"):
+    with pytest.raises(NotConverged, match="no node that holds it answered"):
         _wait(CommandError(ErrorCode.UNAVAILABLE, "away"), timeout_s=5.0)
     assert _wait(CommandError(ErrorCode.UNAVAILABLE, "away"), WHOLE) == WHOLE
     with pytest.raises(CommandError):
@@ -613,7 +613,7 @@ def test_waiting_ends_soon_when_the_agent_here_is_gone_but_not_when_it_is_only_s
 
 def test_of_what_nobody_answers_for_any_more_is_not_said_that_nothing_is_under_way() -> None:
     failing = a_status("degraded", a_slot("web/1", "failing", reason="image is missing"))
-    with pytest.raises(NotWhole, match=f"shop: no node that holds it answered for {SETTLE_S:.0f} s"):
+    with pytest.raises(NotConverged, match=f"shop: no node that holds it answered for {SETTLE_S:.0f} s"):
         _wait(failing, CommandError(ErrorCode.UNAVAILABLE, "away"))
     with pytest.raises(CommandError, match="there is no deployment 'shop'"):
         _wait(failing, CommandError(ErrorCode.NOT_FOUND, "there is no deployment 'shop'"))

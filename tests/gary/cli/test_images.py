@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from gary.cli.client import Client
-from gary.cli.exits import BadInput, NotWhole
-from gary.cli.images import building, contexts, plans
-from gary.cli.images.copies import wait_for_copies
+from gary.cli.exits import BadInput, NotConverged
+from gary.cli.images import build_contexts, build_plans, building
 from gary.cli.images.docker import Docker
-from gary.cli.images.logins import DEFAULT_REGISTRY, logins
+from gary.cli.images.registry_credentials import DEFAULT_REGISTRY, logins
+from gary.cli.images.replication_wait import wait_for_copies
 from gary.cli.progress import Progress, Watch
-from gary.content.api_versions import NEWEST_TESTED
 from gary.errors import CommandError
+from gary.transfer.api_versions import NEWEST_TESTED
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
 from tests.gary.compose.test_builds import application
@@ -42,13 +42,13 @@ def test_flags_go_before_the_pull_policy(asked: bool | None, built: str) -> None
     found = application("""a: {build: .}, b: {build: ., pull_policy: build}, c: {build: ., pull_policy: missing},
         d: {build: ., pull_policy: never}, e: {build: ., image: e, pull_policy: always},
         f: {build: ., pull_policy: always}""")
-    assert "".join(one.service for one in plans.due(found, {"shop-a", "shop-b", "shop-d"}, asked=asked)) == built
+    assert "".join(one.service for one in build_plans.due(found, {"shop-a", "shop-b", "shop-d"}, asked=asked)) == built
 
 
 def test_two_services_share_a_name_only_for_the_same_build() -> None:
-    assert plans.due(application("a: {build: ., image: x}, b: {build: {context: .}, image: x}"), (), asked=None)
+    assert build_plans.due(application("a: {build: ., image: x}, b: {build: {context: .}, image: x}"), (), asked=None)
     with pytest.raises(BadInput):
-        plans.due(application("a: {build: a, image: x}, b: {build: b, image: x}"), (), asked=None)
+        build_plans.due(application("a: {build: a, image: x}, b: {build: b, image: x}"), (), asked=None)
 
 
 @pytest.mark.parametrize(
@@ -64,24 +64,24 @@ def test_it_is_built_for_the_nodes_that_may_run_it(service: str, wanted: list[st
     states = {"amd64": "alive", "arm64": "alive", "s390x": "dead"}
     nodes = [{"name": name, "platform": f"linux/{name}", "status": status} for name, status in states.items()]
     found = application(f"web: {{{service}}}")
-    assert plans.platforms(found.builds[0], found.spec, nodes) == wanted
+    assert build_plans.platforms(found.builds[0], found.spec, nodes) == wanted
 
 
 def test_a_context_is_too_large_only_by_what_is_not_ignored(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(contexts.LIMIT_VARIABLE, "1k")
+    monkeypatch.setenv(build_contexts.LIMIT_VARIABLE, "1k")
     (home / "data/deep").mkdir(parents=True)
     (home / "data/deep/big.db").write_bytes(bytes(2048))
     builds = application("web: {build: .}", home).builds
     for enough in ("data", "/data/", "**/*.db", "d?t[a-c]/**", "*\n!Dockerfile", "!data\ndata"):
         (home / ".dockerignore").write_text(enough)
-        contexts.check(builds)
+        build_contexts.check(builds)
     for too_little in ("# data", "*.db", "dat", "data\n!data/deep/big.db"):
         (home / ".dockerignore").write_text(too_little)
         with pytest.raises(BadInput) as raised:
-            contexts.check(builds)
+            build_contexts.check(builds)
         assert "larger than 1 KiB; data has 2 KiB" in raised.value.problems[0]
     (home / "Dockerfile.dockerignore").write_text("data")
-    contexts.check(builds)
+    build_contexts.check(builds)
 
 
 @pytest.mark.parametrize(
@@ -182,7 +182,7 @@ def test_copies_are_waited_for_while_they_travel_and_not_when_they_cannot(
 
     wait(WHOLE | {"generation": "g0"}, *[held_by("a")] * 20, held_by("a", "b"))
     assert len(commands.given) == 22
-    with pytest.raises(NotWhole, match=r"after \d\d s.\n  image nginx: 1 of 2 copies: b: the disk is full"):
+    with pytest.raises(NotConverged, match=r"after \d\d s.\n  image nginx: 1 of 2 copies: b: the disk is full"):
         wait(held_by("a", reason="b: the disk is full"))
 
 

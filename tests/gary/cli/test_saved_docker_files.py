@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from gary.cli.exits import BadInput
-from gary.cli.images.contexts import check
-from gary.cli.images.logins import logins
+from gary.cli.images.build_contexts import check
+from gary.cli.images.registry_credentials import logins
 from gary.compose import Source, read
 
 

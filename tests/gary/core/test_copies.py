@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.abilities import Abilities
-from gary.core.content.copies import share
-from gary.core.content.fellows import Holding
-from gary.core.content.needs import variant_for
+from gary.core.capabilities import Capabilities
+from gary.core.content.artifacts import variant_for
+from gary.core.content.peer_requests import Holding
+from gary.core.content.replication import share
 from gary.spec import Origin, Pin, Variant
 
 
@@ -29,14 +29,14 @@ def test_who_does_not_answer_has_no_copy_that_counts() -> None:
 @pytest.mark.parametrize(
     ("abilities", "asked", "chosen"),
     [
-        (Abilities("linux/amd64", emulates=("linux/arm64",)), "", "linux/amd64"),
-        (Abilities("linux/amd64", emulates=("linux/arm64",)), "linux/arm64", "linux/arm64"),
-        (Abilities("linux/amd64"), "linux/386", "linux/386"),
-        (Abilities("linux/arm/v7"), "", "linux/arm/v6"),
-        (Abilities("linux/riscv64"), "", None),
+        (Capabilities("linux/amd64", emulates=("linux/arm64",)), "", "linux/amd64"),
+        (Capabilities("linux/amd64", emulates=("linux/arm64",)), "linux/arm64", "linux/arm64"),
+        (Capabilities("linux/amd64"), "linux/386", "linux/386"),
+        (Capabilities("linux/arm/v7"), "", "linux/arm/v6"),
+        (Capabilities("linux/riscv64"), "", None),
     ],
 )
-def test_a_host_runs_the_variant_that_suits_it_best(abilities: Abilities, asked: str, chosen: str | None) -> None:
+def test_a_host_runs_the_variant_that_suits_it_best(abilities: Capabilities, asked: str, chosen: str | None) -> None:
     platforms = ("linux/386", "linux/amd64", "linux/arm/v5", "linux/arm/v6", "linux/arm64")
     variant = variant_for(Pin(Origin.PUBLIC, tuple(map(Variant, platforms))), asked, abilities)
     assert (variant and variant.platform) == chosen

@@ -33,9 +33,9 @@ from gary.core.commands.diagnosis import (
     HostFacts,
     NetworkFacts,
     PeerFacts,
+    Severity,
     SocketFacts,
     TrustFacts,
-    Verdict,
     examine,
     finding_from,
     privacy,
@@ -43,14 +43,14 @@ from gary.core.commands.diagnosis import (
 )
 from gary.core.commands.doctor import DIALS_MAX, Doctor
 from gary.core.engines import EngineFacts
-from gary.core.questions import Dial, DiskFacts
+from gary.core.io_requests import Dial, DiskFacts
 from gary.daemon.inspection import dial, inspect_disk, resolved
 from gary.errors import CommandError
 from gossip import Member, Status
 from gossip.member import Incarnation
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 
-OK, WARNING, PROBLEM = Verdict
+OK, WARNING, PROBLEM = Severity
 YEAR_S = 365.25 * 86_400.0
 DISK = DiskFacts("/var/lib/gary", FREE_BYTES_LOW, FREE_FILES_LOW)
 PEER = PeerFacts("node-b", "1.0", 1)
@@ -145,9 +145,9 @@ REFUSED = ("10.0.0.1:7947: connection refused",)
         (HostFacts(network=NetworkFacts(("nft is not installed",))), "network", WARNING, "nft is not installed"),
         (HostFacts(network=NetworkFacts(failure="no tunnel")), "network", PROBLEM, "no tunnel"),
     ],
-    ids=lambda value: value if isinstance(value, str) else value.value if isinstance(value, Verdict) else "",
+    ids=lambda value: value if isinstance(value, str) else value.value if isinstance(value, Severity) else "",
 )
-def test_each_verdict_has_its_facts(facts: HostFacts, check: str, verdict: Verdict, says: str) -> None:
+def test_each_verdict_has_its_facts(facts: HostFacts, check: str, verdict: Severity, says: str) -> None:
     [found] = [finding for finding in examine(facts) if finding.check == check]
     assert found.verdict is verdict
     assert says in f"{found.what} {found.why} {found.remedy}"
@@ -198,7 +198,7 @@ def test_whatever_is_wrong_there_is_something_to_do_about_it(facts: HostFacts) -
     for finding in findings:
         assert (finding.verdict is OK) == (not finding.remedy)
         assert finding_from(finding.to_json()) == finding
-    assert worst(finding.verdict for finding in findings) in Verdict
+    assert worst(finding.verdict for finding in findings) in Severity
     assert findings == [finding for check in CHECKS for finding in check(facts)]
 
 
@@ -351,7 +351,7 @@ def _gary(socket_path: Path, *words: str, **variables: str) -> Result:
     ("verdict", "sign", "code"), [(OK, "✓ ok", 0), (WARNING, "! warning", 0), (PROBLEM, "✗ problem", 1)]
 )
 def test_findings_are_told_with_what_to_do_and_only_a_problem_is_a_failure(
-    tmp_path: Path, verdict: Verdict, sign: str, code: int
+    tmp_path: Path, verdict: Severity, sign: str, code: int
 ) -> None:
     finding = Finding("moon", verdict, "it is dark", "nobody sees", "light it")
     told = {"findings": [finding.to_json()]}

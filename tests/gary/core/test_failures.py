@@ -16,7 +16,7 @@ from gary.core import records
 from gary.core.clock import Clock
 from gary.core.effects import Effect, Persist, ReadLogs, SetAlarm, StopLogs
 from gary.core.engines import Engines
-from gary.core.failures import LINES_MAX, SIZE_BYTES_MAX, Failures, Tail
+from gary.core.failure_logs import LINES_MAX, SIZE_BYTES_MAX, Failures, Tail
 from gary.core.write_queue import WriteQueue
 from gary.runtime.base import Container, ContainerState, Labels
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.commands.forecast import too_many
+from gary.core.commands.deploy_warnings import too_many
 from gary.spec import Constraint, Service, Spec
 from tests.gary.facts import A, B, room
 

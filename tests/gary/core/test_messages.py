@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.advertisements import Profile, decode_profile, encode_profile
-from gary.core.deployments.placement import Requirement, Room
+from gary.core.deployments.placement import AvailableResources, Requirement
 from gary.core.messages import (
     Acceptance,
     Acquaintance,
@@ -55,7 +55,7 @@ requirements = st.builds(
     st.lists(st.builds(Constraint, words, st.booleans(), words), max_size=2).map(tuple),
 )
 rooms = st.builds(
-    Room,
+    AvailableResources,
     node=ids,
     name=words,
     labels=st.dictionaries(words, words, max_size=3),

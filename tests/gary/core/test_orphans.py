@@ -30,9 +30,9 @@ def test_of_a_name_that_was_deployed_anew_what_is_removed_is_stopped_and_the_res
         is_being_stopped=lambda container: False,
     )
     cluster: Any = SimpleNamespace(alive={A: 1, B: 1}, responsible=lambda deployment: (B,))
-    mail: Any = SimpleNamespace(send=lambda node, message: sent.append((node, message)))
+    outbox: Any = SimpleNamespace(send=lambda node, message: sent.append((node, message)))
     events: Any = SimpleNamespace(tell=lambda *words, **where: None)
-    Orphans(A, cluster, engines, mail, events, Counter(), tombstones, set(), lambda effects: None).due()
+    Orphans(A, cluster, engines, outbox, events, Counter(), tombstones, set(), lambda effects: None).due()
     assert stopped == ["web/1"]
     ((node, question),) = sent
     assert (node, type(question), question.slots) == (B, OrphanQuery, ("web/2",))

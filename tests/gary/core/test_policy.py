@@ -11,17 +11,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary import config
-from gary.core.abilities import Abilities
-from gary.core.deployments.placement import Room, Vacancy, distribute, refusal, requirement, suits
+from gary.core.capabilities import Capabilities
+from gary.core.deployments.placement import AvailableResources, Vacancy, distribute, refusal, requirement, suits
+from gary.core.host_policy import Access, Policy
 from gary.core.messages import Offer, decode, encode
-from gary.core.policy import Access, Policy
 from gary.daemon.host_access import check_links, policy_of
 from gary.errors import ConfigError
 from gary.runtime.errors import StartRefused
 from gary.spec import Constraint, Device, DeviceRequest, Hook, Mount, MountType, RuntimeName, Service
 from tests.gary.facts import A
 
-ROOM = Room(A, "a", {}, ("docker", "process"), 4.0, 1 << 32, 100, abilities=Abilities("linux/amd64", has_gpus=True))
+ROOM = AvailableResources(
+    A, "a", {}, ("docker", "process"), 4.0, 1 << 32, 100, abilities=Capabilities("linux/amd64", has_gpus=True)
+)
 
 
 def binding(path: object) -> dict[str, Any]:
@@ -119,8 +121,8 @@ def test_a_setting_that_means_nothing_is_refused(flags: dict[str, object]) -> No
 def test_one_of_several_platforms_will_do_be_it_emulated() -> None:
     needed = replace(requirement(Service("web")), platforms=frozenset({"linux/arm64", "linux/arm/v6"}))
     assert refusal(needed, ROOM) == "its platform is linux/amd64, not linux/arm/v6 or linux/arm64"
-    assert refusal(needed, replace(ROOM, abilities=Abilities()))
-    for abilities in (Abilities("linux/arm/v7"), Abilities("linux/amd64", emulates=("linux/arm64",))):
+    assert refusal(needed, replace(ROOM, abilities=Capabilities()))
+    for abilities in (Capabilities("linux/arm/v7"), Capabilities("linux/amd64", emulates=("linux/arm64",))):
         assert refusal(needed, replace(ROOM, abilities=abilities)) is None
 
 
@@ -144,7 +146,7 @@ WORDS = st.sampled_from([(), ("a",), ("a", "b")])
 
 @given(
     st.builds(
-        Abilities,
+        Capabilities,
         st.sampled_from(["", "linux/amd64"]),
         WORDS,
         st.booleans(),
@@ -153,6 +155,6 @@ WORDS = st.sampled_from([(), ("a",), ("a", "b")])
     ),
     st.builds(Policy, WORDS, WORDS, WORDS),
 )
-def test_abilities_and_policy_cross_the_wire(abilities: Abilities, policy: Policy) -> None:
+def test_abilities_and_policy_cross_the_wire(abilities: Capabilities, policy: Policy) -> None:
     offer = Offer(1, A, replace(ROOM, abilities=abilities, policy=policy))
     assert decode(encode(offer)) == offer

@@ -31,7 +31,7 @@ from gary.core.records import (
     read_tls,
     read_tombstone,
 )
-from gary.core.trust.standing import RootSecret
+from gary.core.trust.state import RootSecret
 from gary.storage.base import PutRecord, Table, Write
 from tests.gary.facts import A, B
 

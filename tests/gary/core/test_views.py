@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from gary.core.commands import views
-from gary.core.deployments.reconciler import Slate
+from gary.core.deployments.reconciler import RestartState
 from gary.core.deployments.state import DocumentMember, Home, PromiseState, Role
 from gary.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels, PublishedPort
@@ -185,12 +185,15 @@ def test_an_endpoint_of_one_host_address_keeps_it() -> None:
 
 
 def test_a_report_has_what_only_its_node_knows() -> None:
-    slates = {"web/1": Slate(restarts=3, reason="the container ended with code 1"), "web/2": Slate()}
+    restart_states = {
+        "web/1": RestartState(restarts=3, reason="the container ended with code 1"),
+        "web/2": RestartState(),
+    }
     said = views.report(
         state(promise(B)),
         view(A),
         [],
-        slates,
+        restart_states,
         {"web/3": {"not enough CPU": 1}},
         "10.0.0.1",
         "disk full",

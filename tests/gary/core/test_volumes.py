@@ -12,8 +12,8 @@ from gary.core.commands.command import Command
 from gary.core.commands.volumes import VolumeCommands, needing
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import Home, Move
-from gary.core.effects import Ask, SetAlarm
-from gary.core.questions import ListVolumes, Questions, RemoveVolume, VolumesSeen
+from gary.core.effects import RequestIo, SetAlarm
+from gary.core.io_requests import IoRequests, ListVolumes, RemoveVolume, VolumesSeen
 from gary.core.volumes import COUNT_AGAIN_S, PATIENCE_S, Volumes
 from gary.errors import CommandError, ErrorCode
 from gary.runtime.base import Volume, VolumeLabels
@@ -47,12 +47,12 @@ class Host:
     """A host whose engine counts when it is told to."""
 
     def __init__(self) -> None:
-        self.asked: list[Ask] = []
+        self.asked: list[RequestIo] = []
         self.told: list[Mapping[str, int]] = []
         self._numbers = 0
         self._alarms: list[SetAlarm] = []
         self.clock = Clock(self._alarms.extend, self.number)
-        self.questions = Questions(self.number, self.asked.extend)
+        self.questions = IoRequests(self.number, self.asked.extend)
         self.volumes = Volumes(self.clock, self.questions)
 
     def number(self) -> int:
@@ -120,7 +120,7 @@ def test_sizes_are_counted_once_for_all_who_ask_within_a_while() -> None:
     host = Host()
     host.ask()
     host.ask()
-    assert host.asked == [Ask(host.asked[0].number, ListVolumes(with_sizes=True))]
+    assert host.asked == [RequestIo(host.asked[0].number, ListVolumes(with_sizes=True))]
     host.count([Volume("shop_data", size_bytes=7), Volume("unknown")])
     host.ask()
     assert host.told == [{"shop_data": 7}] * 3

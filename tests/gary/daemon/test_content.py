@@ -19,15 +19,15 @@ import pytest
 
 from gary.api.server import Api
 from gary.config import AgentConfig, ControlSocket, content_ports
-from gary.content.base import Source, Ticket
-from gary.content.upload import open_tunnel, upload
-from gary.core.content.questions import Fetch, Find, IssueTicket, Keep, Presence, Pull
-from gary.core.questions import Unanswered
+from gary.core.content.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull
+from gary.core.io_requests import IoFailure
 from gary.daemon.content import HostContent
 from gary.errors import CommandError
 from gary.runtime.images import ImageRuntime
 from gary.spec import Origin
-from tests.gary.content.couriers import APP, BLOB, DATA, OTHER, Built, Host, credentials, until
+from gary.transfer.base import Source, Ticket
+from gary.transfer.upload import open_tunnel, upload
+from tests.gary.transfer.workers import APP, BLOB, DATA, OTHER, Built, Host, credentials, until
 
 STORED = Presence(is_stored=True, stored_bytes=len(DATA))
 
@@ -115,9 +115,9 @@ async def test_a_courier_that_dies_fails_its_fetch_and_the_next_goes_on_and_ends
             fetch = asyncio.create_task(second.answer(question))
             while await second.answer(Find(APP, BLOB)) != Presence(stored_bytes=len(DATA) // 2):
                 await asyncio.wait({fetch}, timeout=0.01)
-            (courier,) = children() - before
-            os.kill(courier, signal.SIGKILL)
-            assert isinstance(await fetch, Unanswered)
+            (worker,) = children() - before
+            os.kill(worker, signal.SIGKILL)
+            assert isinstance(await fetch, IoFailure)
         first.holding(DATA)
         assert await second.answer(question) is None
         assert first.counters["sent_bytes"] == len(DATA)

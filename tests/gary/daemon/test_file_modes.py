@@ -12,21 +12,21 @@ from pathlib import Path
 import pytest
 
 from gary.config import AgentConfig
-from gary.core.content.questions import GuardFiles, LayDown
-from gary.core.policy import Policy
+from gary.core.content.io_requests import GuardFiles, PrepareMounts
+from gary.core.host_policy import Policy
 from gary.daemon import file_modes
-from gary.daemon.files import Files
-from gary.files.archives import remove
+from gary.daemon.mounts import Files
+from gary.mounts.archives import remove
 from gary.runtime.memory import MemoryRuntime
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
-from tests.gary.files.test_laying import SECRET, TREE
+from tests.gary.mounts.test_preparing import SECRET, TREE
 
 SERVICE = Service(
     "web",
     files=(File(FileKind.CONFIG, "motd", "/motd", payload=Payload.of(b"hello")), SECRET),
     mounts=(Mount(MountType.BIND, "/project/site", "/site", read_only=True, beside="site", payload=TREE),),
 )
-LAY_DOWN = LayDown("shop", "f1", "docker", SERVICE)
+LAY_DOWN = PrepareMounts("shop", "f1", "docker", SERVICE)
 
 
 @contextlib.asynccontextmanager

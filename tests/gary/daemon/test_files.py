@@ -7,10 +7,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from gary.config import AgentConfig
-from gary.core.content.questions import LayDown
-from gary.core.policy import Policy
-from gary.core.questions import Unanswered
-from gary.daemon.files import Files
+from gary.core.content.io_requests import PrepareMounts
+from gary.core.host_policy import Policy
+from gary.core.io_requests import IoFailure
+from gary.daemon.mounts import Files
 from gary.runtime.base import NO_FILES
 from gary.runtime.memory import MemoryRuntime
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
@@ -26,9 +26,9 @@ def test_an_engine_elsewhere_gets_its_own_paths_and_no_secrets(tmp_path: Path) -
 
     def answer(service: Service) -> object:
         files = Files(AgentConfig(tmp_path), {"docker": Elsewhere()}, Policy())
-        return asyncio.run(files.answer(LayDown("shop", "f1", "docker", service, frozenset({source}))))
+        return asyncio.run(files.answer(PrepareMounts("shop", "f1", "docker", service, frozenset({source}))))
 
     plain = (Mount(MountType.BIND, source, "/a"), Mount(MountType.BIND, source, "/b", read_only=True))
     along = tuple(replace(mount, beside="data", payload=Payload.of(b"")) for mount in plain)
     assert answer(Service("web", mounts=along)) == plain
-    assert answer(Service("web", files=(File(FileKind.SECRET, "key", "/key"),))) == Unanswered(NO_FILES)
+    assert answer(Service("web", files=(File(FileKind.SECRET, "key", "/key"),))) == IoFailure(NO_FILES)

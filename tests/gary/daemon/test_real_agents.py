@@ -21,7 +21,7 @@ import pytest
 from gary.api.routes import ROUTES
 from gary.cli.client import UnixConnection
 from gary.core.trust import tokens
-from gary.core.trust.standing import RootSecret
+from gary.core.trust.state import RootSecret
 from tests.gary import secrets
 from tests.gary.real_agents import RealAgent
 

@@ -25,16 +25,16 @@ from gary.network.base import (
     Wanted,
     load_network,
 )
-from gary.network.checks import checked
 from gary.network.commands import run
 from gary.network.devices import Devices, changes, present_devices, taken, wanted_devices
 from gary.network.firewall import marked, marks, ruleset
 from gary.network.linux import LinuxNetwork
+from gary.network.local_agents import rules as neighbour_rules
+from gary.network.local_agents import with_neighbours
 from gary.network.namespace import Namespace
-from gary.network.neighbours import rules as neighbour_rules
-from gary.network.neighbours import with_neighbours
 from gary.network.testing import BLOG, SHOP, container, network, part
 from gary.network.tunnel import Tunnel, configuration, connected, key_text
+from gary.network.validation import checked
 
 PEER = Peer(bytes(range(32)), "192.0.2.1:51820", (part(SHOP, 2), part(BLOG, 2)))
 

@@ -15,16 +15,16 @@ from pathlib import Path
 import pytest
 
 from gary.cli.images.docker import Docker
-from gary.content import archives
-from gary.content.base import Image, Login
-from gary.content.engine import Engine as Client
-from gary.content.engine import EngineError
-from gary.content.identity import own_name
 from gary.runtime.base import Labels, StartRequest
 from gary.runtime.docker import DockerRuntime
 from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
 from gary.runtime.images import ImageHolder, ImageRuntime
 from gary.spec import Origin, Pin, PullPolicy, Service, Variant
+from gary.transfer import archives
+from gary.transfer.base import Image, Login
+from gary.transfer.engine import Engine as Client
+from gary.transfer.engine import EngineError
+from gary.transfer.image_identity import own_name
 from tests.engines.dockers import CURRENT, buildx
 from tests.engines.engines import ARCHITECTURE, Engine, configuration_of, digest_of, single_engine
 from tests.engines.other_engines import Podman, layers_saying

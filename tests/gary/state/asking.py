@@ -13,7 +13,6 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from gary.content.store import Store
 from gary.core.agent import Agent, Settings
 from gary.core.boot import boot
 from gary.core.deployments.state import State
@@ -24,6 +23,7 @@ from gary.runtime.records import Records
 from gary.spec import Spec, to_json
 from gary.storage.base import Table
 from gary.storage.sqlite import SqliteStorage
+from gary.transfer.store import Store
 from gossip import PROFILES
 
 QUESTIONS = ("trust", "invitations", "ps")

@@ -18,9 +18,9 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from gary.core.boot import Boot, boot
-from gary.core.notary import Founded
+from gary.core.certificate_requests import CaCreated
 from gary.core.trust.keys import SEED_SIZE_BYTES
-from gary.core.trust.standing import Standing, found, founding_writes
+from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificates import answer
 from gary.errors import StorageFailed
 from gary.formats import FIRST, READS
@@ -330,10 +330,10 @@ def test_a_node_starts_whatever_record_of_its_is_damaged(tmp_path: Path, name: s
         if not made.is_founded:
             seed = os.urandom(SEED_SIZE_BYTES)
             founded = answer(found(seed, made.node))
-            assert isinstance(founded, Founded)
+            assert isinstance(founded, CaCreated)
             writes += founding_writes(seed, founded, 0.0)
         storage.write(writes)
-        Standing(made.key, made.cluster, storage.load().records[Table.TRUST])
+        TrustState(made.key, made.cluster, storage.load().records[Table.TRUST])
         return made
 
     storage = SqliteStorage(tmp_path)

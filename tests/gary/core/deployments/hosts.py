@@ -7,14 +7,14 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address, IPv4Network
 
-from gary.core.deployments.addresses import networks_of
-from gary.core.deployments.connections import clients, network_id, private_networks
-from gary.core.deployments.networks import (
+from gary.core.deployments.address_claims import (
     NETWORKS_SINCE,
     Claims,
     claims,
     state_claims,
 )
+from gary.core.deployments.addresses import networks_of
+from gary.core.deployments.host_networks import clients, network_id, private_networks
 from gary.core.deployments.state import PromiseState, State
 from gary.identity import Generation, NodeId, Slot
 from gary.network.base import PrivateNetwork

@@ -12,18 +12,18 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.assignment import (
     Withdrawal,
+    assignments,
     callers,
+    current_slots,
     is_believed_healthy,
     is_dispensable,
     is_wanted,
     keeping,
-    keepings,
     live_promises,
     patience_s,
     reason_to_withdraw,
     relieved,
     resilience,
-    slots_at_hand,
     wanted_slots,
     witnesses_needed,
 )
@@ -50,7 +50,7 @@ def test_replicas_are_numbered_from_one_and_global_slots_are_nodes() -> None:
 
 
 def test_a_slot_that_nobody_promised_is_needed() -> None:
-    found = keepings(state(), view())
+    found = assignments(state(), view())
     assert list(found) == ["web/1"]
     assert found["web/1"].is_needed
     assert found["web/1"].lost == ()
@@ -74,11 +74,11 @@ def test_the_higher_generation_holds_before_the_lower_claim() -> None:
 def test_a_live_node_that_was_forgotten_keeps_nothing_and_nobody_waits_for_it() -> None:
     struck_off = {**members(A, C), B: DocumentMember(Role.FORGOTTEN, A)}
     said = state(promise(B), promise(C, "web/2"), specs={G1: TWO}, members=struck_off)
-    found = keepings(said, view(alive=(A, B, C)))
+    found = assignments(said, view(alive=(A, B, C)))
     assert (found["web/1"].holder, found["web/1"].lost, found["web/1"].is_needed) == (None, (), True)
     assert found["web/2"].holder == promise(C, "web/2")
     again = replace(said, members=members(A, B, C))
-    assert keepings(again, view(alive=(A, B, C)))["web/1"].holder == promise(B)
+    assert assignments(again, view(alive=(A, B, C)))["web/1"].holder == promise(B)
 
 
 def test_a_reserved_slot_is_not_replaced_until_it_is_released_or_its_node_has_left() -> None:
@@ -463,6 +463,6 @@ def test_flapping_health_moves_no_slot_to_and_fro(
 
 def test_of_far_more_replicas_than_are_kept_only_the_first_are_looked_at_and_all_are_wanted() -> None:
     many = state(promise(A, "web/1"), promise(B, "web/9000"), specs={G1: spec(service(replicas=10_000))})
-    assert slots_at_hand(many, view()) == (*(f"web/{index}" for index in range(1, UNKEPT_MAX + 2)), "web/9000")
+    assert current_slots(many, view()) == (*(f"web/{index}" for index in range(1, UNKEPT_MAX + 2)), "web/9000")
     asked = ("web/0", "web/01", "web/10000", "web/10001", "db/1")
     assert [slot for slot in asked if is_wanted(many, view(), slot)] == ["web/10000"]

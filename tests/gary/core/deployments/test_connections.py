@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address, IPv4Network
 
-from gary.core.deployments.connections import attachments
+from gary.core.deployments.host_networks import attachments
 from gary.core.deployments.state import Home, PromiseState
 from gary.network.base import Ingress, VirtualAddress
 from gary.spec import Mount, MountType, Partition

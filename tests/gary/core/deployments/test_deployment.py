@@ -9,12 +9,12 @@ import pytest
 
 from gary.core.cluster import NodeChange
 from gary.core.deployments.deployment import GIVE_AGAIN_S, UNHEARD_S, Deployment
-from gary.core.deployments.homes import HOMES_SINCE
-from gary.core.deployments.keeper import ENGINE_PATIENCE_S, UNANSWERED
-from gary.core.deployments.proofs import digest, proofs
+from gary.core.deployments.home_nodes import HOMES_SINCE
+from gary.core.deployments.membership_proofs import digest, proofs
 from gary.core.deployments.recruitment import Waits
 from gary.core.deployments.replication import AWAITED_COMPARE_S, COMPARE_S
 from gary.core.deployments.state import Home, PromiseState
+from gary.core.deployments.supervisor import ENGINE_PATIENCE_S, UNANSWERED
 from gary.core.messages import CallForVolunteers, Gone, Invitation, Offer, OrphanQuery, Released, Snapshot, Without
 from gary.identity import Generation, NodeId, Slot
 from gary.runtime.base import Container, ContainerState, Labels, StartRequest
@@ -25,9 +25,9 @@ from tests.gary.members import ID, Member, epochs, group, later, talk
 
 def begin_anew(member: Member, snapshot: bytes) -> Member:
     """The same node with nothing on its disk, given a document that a fellow has."""
-    anew = Member(member.node, member.present, has_engine=True)
-    anew.deployment = Deployment(ID, anew.open_document(snapshot), anew, anew.now, is_restored=False)
-    return anew
+    reset = Member(member.node, member.present, has_engine=True)
+    reset.deployment = Deployment(ID, reset.open_document(snapshot), reset, reset.now, is_restored=False)
+    return reset
 
 
 def container(member: Member, slot: Slot, state: ContainerState = ContainerState.RUNNING) -> Container:
@@ -62,14 +62,14 @@ def test_a_slot_that_a_node_claims_is_started_when_the_claim_is_on_its_disk() ->
 
 def test_a_promise_that_comes_with_an_invitation_is_kept_when_the_document_is_on_the_disk() -> None:
     members = group(A, B)
-    anew = begin_anew(members[A], members[B].document.replica.save())
-    anew.deployment.replication.save(anew.now)
-    anew.deployment.received_invitation(B, Invitation(1, ID, (), b""), anew.now)
-    anew.deployment.evaluate(anew.now)
-    assert started(anew) == []
-    anew.flush()
-    anew.deployment.evaluate(anew.now)
-    assert started(anew) == ["web/1"]
+    reset = begin_anew(members[A], members[B].document.replica.save())
+    reset.deployment.replication.save(reset.now)
+    reset.deployment.received_invitation(B, Invitation(1, ID, (), b""), reset.now)
+    reset.deployment.evaluate(reset.now)
+    assert started(reset) == []
+    reset.flush()
+    reset.deployment.evaluate(reset.now)
+    assert started(reset) == ["web/1"]
 
 
 @pytest.mark.parametrize("epoch", [0, 1])
@@ -81,20 +81,20 @@ def test_a_promise_of_its_own_that_a_node_hears_of_from_a_fellow_is_kept_when_it
     members[A].deployment.received_invitation(B, Invitation(1, ID, ("web/3",), b""), members[A].now)
     talk(members)
     go_on_alone(members[B], epoch)
-    anew = members[A] = begin_anew(members[A], old)
-    anew.deployment.replication.save(anew.now)
-    anew.flush()
-    anew.deployment.evaluate(anew.now)
-    assert started(anew) == ["web/1"]
-    anew.has_disk = False
-    anew.deployment.replication.compare(anew.now)
+    reset = members[A] = begin_anew(members[A], old)
+    reset.deployment.replication.save(reset.now)
+    reset.flush()
+    reset.deployment.evaluate(reset.now)
+    assert started(reset) == ["web/1"]
+    reset.has_disk = False
+    reset.deployment.replication.compare(reset.now)
     talk(members)
-    assert anew.document.epoch == epoch
-    assert [promise.slot for promise in anew.document.state.promises_of(A)] == ["web/1", "web/3"]
-    assert started(anew) == ["web/1"]
-    anew.flush()
-    anew.deployment.evaluate(anew.now)
-    assert started(anew) == ["web/1", "web/3"]
+    assert reset.document.epoch == epoch
+    assert [promise.slot for promise in reset.document.state.promises_of(A)] == ["web/1", "web/3"]
+    assert started(reset) == ["web/1"]
+    reset.flush()
+    reset.deployment.evaluate(reset.now)
+    assert started(reset) == ["web/1", "web/3"]
 
 
 def go_on_alone(member: Member, epoch: int) -> None:

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.document import Draft
 from gary.core.deployments.facts import MAPS, Fact, decode_number, encode_carried
-from gary.core.deployments.permission import author_of, permit
-from gary.core.deployments.proofs import proofs_of_instances
-from gary.core.deployments.state import DocumentMember, Ending, Grant, Promise, PromiseState, Role, State
+from gary.core.deployments.membership_proofs import proofs_of_instances
+from gary.core.deployments.state import DocumentMember, Grant, Promise, PromiseState, Role, State, TerminalStatus
+from gary.core.deployments.write_permissions import author_of, permit
 from gary.identity import Claim, Generation
 from gary.spec import Mount, MountType, Partition, encode, fingerprint
 from tests.gary.facts import G1, G2, G3, INSTANCE, A, B, C, Copy, merge_all, promise, service, spec, state
@@ -163,7 +163,7 @@ def everything(copy: Copy) -> Draft:
     draft.call(C)
     draft.call("")
     draft.release(C, "web/2")
-    draft.end(Ending(copy.node, "web/3", 7, "container", "it fails"))
+    draft.end(TerminalStatus(copy.node, "web/3", 7, "container", "it fails"))
     draft.grant(INSTANCE, KEY, WATCHWORD)
     draft.revoke(INSTANCE, b"r" * 32)
     return draft
@@ -182,7 +182,7 @@ def test_what_a_draft_states_is_read_back_and_taken_in_by_others() -> None:
     assert said.verdicts == {(G2, A, "web/1")}
     assert said.calling == {C: A, "": A}
     assert said.releases == {(C, "web/2")}
-    assert said.endings == (Ending(A, "web/3", 7, "container", "it fails"),)
+    assert said.endings == (TerminalStatus(A, "web/3", 7, "container", "it fails"),)
     assert said.operators == {KEY: Grant(True, A, WATCHWORD)}
     assert said.grants[INSTANCE, b"r" * 32] == Grant(False, A, b"")
     assert said.malformed == 0
@@ -436,7 +436,7 @@ def test_verdicts_count_until_somebody_deploys_again() -> None:
 
 
 def test_of_what_has_ended_the_latest_word_counts() -> None:
-    done = Ending(A, "web/1", 1, fingerprint(service()))
+    done = TerminalStatus(A, "web/1", 1, fingerprint(service()))
     assert state(endings=(done,)).has_completed("web/1", B)
     assert not state(endings=(done,)).has_completed("web/2", B)
     assert not state(endings=(replace(done, reason="it fails"),)).has_completed("web/1", B)
@@ -446,7 +446,7 @@ def test_of_what_has_ended_the_latest_word_counts() -> None:
 
 def test_what_has_ended_is_done_where_its_data_are_and_nowhere_else() -> None:
     writes = service(mounts=(Mount(MountType.VOLUME, "data", "/data"),), partition=Partition.HOLD)
-    said = state(endings=(Ending(A, "web/1", 1, fingerprint(writes)),), specs={G1: spec(writes)})
+    said = state(endings=(TerminalStatus(A, "web/1", 1, fingerprint(writes)),), specs={G1: spec(writes)})
     assert said.has_completed("web/1", A)
     assert not said.has_completed("web/1", B)
 

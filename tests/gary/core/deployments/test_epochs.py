@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.assignment import keepings
+from gary.core.deployments.assignment import assignments
 from gary.core.deployments.document import Draft
 from gary.core.deployments.epochs import (
     EPOCHS_AHEAD_MAX,
@@ -23,8 +23,8 @@ from gary.core.deployments.epochs import (
     is_reachable,
 )
 from gary.core.deployments.facts import MAPS, Fact, encode_carried
-from gary.core.deployments.permission import permit_in
-from gary.core.deployments.state import Ending, Promise, PromiseState, Role
+from gary.core.deployments.state import Promise, PromiseState, Role, TerminalStatus
+from gary.core.deployments.write_permissions import permit_in
 from gary.identity import Generation, NodeId, rendezvous
 from gary.spec import Partition, fingerprint
 from tests.gary.epochs import begin, follow, hear, meet, write
@@ -137,7 +137,7 @@ def test_nothing_that_counts_changes_for_whoever_begins_and_whoever_follows() ->
     assert len({copy.document.replica.heads() for copy in copies}) == 1
     assert copies[2].state == copies[0].state
     assert copies[0].state.malformed == 0
-    assert keepings(copies[0].state, view()) == keepings(before, view())
+    assert assignments(copies[0].state, view()) == assignments(before, view())
 
 
 def test_the_history_is_dropped() -> None:
@@ -167,12 +167,12 @@ def test_epoch_after_epoch_a_document_says_the_same_and_grows_no_more() -> None:
 
 def test_promises_of_a_node_that_is_away_are_kept_for_it() -> None:
     copies = deployment(A, B, C, partition=Partition.HOLD)
-    before = keepings(copies[0].state, view(alive=(A, B)))
+    before = assignments(copies[0].state, view(alive=(A, B)))
     assert before["web/3"].held
     for number in range(3):
         begin(copies[number % 2])
         meet(*copies[:2])
-    assert keepings(copies[0].state, view(alive=(A, B))) == before
+    assert assignments(copies[0].state, view(alive=(A, B))) == before
     write(copies[2], lambda draft: draft.promise(promise(C, "web/3", lamport=3, state=PromiseState.FAILING)))
     meet(*copies)
     assert copies[0].state.promise(C, "web/3") == promise(C, "web/3", lamport=3, state=PromiseState.FAILING)
@@ -345,7 +345,7 @@ def test_promises_of_forgotten_nodes_end_and_return_with_them() -> None:
 
 def test_what_a_forgotten_node_has_completed_is_known_in_every_epoch() -> None:
     copies = deployment(A, B, C)
-    ending = Ending(C, "web/3", 3, fingerprint(service()))
+    ending = TerminalStatus(C, "web/3", 3, fingerprint(service()))
     write(copies[2], lambda draft: draft.end(ending))
     meet(*copies)
     write(copies[0], lambda draft: draft.forget(C))

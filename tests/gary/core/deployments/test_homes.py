@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.assignment import Withdrawal, reason_not_to_start
-from gary.core.deployments.homes import HEARSAY, after_others, companions, group_of, home_of, places, unclaimed
+from gary.core.deployments.home_nodes import HEARSAY, after_others, companions, group_of, home_of, places, unclaimed
 from gary.core.deployments.state import DocumentMember, Home, Move, PromiseState, Role, State
 from gary.identity import NodeId, Slot
 from gary.spec import Mount, MountType, Partition

@@ -12,12 +12,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crdt import Replica
-from gary.core.deployments.assignment import keepings, reason_to_withdraw
+from gary.core.deployments.assignment import assignments, reason_to_withdraw
 from gary.core.deployments.document import Document
 from gary.core.deployments.epochs import taken_along
 from gary.core.deployments.facts import MAPS, Place, register
-from gary.core.deployments.permission import permit, permit_in
 from gary.core.deployments.state import PromiseState, Role
+from gary.core.deployments.write_permissions import permit, permit_in
 from gary.core.messages import Acceptance, Behind, CallForVolunteers, Invitation, Snapshot, Sync, TooOld
 from gary.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels
@@ -99,7 +99,7 @@ def test_what_a_later_version_says_comes_out_unharmed(
     assert arrived.state.members[A].role is Role.MEMBER
     assert KEY in arrived.state.operators
     assert arrived.state.promises == author.state.promises
-    slot = keepings(arrived.state, view(B, (A, B)))["web/1"]
+    slot = assignments(arrived.state, view(B, (A, B)))["web/1"]
     assert slot.holder is not None
     assert slot.holder.node == A
 
@@ -113,7 +113,7 @@ def test_a_promise_in_a_state_that_only_a_later_version_knows_is_kept_and_nobody
     (said,) = copy.state.promises
     assert said.state is PromiseState.UNFAMILIAR
     assert "paused" in said.reason
-    slot = keepings(copy.state, view(B, (A, B)))["web/1"]
+    slot = assignments(copy.state, view(B, (A, B)))["web/1"]
     assert not slot.is_needed
     rival = promise(B, lamport=2)
     assert reason_to_withdraw(replace(copy.state, promises=(said, rival)), view(B, (A, B)), rival) is None

@@ -10,13 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.addresses import Guest
+from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.client_names import OWN_NAME_ADDRESSES_MAX
 from gary.core.deployments.container_names import container_name
 from gary.core.deployments.dependencies import STARTED
 from gary.core.deployments.facts import GUESTS
 from gary.core.deployments.reconciler import COMPLETED, PAUSED, UNHEALTHY
-from gary.core.deployments.state import Ending, PromiseState
+from gary.core.deployments.state import PromiseState, TerminalStatus
 from gary.network.base import LABEL_LENGTH_MAX, default_host_name
 from gary.spec import Service, fingerprint
 from gary.spec.limits import NAME
@@ -86,7 +86,7 @@ def test_a_replica_that_was_given_up_does_not_count_as_starting() -> None:
     web = service("web")
     host = running(web, slots=("web/1",))
     host.promise("web/1", PromiseState.FAILING)
-    write(host.copy, lambda draft: draft.end(Ending(A, "web/1", 1, fingerprint(web), "it ended with code 1")))
+    write(host.copy, lambda draft: draft.end(TerminalStatus(A, "web/1", 1, fingerprint(web), "it ended with code 1")))
     assert host.network().virtual[0].replicas == ()
 
 
@@ -125,7 +125,7 @@ def test_a_default_hostname_is_a_valid_label_and_the_containers_name_where_that_
 @pytest.mark.parametrize("further", [[], [0], [0, 7, None], [0, "Not a name", "no name"]])
 def test_a_guest_counts_without_a_readable_application_or_hostname(further: list[object]) -> None:
     (host,) = application([A])
-    guest = Guest(A, "0123456789abcdef.web/1", "web", application="shop", host_name="shop-web-1-000000-012345")
+    guest = SharedEndpoint(A, "0123456789abcdef.web/1", "web", application="shop", host_name="shop-web-1-000000-012345")
     write(host.copy, lambda draft: draft.connect(guest))
     assert host.state.guests == (guest,)
     older = msgpack.packb(["web", [], False, True, *further])

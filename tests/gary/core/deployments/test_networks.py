@@ -10,14 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.addresses import MEMBER_SUBNETS, Layout, RangeClaim, SubnetClaim, VirtualClaim
-from gary.core.deployments.allocation import is_occupied
-from gary.core.deployments.connections import private_networks
-from gary.core.deployments.networks import (
+from gary.core.deployments.address_allocation import is_occupied
+from gary.core.deployments.address_claims import (
     NETWORKS_SINCE,
     Claims,
     claims,
 )
+from gary.core.deployments.addresses import MEMBER_SUBNETS, Layout, RangeClaim, SubnetClaim, VirtualClaim
+from gary.core.deployments.host_networks import private_networks
 from gary.core.deployments.state import PromiseState, Role, State
 from gary.core.messages import Acceptance, Invitation
 from gary.identity import Generation, NodeId

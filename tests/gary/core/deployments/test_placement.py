@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 from gary.core.deployments.placement import (
     DEFAULT_CPUS,
     DEFAULT_MEMORY_BYTES,
+    AvailableResources,
     Call,
     Requirement,
-    Room,
     Vacancy,
     after,
     distribute,
@@ -171,7 +171,7 @@ def test_a_member_comes_first_where_spread_allows() -> None:
     assert distribute([Vacancy("web/1", service())], rooms, {}, {B: ""}).invited == {B: ("web/1",)}
 
 
-def zoned(**zones: str) -> list[Room]:
+def zoned(**zones: str) -> list[AvailableResources]:
     return [
         room(node, labels={"zone": zone} if zone else {}) for node, zone in zip(NODES, zones.values(), strict=False)
     ]
@@ -206,7 +206,7 @@ def test_a_document_is_guarded_in_zones_where_nobody_holds_it() -> None:
 
 
 def test_many_documents_are_spread_over_all_nodes_that_could_guard_them() -> None:
-    rooms = [Room(f"{number:032x}", free_containers=100 - number) for number in range(8)]
+    rooms = [AvailableResources(f"{number:032x}", free_containers=100 - number) for number in range(8)]
     chosen = [node for number in range(100) for node in guardians(rooms, 2, [], f"deployment-{number}")]
     assert all(12 <= chosen.count(room.node) <= 40 for room in rooms)
 
@@ -260,7 +260,7 @@ rooms_offered = st.lists(
 
 @given(rooms_offered, st.integers(0, 15), st.integers(0, 4), st.randoms(use_true_random=False))
 def test_nobody_is_invited_beyond_its_room_and_every_slot_is_given_or_explained(
-    rooms: list[Room], count: int, limit: int, rng: random.Random
+    rooms: list[AvailableResources], count: int, limit: int, rng: random.Random
 ) -> None:
     needs = service(resources=Resources(reserve_cpus=0.3, reserve_memory_bytes=10), replicas_per_node_max=limit)
     wanted = vacancies(count, needs)

@@ -15,7 +15,7 @@ from gary.core.deployments.reconciler import (
     STEADY_S,
     UNHEALTHY,
     Operation,
-    Slate,
+    RestartState,
     Start,
     Stop,
     Wanted,
@@ -53,11 +53,11 @@ def todo(
     containers: list[Container],
     *,
     unwanted: frozenset[str] = frozenset(),
-    slates: dict[str, Slate] | None = None,
+    restart_states: dict[str, RestartState] | None = None,
     busy: frozenset[str] = frozenset(),
     now: float = 0.0,
 ) -> list[Operation]:
-    return operations(want, unwanted, by_slot(containers), slates or {}, busy, now)
+    return operations(want, unwanted, by_slot(containers), restart_states or {}, busy, now)
 
 
 # Operations
@@ -102,10 +102,10 @@ def test_a_busy_slot_is_left_alone() -> None:
 
 
 def test_a_start_waits_for_its_backoff_and_a_completed_job_for_ever() -> None:
-    waiting = {SLOT: Slate(failures=1, retry_at_s=5.0)}
-    assert todo(wanted(), [], slates=waiting, now=4.9) == []
-    assert todo(wanted(), [], slates=waiting, now=5.0) == [Start(SLOT, service())]
-    assert todo(wanted(), [container(state=EXITED)], slates={SLOT: Slate(completed=True)}, now=1e9) == []
+    waiting = {SLOT: RestartState(failures=1, retry_at_s=5.0)}
+    assert todo(wanted(), [], restart_states=waiting, now=4.9) == []
+    assert todo(wanted(), [], restart_states=waiting, now=5.0) == [Start(SLOT, service())]
+    assert todo(wanted(), [container(state=EXITED)], restart_states={SLOT: RestartState(completed=True)}, now=1e9) == []
 
 
 slots = st.sampled_from(["web/1", "web/2", "db/1"])
@@ -195,7 +195,7 @@ class World:
     stated: Promise = field(default_factory=lambda: promise(A, state=PromiseState.STARTING))
     now: float = 0.0
     container: Container | None = None
-    slate: Slate = field(default_factory=Slate)
+    restart_state: RestartState = field(default_factory=RestartState)
     starts: list[float] = field(default_factory=list)
     stops: list[float] = field(default_factory=list)
     written: list[Promise] = field(default_factory=list)
@@ -211,8 +211,8 @@ class World:
             )
         elif self.container is not None and self.container.state is RUNNING and self.sickens_at_s <= self.now:
             self.container = replace(self.container, health=Health.UNHEALTHY)
-        self.slate = observe(self.slate, self.container, self.policy, self.now)
-        said = outcome(self.stated, self.container, self.slate, self.now)
+        self.restart_state = observe(self.restart_state, self.container, self.policy, self.now)
+        said = outcome(self.stated, self.container, self.restart_state, self.now)
         if said != self.stated:
             self.written.append(said)
             self.stated = said
@@ -221,7 +221,9 @@ class World:
     def operate(self) -> None:
         present = [] if self.container is None else [self.container]
         want = {SLOT: Wanted(SLOT, self.service, "f1")}
-        for operation in operations(want, frozenset(), by_slot(present), {SLOT: self.slate}, frozenset(), self.now):
+        for operation in operations(
+            want, frozenset(), by_slot(present), {SLOT: self.restart_state}, frozenset(), self.now
+        ):
             if isinstance(operation, Stop):
                 self.stops.append(self.now)
                 self.container = None
@@ -229,11 +231,11 @@ class World:
                 return
             self.starts.append(self.now)
             if self.refuses:
-                self.slate = failed(self.slate, self.policy, "the engine says no", self.now)
+                self.restart_state = failed(self.restart_state, self.policy, "the engine says no", self.now)
             else:
                 health = Health.STARTING if self.checked else Health.NONE
                 self.container = container(started_at_s=self.now, health=health)
-                self.slate = observe(self.slate, self.container, self.policy, self.now)
+                self.restart_state = observe(self.restart_state, self.container, self.policy, self.now)
 
     @property
     def ends_at_s(self) -> float:
@@ -247,8 +249,8 @@ class World:
         """Look at every moment at which something changes, and every 5 s besides."""
         while self.now < until_s:
             self.look()
-            times = [self.now + 5.0, until_s, self.ends_at_s, self.sickens_at_s, self.slate.retry_at_s]
-            times.append(settles_at_s(self.slate))
+            times = [self.now + 5.0, until_s, self.ends_at_s, self.sickens_at_s, self.restart_state.retry_at_s]
+            times.append(settles_at_s(self.restart_state))
             self.now = min(at for at in times if at > self.now)
         self.look()
         return self
@@ -313,12 +315,14 @@ def test_one_whose_check_fails_is_restarted_as_often_as_its_policy_says(policy: 
 
 def test_one_whose_check_passes_again_before_its_restart_is_due_is_left_alone() -> None:
     sick = container(health=Health.UNHEALTHY, started_at_s=1.0)
-    slate = observe(observe(Slate(), replace(sick, health=Health.HEALTHY), ANY, 1.0), sick, ANY, 60.0)
+    restart_state = observe(observe(RestartState(), replace(sick, health=Health.HEALTHY), ANY, 1.0), sick, ANY, 60.0)
     want = {SLOT: Wanted(SLOT, service(), "f1")}
-    assert operations(want, frozenset(), by_slot([sick]), {SLOT: slate}, frozenset(), 60.5) == []
-    assert operations(want, frozenset(), by_slot([sick]), {SLOT: slate}, frozenset(), 61.0) == [Stop(sick, UNHEALTHY)]
+    assert operations(want, frozenset(), by_slot([sick]), {SLOT: restart_state}, frozenset(), 60.5) == []
+    assert operations(want, frozenset(), by_slot([sick]), {SLOT: restart_state}, frozenset(), 61.0) == [
+        Stop(sick, UNHEALTHY)
+    ]
     well = replace(sick, health=Health.HEALTHY)
-    again = observe(slate, well, ANY, 61.0)
+    again = observe(restart_state, well, ANY, 61.0)
     assert operations(want, frozenset(), by_slot([well]), {SLOT: again}, frozenset(), 61.0) == []
 
 
@@ -380,7 +384,7 @@ def test_one_that_recovers_is_healthy_again_only_after_it_stayed_up() -> None:
     world = World(runs_for_s=0.5).run(20)
     assert world.states()[-1] == "failing"
     world.runs_for_s = 1e9
-    retry_at_s = world.slate.retry_at_s
+    retry_at_s = world.restart_state.retry_at_s
     world.run(retry_at_s + STEADY_S - 0.1)
     assert world.starts[-1] == retry_at_s
     assert world.states()[-1] == "failing"
@@ -418,14 +422,14 @@ def test_attempts_count_until_a_container_has_run_well_for_the_window_and_for_ev
 ) -> None:
     world = World(policy=RestartPolicy(attempts_max=3, window_s=window_s), runs_for_s=runs_for_s).run(3 * 3600)
     assert (len(world.starts) == 4) is gives_up
-    assert world.slate.completed is gives_up
+    assert world.restart_state.completed is gives_up
 
 
 def test_one_that_was_healthy_for_its_window_may_be_restarted_when_its_check_fails() -> None:
     policy = RestartPolicy(attempts_max=1, window_s=60.0)
     well = container(health=Health.HEALTHY, started_at_s=100.0)
     sick = replace(well, health=Health.UNHEALTHY)
-    before = observe(observe(Slate(), container(state=EXITED), policy, 99.0), well, policy, 100.0)
+    before = observe(observe(RestartState(), container(state=EXITED), policy, 99.0), well, policy, 100.0)
     assert observe(before, sick, policy, 159.0).restarts == 1
     assert observe(before, sick, policy, 160.0).restarts == 2
 
@@ -439,12 +443,12 @@ def test_one_that_was_healthy_for_its_window_may_be_restarted_when_its_check_fai
 def test_how_an_end_counts_does_not_depend_on_who_looked_before(
     runs_for_s: float, looks: list[float], failures: int, policy: RestartPolicy
 ) -> None:
-    slate = Slate()
+    restart_state = RestartState()
     for _ in range(failures):
-        slate = failed(slate, policy, "it does not start", 0.0)
+        restart_state = failed(restart_state, policy, "it does not start", 0.0)
     running = container(started_at_s=1.0)
     ended = replace(running, state=EXITED, exit_code=1)
-    seldom = often = observe(slate, running, policy, 0.0)
+    seldom = often = observe(restart_state, running, policy, 0.0)
     for part in looks:
         often = observe(often, running, policy, part * runs_for_s)
     assert observe(often, ended, policy, runs_for_s) == observe(seldom, ended, policy, runs_for_s)
@@ -457,14 +461,14 @@ def test_on_failure_starts_again_what_failed() -> None:
 
 def test_an_end_is_counted_once_also_when_the_next_start_fails() -> None:
     ended = container(state=EXITED, exit_code=3, started_at_s=1.0)
-    refused = failed(observe(Slate(), ended, ANY, 2.0), ANY, "the engine says no", 3.0)
+    refused = failed(observe(RestartState(), ended, ANY, 2.0), ANY, "the engine says no", 3.0)
     assert refused.failures == 2
     assert observe(refused, ended, ANY, 4.0) == refused
 
 
 def test_an_end_is_counted_once_however_often_it_is_seen() -> None:
     ended = container(state=EXITED, exit_code=3, started_at_s=1.0)
-    once = observe(Slate(), ended, ANY, 2.0)
+    once = observe(RestartState(), ended, ANY, 2.0)
     assert (once.failures, once.restarts) == (1, 1)
     assert observe(once, ended, ANY, 50.0) == once
     again = observe(once, replace(ended, started_at_s=5.0), ANY, 60.0)
@@ -474,17 +478,17 @@ def test_an_end_is_counted_once_however_often_it_is_seen() -> None:
 def test_one_that_has_ended_makes_nothing_good_while_it_waits() -> None:
     policy = RestartPolicy(delay_s=60.0, attempts_max=2, window_s=20.0)
     well = container(health=Health.HEALTHY, started_at_s=1.0)
-    slate = observe(Slate(), replace(well, health=Health.UNHEALTHY), policy, 1.0)
-    slate = observe(slate, well, policy, 2.0)
+    restart_state = observe(RestartState(), replace(well, health=Health.UNHEALTHY), policy, 1.0)
+    restart_state = observe(restart_state, well, policy, 2.0)
     ended = replace(well, state=EXITED, exit_code=1)
-    slate = observe(slate, ended, policy, 3.0)
-    assert (slate.attempts, slate.retry_at_s) == (1, 61.0)
-    assert observe(slate, ended, policy, 60.0) == slate
+    restart_state = observe(restart_state, ended, policy, 3.0)
+    assert (restart_state.attempts, restart_state.retry_at_s) == (1, 61.0)
+    assert observe(restart_state, ended, policy, 60.0) == restart_state
 
 
 def test_a_completed_job_that_somebody_starts_again_runs() -> None:
     running = container(started_at_s=9.0)
-    assert not observe(Slate(completed=True), running, ANY, 9.0).completed
+    assert not observe(RestartState(completed=True), running, ANY, 9.0).completed
 
 
 @given(
@@ -498,14 +502,14 @@ def test_a_completed_job_that_somebody_starts_again_runs() -> None:
             st.one_of(st.none(), st.integers(0, 255)),
         ),
     ),
-    st.builds(Slate, failures=st.integers(0, 5), completed=st.booleans(), reason=st.sampled_from(["", "bad"])),
+    st.builds(RestartState, failures=st.integers(0, 5), completed=st.booleans(), reason=st.sampled_from(["", "bad"])),
     st.builds(RestartPolicy, condition=st.sampled_from(list(RestartCondition)), attempts_max=st.integers(0, 3)),
 )
 def test_looking_twice_has_the_effect_of_once(
-    state: PromiseState, seen: Container | None, slate: Slate, policy: RestartPolicy
+    state: PromiseState, seen: Container | None, restart_state: RestartState, policy: RestartPolicy
 ) -> None:
     before = promise(A, state=state, once_healthy=True)
-    after = observe(slate, seen, policy, 100.0)
+    after = observe(restart_state, seen, policy, 100.0)
     assert observe(after, seen, policy, 100.0) == after
     said = outcome(before, seen, after, 100.0)
     assert outcome(said, seen, after, 100.0) == said

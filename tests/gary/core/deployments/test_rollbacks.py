@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from gary.core.commands.updates import updates, warnings
 from gary.core.deployments.epochs import taken_along
-from gary.core.deployments.rollbacks import way_back
-from gary.core.deployments.state import Stage, State, Trial
+from gary.core.deployments.state import Stage, State, UpdateStatus
+from gary.core.deployments.updates.rollbacks import rollback_plan
 from gary.identity import Generation, NodeId, next_clock
 from gary.spec import FailureAction, Mount, MountType, Order, Port, Update
 from tests.gary.facts import G1, G2, INSTANCE, A, B, C, Copy, promise, service, spec, state, view
@@ -24,12 +24,12 @@ NEW = spec(*(service(name, image="new", update=BACK, replicas=2) for name in NAM
 failures = st.lists(st.sampled_from(NAMES), unique=True, min_size=1)
 
 
-def failure(node: NodeId, name: str, generation: Generation = G2) -> Trial:
-    return Trial(node, f"{name}/1", generation, G1, G1, Stage.FAILED, "it ended")
+def failure(node: NodeId, name: str, generation: Generation = G2) -> UpdateStatus:
+    return UpdateStatus(node, f"{name}/1", generation, G1, G1, Stage.FAILED, "it ended")
 
 
 def decided(said: State, node: NodeId) -> State:
-    due = way_back(said, view(node))
+    due = rollback_plan(said, view(node))
     if due is None:
         return said
     return replace(said, specs={**said.specs, due.generation: due.spec}, rollbacks=(*said.rollbacks, *due.rollbacks))
@@ -50,7 +50,7 @@ def test_what_has_gone_back_on_either_side_is_back_when_they_meet(here: list[str
     met = decided(state(specs={**one.specs, **other.specs}, rollbacks=one.rollbacks + other.rollbacks), C)
     assert {name for name in NAMES if met.services[name].image == "old"} == {*here, *there} == met.gone_back.keys()
     assert {kept.replicas for kept in met.services.values()} == {2}
-    assert way_back(met, view(A)) is None
+    assert rollback_plan(met, view(A)) is None
 
 
 @given(failures)
@@ -62,14 +62,14 @@ def test_a_later_deploy_that_knew_of_no_rollback_wins_even_with_a_slow_clock(nam
 
 def test_others_go_back_only_if_who_saw_the_failure_is_gone() -> None:
     said = state(specs={G1: OLD, G2: NEW}, trials=(failure(A, "web"),))
-    assert way_back(said, view(B)) is None
-    assert way_back(said, view(B, [B, C])) is not None
+    assert rollback_plan(said, view(B)) is None
+    assert rollback_plan(said, view(B, [B, C])) is not None
 
 
 def test_a_job_does_not_go_back_and_status_says_so() -> None:
     job = spec(service(image="new", update=BACK, is_job=True))
     said = state(promise(A), specs={G1: OLD, G2: job}, trials=(failure(A, "web"),))
-    assert way_back(said, view(A)) is None
+    assert rollback_plan(said, view(A)) is None
     assert "it cannot go back by itself" in updates(said, view(A))[0]["reason"]
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import random
 
-from gary.core.notary import Founded
+from gary.core.certificate_requests import CaCreated
 from gary.core.trust.keys import KeyPair, node_id_of
-from gary.core.trust.standing import Standing, found, founding_writes
+from gary.core.trust.state import TrustState, found, founding_writes
 from gary.storage.base import Table, Write
 from gary.storage.memory import MemoryStorage
-from simulations import notary
+from simulations import certificate_issuer
 
 CLUSTER = b"c" * 16
 
@@ -17,12 +17,12 @@ CLUSTER = b"c" * 16
 def founded(key: KeyPair) -> list[Write]:
     """What makes the owner of ``key`` a cluster of one, whose root has the same key."""
     seed = key.public
-    answer = notary.answer(found(seed, node_id_of(key.public)), random.Random(0))
-    assert isinstance(answer, Founded)
+    answer = certificate_issuer.answer(found(seed, node_id_of(key.public)), random.Random(0))
+    assert isinstance(answer, CaCreated)
     return founding_writes(seed, answer, 0.0)
 
 
-def standing_of(key: KeyPair) -> Standing:
+def standing_of(key: KeyPair) -> TrustState:
     storage = MemoryStorage()
     storage.write(founded(key))
-    return Standing(key, CLUSTER, storage.load().records[Table.TRUST])
+    return TrustState(key, CLUSTER, storage.load().records[Table.TRUST])

@@ -18,8 +18,8 @@ from gary.core.trust.envelope import (
     AnswerItem,
     AnswerSealer,
     BadEnvelope,
-    Order,
-    SentOrder,
+    SentCommand,
+    SignedCommand,
     open_order,
     seal_order,
     write_order,
@@ -29,7 +29,7 @@ from gary.core.trust.keys import KeyPair, node_id_of, seal
 OPERATOR, NODE, OTHER = KeyPair(b"o" * 32), KeyPair(b"n" * 32), KeyPair(b"x" * 32)
 
 
-def written(operation: str = "status", **arguments: Any) -> SentOrder:
+def written(operation: str = "status", **arguments: Any) -> SentCommand:
     return write_order(
         OPERATOR,
         NODE.public,
@@ -43,7 +43,7 @@ def written(operation: str = "status", **arguments: Any) -> SentOrder:
     )
 
 
-def answering(writing: SentOrder, node: KeyPair = NODE) -> AnswerSealer:
+def answering(writing: SentCommand, node: KeyPair = NODE) -> AnswerSealer:
     return AnswerSealer(open_order(writing.envelope, NODE), node, os.urandom)
 
 
@@ -111,7 +111,7 @@ def test_a_signed_order_with_anything_in_a_field_is_an_order_or_none(place: int,
         order = open_order(signed, NODE)
     except BadEnvelope:
         return
-    assert isinstance(order, Order)
+    assert isinstance(order, SignedCommand)
     assert order.operator == OPERATOR.public
 
 

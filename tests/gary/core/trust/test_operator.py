@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.core.client.operator import Operator
 from gary.core.trust.credentials import BadCredential, Credential, credential, read_credential, read_key
 from gary.core.trust.envelope import AnswerSealer, open_order
 from gary.core.trust.keys import KeyPair, node_id_of
-from gary.core.trust.operator import Operator
 from gary.errors import CommandError, ErrorCode
 from gary.identity import pseudonym
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from gary.core.trust.envelope import Order
+from gary.core.trust.envelope import SignedCommand
 from gary.core.trust.replay_guard import REMEMBERED_MAX, WINDOW_S, ReplayGuard
 from gary.errors import CommandError, ErrorCode
 
@@ -14,8 +14,8 @@ NODE = "a" * 32
 NOW = 1_700_000_000.0
 
 
-def order(number: int = 0, *, node: str = NODE, epoch: int = 2, at_s: float = NOW) -> Order:
-    return Order(b"o" * 32, "d" * 32, node, epoch, at_s, number.to_bytes(16, "big"), "status", {}, b"k" * 32)
+def order(number: int = 0, *, node: str = NODE, epoch: int = 2, at_s: float = NOW) -> SignedCommand:
+    return SignedCommand(b"o" * 32, "d" * 32, node, epoch, at_s, number.to_bytes(16, "big"), "status", {}, b"k" * 32)
 
 
 def test_an_order_is_taken_once() -> None:

@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.notary import CertifyGuest, Found, Founded, GuestCertified
-from gary.core.trust.application import (
-    Application,
+from gary.core.certificate_requests import CaCreated, CertifyGuest, CreateCa, GuestCertified
+from gary.core.trust.join_request import (
     Approval,
-    BadApplication,
     Decision,
+    InvalidJoinRequest,
+    JoinRequest,
     Rejection,
     apply,
     decode,
@@ -27,7 +27,7 @@ from tests.gary.facts import A, B
 
 OURS, THEIRS = KeyPair(b"o" * 32), KeyPair(b"t" * 32)
 TOKEN = Token(b"c" * 16, A, ("10.0.0.1:7946", "[fd00::1]:7946"), B, 1_700_003_600, "<root>", "<guest>", b"n" * 32)
-MESSAGES: list[Application | Decision] = [
+MESSAGES: list[JoinRequest | Decision] = [
     apply(OURS, b"tls public", "node-1", vouches=True),
     apply(OURS, b"tls public", "node-1", vouches=False, vouched=THEIRS),
     Approval(b"c" * 16, b"s" * 32, Root(OURS.public, "<root>"), (b"one", b"two"), OURS.public, "<leaf>", b"sealed"),
@@ -43,8 +43,8 @@ def test_a_token_is_one_line_that_is_read_back() -> None:
 
 
 def test_a_token_with_real_certificates_is_about_a_thousand_characters() -> None:
-    root = answer(Found("gary root 0123456789abcdef", A))
-    assert isinstance(root, Founded)
+    root = answer(CreateCa("gary root 0123456789abcdef", A))
+    assert isinstance(root, CaCreated)
     guest = answer(CertifyGuest(root.root_certificate, root.root_key, f"guest:{B}"))
     assert isinstance(guest, GuestCertified)
     token = Token(b"c" * 16, A, ("10.0.0.1:7946",), B, 1, root.root_certificate, guest.certificate, guest.number)
@@ -79,29 +79,29 @@ def test_a_text_that_is_longer_than_any_token_is_not_looked_at() -> None:
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
-def test_applications_and_answers_are_read_back(message: Application | Decision) -> None:
+def test_applications_and_answers_are_read_back(message: JoinRequest | Decision) -> None:
     assert decode(encode(message)) == message
 
 
 @given(st.binary(max_size=300))
 def test_any_other_bytes_are_refused(data: bytes) -> None:
-    with pytest.raises(BadApplication):
+    with pytest.raises(InvalidJoinRequest):
         decode(data)
 
 
 @given(st.sampled_from(MESSAGES), st.data())
-def test_changed_bytes_are_another_message_or_none(message: Application | Decision, data: st.DataObject) -> None:
+def test_changed_bytes_are_another_message_or_none(message: JoinRequest | Decision, data: st.DataObject) -> None:
     raw = bytearray(encode(message))
     raw[data.draw(st.integers(0, len(raw) - 1))] = data.draw(st.integers(0, 255))
-    with contextlib.suppress(BadApplication):
+    with contextlib.suppress(InvalidJoinRequest):
         decode(bytes(raw))
 
 
 def test_an_application_is_genuine_only_if_the_node_s_own_key_has_signed_for_the_other() -> None:
     good = apply(OURS, b"tls public", "node-1", vouches=True)
     assert good.is_genuine
-    assert not Application(good.public, b"another", good.signature, True, "node-1").is_genuine
-    assert not Application(THEIRS.public, good.tls_public, good.signature, True, "node-1").is_genuine
+    assert not JoinRequest(good.public, b"another", good.signature, True, "node-1").is_genuine
+    assert not JoinRequest(THEIRS.public, good.tls_public, good.signature, True, "node-1").is_genuine
 
 
 def test_who_had_vouched_can_show_it_and_nobody_else() -> None:
@@ -111,7 +111,7 @@ def test_who_had_vouched_can_show_it_and_nobody_else() -> None:
     assert not had.has_vouched([OURS.public])
     assert not had.has_vouched([])
     assert not apply(OURS, b"tls public", "node-1", vouches=True).has_vouched(roots)
-    borrowed = Application(THEIRS.public, b"x", b"", True, "n", had.vouched, had.proof)
+    borrowed = JoinRequest(THEIRS.public, b"x", b"", True, "n", had.vouched, had.proof)
     assert not borrowed.has_vouched(roots)
-    unproven = Application(OURS.public, b"x", b"", True, "n", THEIRS.public, b"")
+    unproven = JoinRequest(OURS.public, b"x", b"", True, "n", THEIRS.public, b"")
     assert not unproven.has_vouched(roots)

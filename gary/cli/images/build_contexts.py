@@ -1,0 +1,133 @@
+"""A look at what a build will read, before any build begins: is it there, and is it of a size that can be meant?"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from gary.cli.exits import BadInput
+from gary.cli.mounts.secret_values import value
+from gary.cli.render import size
+from gary.compose import Build, values
+from gary.compose.errors import Problems, Wrong
+
+LIMIT_VARIABLE: Final = "GARY_BUILD_CONTEXT_MAX"
+_LIMIT_DEFAULT: Final = "2g"
+_TOKEN: Final = re.compile(r"\*\*/?|\\.|\[[^\]]+\]|.")
+_WILDCARDS: Final = {"**/": "(?:.*/)?", "**": ".*", "*": "[^/]*", "?": "[^/]"}
+
+
+def check(builds: Sequence[Build]) -> None:
+    """Raises ``BadInput`` with all that is wrong."""
+    problems = Problems()
+    for build in builds:
+        for _, declared in build.secrets:
+            problems.read(value, declared, None)
+        try:
+            problems.read(_check, build, None)
+        except OSError as error:
+            reason = f"{error.filename} cannot be read: {error.strerror}"
+            problems.add(build.place, reason, "Make it readable, or name it in .dockerignore")
+    if problems.errors:
+        raise BadInput("nothing was built, and nothing was deployed", tuple(map(str, problems.errors)))
+
+
+def dockerfile(build: Build) -> Path | None:
+    """Where its Dockerfile has to be, if on this machine."""
+    context = Path(build.context)
+    if build.inline or not context.is_absolute():
+        return None
+    usual = (name for name in ("Dockerfile", "dockerfile") if (context / name).exists())
+    return context / (build.dockerfile or next(usual, "Dockerfile"))
+
+
+def _check(build: Build) -> None:
+    context, file = Path(build.context), dockerfile(build)
+    for path in (context, *(Path(source) for _, source in build.contexts)):
+        if path.is_absolute() and not path.is_dir():
+            what = "is no directory" if path.exists() else "is missing"
+            raise Wrong(build.place, f"the context {path} {what}", "Name a directory, relative to the Compose file")
+    if file and not file.is_file():
+        raise Wrong(build.place, f"the file {file} is missing", "Write it, or name another in build.dockerfile")
+    if not context.is_absolute():
+        return
+    ignore = Path(f"{file}.dockerignore")
+    if not (file and ignore.is_file()):
+        ignore = context / ".dockerignore"
+    try:
+        rules = read_rules(_ignore_text(ignore, build) if ignore.is_file() else "")
+    except re.error as error:
+        raise Wrong(build.place, f"the file {ignore} has a wrong pattern: {error.msg}", "Mend it") from error
+    limit, total, parts = _limit_bytes(), 0, Counter[str]()
+    for name, size_bytes in files(context, rules):
+        parts[name.partition("/")[0]] += size_bytes
+        total += size_bytes
+        if total > limit:
+            ((largest, its_bytes),) = parts.most_common(1)
+            raise Wrong(
+                build.place,
+                f"the context {context} is larger than {size(limit)}; {largest} has {size(its_bytes)} or more",
+                f"Name what the build does not need in {ignore.name}, or allow more: {LIMIT_VARIABLE}=20g",
+            )
+
+
+def _ignore_text(file: Path, build: Build) -> str:
+    """Docker reads the file itself. With patterns that it cannot read, it would copy what they exclude."""
+    text = file.read_bytes().decode("utf-8-sig", "replace")
+    if "\0" in text or ("\r" in text.strip() and "\n" not in text):
+        reason = f"the file {file} is UTF-16 or has only carriage returns, so Docker would not apply its patterns"
+        raise Wrong(build.place, reason, "Save it as UTF-8, with LF or CRLF line endings")
+    return text
+
+
+def _limit_bytes() -> int:
+    try:
+        return values.size_bytes(os.environ.get(LIMIT_VARIABLE) or _LIMIT_DEFAULT)
+    except ValueError as error:
+        raise BadInput(f"{LIMIT_VARIABLE} {error}") from error
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """A line of ``.dockerignore``. ``pattern`` matches a path and all below it. ``keeps``: it begins with ``!``."""
+
+    written: str
+    pattern: re.Pattern[str]
+    keeps: bool
+
+
+def read_rules(text: str) -> list[Rule]:
+    """The last line comes first, since it decides. Raises ``re.error``."""
+    rules = []
+    for line in (line.strip() for line in reversed(text.splitlines()) if line.strip() and line[0] != "#"):
+        written = os.path.normpath(line.removeprefix("!").strip()).lstrip("/")
+        pattern = "".join(
+            _WILDCARDS.get(token) or (token if token[0] == "[" else re.escape(token[-1]))
+            for token in _TOKEN.findall(written)
+        )
+        rules.append(Rule(written, re.compile(rf"{pattern}(?:/|\Z)"), line[0] == "!"))
+    return rules
+
+
+def files(context: Path, rules: Sequence[Rule]) -> Iterator[tuple[str, int]]:
+    """The paths and sizes of what is not ignored. Links are not followed."""
+    waiting = [""]
+    while waiting:
+        directory = waiting.pop()
+        # BuildKit reads only what is copied, so the directory of a database may lie there. The tool judges that.
+        if not os.access(context / directory, os.R_OK | os.X_OK):
+            continue
+        with os.scandir(context / directory) as entries:
+            for entry in entries:
+                path = directory + entry.name
+                is_kept = next((rule.keeps for rule in rules if rule.pattern.match(path)), True)
+                if entry.is_dir(follow_symlinks=False):
+                    if is_kept or any(rule.keeps and rule.written.startswith(f"{path}/") for rule in rules):
+                        waiting.append(f"{path}/")
+                elif is_kept:
+                    yield path, entry.stat(follow_symlinks=False).st_size

@@ -1,0 +1,77 @@
+"""What this machine has for a deploy: the images that it builds or has already, and its logins."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from functools import partial
+
+from gary.cli.client import Client, brief_status
+from gary.cli.images import build_contexts, build_plans, building
+from gary.cli.images.docker import Docker
+from gary.cli.images.registry_credentials import logins
+from gary.cli.images.upload import send
+from gary.cli.mounts.payload_spool import PayloadSpool
+from gary.cli.terminal import say, working
+from gary.compose import Application, Build
+from gary.core.client.local_artifacts import LocalArtifacts
+from gary.errors import CommandError, ErrorCode
+from gary.spec import Origin, Pin, RuntimeName, Spec
+from gary.transfer.base import Blob
+
+
+def prepared(
+    application: Application,
+    agent: Client,
+    artifacts: PayloadSpool,
+    blobs: tuple[Blob, ...],
+    *,
+    build: bool | None,
+    dry_run: bool,
+) -> LocalArtifacts:
+    """``build``: what ``--build`` or ``--no-build`` says. A dry run checks all, and builds nothing."""
+    spec, docker = application.spec, Docker()
+    names = {one.image for one in spec.services if one.image and one.runtime is not RuntimeName.PROCESS}
+    certain = {one.image for one in build_plans.due(application, names, asked=build)}
+    at_hand = docker.at_hand(sorted(names - certain))
+    due = build_plans.due(application, at_hand, asked=build)
+    if build is False:
+        _check_built_before(application, at_hand, agent)
+    built = _built(due, spec, agent, docker, dry_run=dry_run) if due else {}
+    for image, variants in built.items():
+        at_hand[image] = Pin(Origin.LOCAL, tuple(sorted(variants, key=lambda variant: variant.platform)))
+    own = frozenset(one.image for one in due)
+    return LocalArtifacts(
+        partial(send, agent.socket_path, docker, artifacts), say, logins(names - own), at_hand, own, blobs
+    )
+
+
+def _built(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, dry_run: bool) -> building.Built:
+    with working("looking at what is to be built"):
+        build_contexts.check(due)
+    building.check_tool(due, docker)
+    nodes = agent.call("nodes").get("nodes", ())
+    wanted = {build: build_plans.platforms(build, spec, nodes) for build in due}
+    if not dry_run:
+        return building.build_all(wanted, spec, docker)
+    for build, platforms in wanted.items():
+        what = f"{build.image} would be built for {', '.join(platforms) or 'this machine'}"
+        say(f"{what}; if it comes out new, {build.service} changes")
+    return {}
+
+
+def _check_built_before(application: Application, at_hand: Container[str], agent: Client) -> None:
+    """An image that the file does not name is in no registry: it is here, or it runs already."""
+    lacking = [build for build in application.builds if not build.is_named and build.image not in at_hand]
+    running = _images_of(application.spec.name, agent) if lacking else []
+    for build in lacking:
+        if build.image not in running:
+            raise build_plans.refusal(build, f"has not made the image {build.image} yet", "Leave out --no-build")
+
+
+def _images_of(app: str, agent: Client) -> list[str]:
+    try:
+        return [service.get("image") for service in brief_status(agent, app).get("services", ())]
+    except CommandError as error:
+        if error.code is not ErrorCode.NOT_FOUND:
+            raise
+        return []

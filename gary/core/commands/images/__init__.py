@@ -1,0 +1,1 @@
+"""Resolves the image tags of a deploy to digests and IDs."""

@@ -1,0 +1,171 @@
+"""``resolve``, the first step of a deploy: the pins of a spec's images, and a ticket for what has to be uploaded.
+
+It writes no generation. Items with ``progress`` come first. The last one has ``services`` (what to add to each in the
+spec), ``notes``, this ``node``, and, if the user has something that this node lacks, ``uploads`` and a ``ticket``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from functools import partial
+
+from gary.core.capabilities import Capabilities
+from gary.core.client.local_artifacts import blob_in, content_out, not_upgraded
+from gary.core.commands.command import Command, Json
+from gary.core.commands.deployments import check_succession, spec_in
+from gary.core.commands.images.lookup import ImageLookup, Occasion
+from gary.core.commands.images.member_engines import MemberEngines, login_in, refusing_bad_arguments
+from gary.core.commands.images.tags import Findings, ImageRequest, ResolvedImage
+from gary.core.commands.lookup import DeploymentLookup
+from gary.core.commands.node import CommandedNode
+from gary.core.commands.preconditions import check_not_expelled
+from gary.core.content.io_requests import Find, IssueTicket, Presence
+from gary.core.deployments.deployment import Deployment
+from gary.errors import CommandError, ErrorCode
+from gary.formats import PINS
+from gary.identity import service_of
+from gary.spec import Origin, Pin, RuntimeName, Service, Spec, limits, pin_from_json, pin_to_json
+from gary.spec.pinning import former_pin
+from gary.spec.readers import list_of, map_of, text
+from gary.transfer.base import Blob, Content, Image, Ticket
+
+
+class ResolveCommands:
+    """The member that is going to take the deploy resolves for it."""
+
+    def __init__(self, here: CommandedNode, lookup: DeploymentLookup, engines: MemberEngines) -> None:
+        self._node = here
+        self._lookup = lookup
+        self._engines = engines
+
+    def resolve(self, command: Command) -> None:
+        """Given at this node's own socket."""
+        spec = spec_in(command)
+        self._resolve(command, spec, self._lookup.to_deploy(spec.name))
+
+    def ordered(self, command: Command, deployment: Deployment) -> None:
+        spec = spec_in(command, deployment)
+        command.responder.item({})
+        self._resolve(command, spec, deployment)
+
+    def _resolve(self, command: Command, spec: Spec, deployment: Deployment | None) -> None:
+        here, given, is_dry_run = self._node, command.arguments, command.says("dry_run")
+        with refusing_bad_arguments():
+            logins = {name: login_in(one) for name, one in map_of(given.get("logins") or {}, "logins").items()}
+            at_hand = {name: pin_from_json(one) for name, one in map_of(given.get("at_hand") or {}, "at_hand").items()}
+            built = list_of(text(limits.WORD_MAX))(given.get("built") or [], "built")
+            blobs = list_of(blob_in)(given.get("blobs") or [], "blobs")
+        if not is_dry_run:
+            check_not_expelled(here)
+        if deployment is not None:
+            check_succession(deployment, spec, command)
+        can_pin = here.upgrade.settled >= PINS and (deployment is None or not deployment.unable_to_read(PINS))
+        if not can_pin and (built or blobs):
+            raise not_upgraded(built)
+        image_requests = self._image_requests(spec, deployment) if can_pin else {}
+        id, members = self._lookup.id_of(spec.name), self._engines.of(deployment)
+        given_at = "" if command.operator else here.node
+        occasion = Occasion(id, members, given_at, is_dry_run, self._engines.ask, command.responder)
+        resolution = _Resolution(here, occasion, len(image_requests), at_hand, blobs)
+        for name, ones in image_requests.items():
+            found = Findings(at_hand.get(name), is_built=name in built, has_login=name in logins)
+            ImageLookup(occasion, ones, found, logins.get(name), partial(resolution.decided, name)).begin()
+        if not image_requests:
+            resolution.look_for_offers()
+
+    def _image_requests(self, spec: Spec, deployment: Deployment | None) -> dict[str, list[ImageRequest]]:
+        """By the names of their images."""
+        cluster = self._node.cluster
+        rooms = filter(None, map(cluster.room, sorted(cluster.alive)))
+        engines = (room.abilities for room in rooms if RuntimeName.DOCKER in room.runtimes)
+        hosts = tuple(
+            dict.fromkeys(Capabilities(one.platform, emulates=one.emulates) for one in engines if one.platform)
+        )
+        image_requests: dict[str, list[ImageRequest]] = {}
+        for service in spec.services:
+            if service.image and service.runtime is not RuntimeName.PROCESS:
+                image_requests.setdefault(service.image, []).append(_image_request(service, hosts, deployment))
+        return image_requests
+
+
+def _image_request(service: Service, hosts: tuple[Capabilities, ...], deployment: Deployment | None) -> ImageRequest:
+    if deployment is None:
+        return ImageRequest(service, hosts)
+    state = deployment.state
+    before = state.services.get(service.name)
+    if before is not None and before.pin is None and before.image == service.image:
+        keepers = frozenset(promise.node for promise in state.promises if service_of(promise.slot) == service.name)
+        return ImageRequest(service, hosts, unpinned_at=keepers)
+    namesakes = (
+        one for one in state.services.values() if (one.image, one.platform) == (service.image, service.platform)
+    )
+    former = former_pin(state.spec, service) or next((one.pin for one in namesakes), None)
+    earlier = filter(None, (former_pin(spec, service) for spec in state.specs.values()))
+    return ImageRequest(service, hosts, former, superseded=tuple(earlier))
+
+
+class _Resolution:
+    """Gathers the meanings of so many ``names``, finds out what has to be uploaded, and answers."""
+
+    def __init__(
+        self, here: CommandedNode, occasion: Occasion, names: int, at_hand: Mapping[str, Pin], blobs: Sequence[Blob]
+    ) -> None:
+        self._node = here
+        self._occasion = occasion
+        self._undecided = names
+        self._at_hand = at_hand
+        self._services: dict[str, Json] = {}
+        self._notes: set[str] = set()
+        self._offers: dict[Content, Presence | None] = dict.fromkeys(blobs)
+
+    def decided(self, name: str, meanings: Mapping[str, ResolvedImage]) -> None:
+        for service, meaning in meanings.items():
+            self._notes.update(meaning.notes)
+            if (pin := meaning.pin) is None:
+                continue
+            edition = {"edition": pin.identity} if meaning.has_moved else {}
+            self._services[service] = {"pin": pin_to_json(pin), **edition}
+            if self._occasion.is_dry_run and meaning.source:
+                self._notes.add(f"{name} now means {pin.identity}, {meaning.source}")
+            if name in self._at_hand and pin.origin is not Origin.PUBLIC and not meaning.pulls:
+                ids = {variant.id for variant in self._at_hand[name].variants}
+                self._offers.update({Image(name, pin, one.platform): None for one in pin.variants if one.id in ids})
+        self._undecided -= 1
+        if not self._undecided:
+            self.look_for_offers()
+
+    def look_for_offers(self) -> None:
+        """What of all that the user could upload is here already?"""
+        if self._occasion.is_dry_run or not self._offers:
+            self._end({})
+            return
+        here, id = self._node, self._occasion.deployment
+        here.supply.stage(id, list(self._offers))
+        for content in self._offers:
+            here.questions.ask(Find(id, content), partial(self._found, content), self._fail)
+
+    def _found(self, content: Content, presence: Presence) -> None:
+        self._offers[content] = presence
+        if None in self._offers.values() or self._occasion.responder.is_cancelled:
+            return
+        lacking = tuple(one for one, it in self._offers.items() if it and not (it.is_loaded or it.is_stored))
+
+        def issued(ticket: Ticket) -> None:
+            self._end({"uploads": [content_out(one) for one in lacking], "ticket": asdict(ticket)})
+
+        if lacking:
+            self._node.questions.ask(
+                IssueTicket(self._occasion.deployment, lacking, to_upload=True), issued, self._fail
+            )
+        else:
+            self._end({})
+
+    def _end(self, more: Json) -> None:
+        answer = {"node": self._node.node, "services": self._services, "notes": sorted(self._notes)}
+        self._occasion.responder.end({**answer, **more})
+
+    def _fail(self, reason: str) -> None:
+        message = f"{self._node.settings.name} cannot take what has to be uploaded: {reason}"
+        hint = "'gary doctor' there may say more; nothing was deployed"
+        self._occasion.responder.fail(CommandError(ErrorCode.UNAVAILABLE, message, hint))

@@ -1,0 +1,1 @@
+"""Plans the bind mounts of a deploy."""

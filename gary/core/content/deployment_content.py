@@ -1,0 +1,145 @@
+"""The content of one deployment on this member: what its containers need, and the copies that it keeps for others."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gary.core.content.artifacts import (
+    Artifact,
+    blobs_of,
+    contents_in,
+    key_of,
+    needed_to_run,
+    retained,
+    services_to_run,
+)
+from gary.core.content.download import Download, Want
+from gary.core.content.node import ContentNode
+from gary.core.content.replication import Copies
+from gary.core.deployments.deployment import Deployment
+from gary.core.deployments.initial_contents import enclosing, seedable, with_versions
+from gary.core.deployments.state import State
+from gary.identity import NodeId, Slot, service_of
+from gary.spec import Mount, PullPolicy, RuntimeName, Service
+from gary.spec.pins import Origin
+from gary.transfer.base import Content, Image
+
+LOOK_S = 50.0
+"""After so long it is looked whether a copy is still here. Somebody may have removed it."""
+
+
+class DeploymentContent:
+    """``items``: by key, one for all content that is retained, be it here or not."""
+
+    def __init__(self, here: ContentNode, deployment: Deployment) -> None:
+        self.items: dict[str, Download] = {}
+        self._node = here
+        self._deployment = deployment
+        self._copies = Copies(here, deployment)
+        self._artifacts: tuple[Artifact, ...] = ()
+        self._state = State()
+        self._company: dict[NodeId, int] = {}
+        """The live holders of the document, with their boot epochs."""
+        self._is_leaving = False
+
+    @property
+    def contents(self) -> tuple[Content, ...]:
+        return contents_in(self._artifacts)
+
+    def read(self) -> None:
+        """Take in what the document says now."""
+        before, state = self._state, self._deployment.state
+        if state is before:
+            return
+        self._state, self._artifacts = state, self._artifacts if state.is_removed else retained(state)
+        contents = {key_of(one): (one, p.in_words) for p in reversed(self._artifacts) for one in reversed(p.contents)}
+        for key in [key for key in self.items if key not in contents]:
+            self.items.pop(key).want(None)
+        for key, (content, in_words) in contents.items():
+            if key not in self.items:
+                self.items[key] = Download(self._node, self._deployment, content, in_words)
+            self.items[key].content, self.items[key].in_words = content, in_words
+        if state.effective != before.effective:
+            self._copies.count_again()
+            for item in self.items.values():
+                item.start_afresh()
+                if item.presence is not None:
+                    item.look()
+
+    def needed_for(self, service: Service) -> list[Download]:
+        """Nothing while the engine does not answer, and no image for a runtime that sees to its images itself."""
+        engines = self._node.engines
+        if not self.items or engines.away_since(runtime := engines.runtime_for(service)) is not None:
+            return []
+        outer = replace(service, mounts=self._enclosing(service), files=())
+        needed: list[Content] = [*blobs_of(service, self._seedable(service)), *blobs_of(outer)]
+        if runtime == RuntimeName.DOCKER:
+            needed += needed_to_run(service, self._node.advertising.abilities())
+        return [self.items[key] for key in map(key_of, needed) if key in self.items]
+
+    def _seedable(self, service: Service) -> set[str]:
+        """A home does not wait for a seed that it has no use for."""
+        if all(mount.read_only or mount.payload is None for mount in service.mounts):
+            return set()
+        state, node = self._state, self._node.node
+        renewed = {one.source for one in with_versions(state, service).mounts if set(one.replaces) - {one.imprint}}
+        return renewed.union(*(seedable(state, node, slot, service) for slot in self._slots(service)))
+
+    def _enclosing(self, service: Service) -> tuple[Mount, ...]:
+        slots = self._slots(service) if service.mounts else ()
+        return tuple(mount for slot in slots for mount in enclosing(self._state, self._node.node, slot, service))
+
+    def _slots(self, service: Service) -> list[Slot]:
+        return [one.slot for one in self._state.promises_of(self._node.node) if service_of(one.slot) == service.name]
+
+    def consider(self) -> None:
+        """Have come what is missing."""
+        if self._state.is_removed or not self.items:
+            self.close()
+            return
+        self._consider_copies()
+        wants = dict.fromkeys(self._copies.to_fetch, Want())
+        for service in services_to_run(self._state, self._node.node):
+            for item in self.needed_for(service):
+                may_pull = service.pull_policy != PullPolicy.NEVER
+                wants[key_of(item.content)] = Want(isinstance(item.content, Image), may_pull)
+        for key, item in self.items.items():
+            item.want(wants.get(key))
+
+    def doubt_copies(self) -> None:
+        self._copies.doubt()
+        self._node.evaluate(self._deployment.id)
+
+    def hand_over(self) -> bool:
+        """This member would leave. Returns whether enough others have what it has."""
+        self._is_leaving = True
+        return not self.items or self._consider_copies()
+
+    def stay(self) -> None:
+        self._is_leaving = False
+
+    def close(self) -> None:
+        self._copies.count_again()
+        for item in self.items.values():
+            item.want(None)
+
+    def _consider_copies(self) -> bool:
+        self._greet_newcomers()
+        artifacts = [artifact for artifact in self._artifacts if artifact.origin is not Origin.PUBLIC]
+        items = {key: self.items[key] for artifact in artifacts for key in artifact.keys}
+        for item in items.values():
+            if self._node.clock.now >= item.seen_at_s + LOOK_S:
+                item.look()
+        if any(item.presence is None for item in items.values()):
+            return False
+        own = {key: item.holding for key, item in items.items()}
+        return self._copies.consider(artifacts, own, is_leaving=self._is_leaving)
+
+    def _greet_newcomers(self) -> None:
+        """Who has come, or has come back, may have what nobody had."""
+        alive, before = self._node.cluster.alive, self._company
+        self._company = {node: alive[node] for node in self._state.holders if node in alive}
+        if self._company.items() - before.items():
+            self._copies.count_again()
+            for item in self.items.values():
+                item.reset_backoff()

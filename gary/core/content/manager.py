@@ -1,0 +1,153 @@
+"""The content of all deployments on this node, and what of it may go. Deployments see it as ``ContentProvider``."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+
+from gary.core.content.artifacts import is_all_known
+from gary.core.content.deployment_content import DeploymentContent
+from gary.core.content.io_requests import Keep
+from gary.core.content.mount_preparer import MountPreparer
+from gary.core.content.node import ContentNode
+from gary.core.content.staging import Staging
+from gary.core.deployments.node import MissingContent
+from gary.identity import DeploymentId, Slot
+from gary.runtime.base import StartRequest
+from gary.spec import Service
+from gary.transfer.base import Content
+
+FRESH_S = 1.0
+"""A container is created only if its content was seen so lately. Somebody may have removed it."""
+FIRST_SWEEP_S = 60.0
+SWEEP_S = 3600.0
+"""So often the driver is told what to keep although nothing has changed: something may be left from before."""
+DOUBT_S = 600.0
+"""How long a document that the disk has lost has to come back, before its content is let go."""
+
+Needed = dict[DeploymentId, tuple[Content, ...] | None]
+
+
+class ContentManager:
+    def __init__(self, here: ContentNode) -> None:
+        self._node = here
+        self._stocks: dict[DeploymentId, DeploymentContent] = {}
+        self._touched: dict[DeploymentId, None] = {}
+        self._staged = Staging(here, self._staging_changed)
+        self._preparing = MountPreparer(here)
+        self._kept: Needed = {}
+        self._sweep_at_s = math.inf
+        self._lost: list[DeploymentId] = []
+
+    def start(self, lost: Iterable[DeploymentId], *, has_run_before: bool) -> None:
+        """``lost``: the deployments whose documents the disk had, and that could not be read."""
+        self._sweep_at_s = self._node.clock.now + (FIRST_SWEEP_S if has_run_before else SWEEP_S)
+        self._lost = list(lost)
+        if self._lost:
+            self._node.clock.after(DOUBT_S, self._give_up_the_lost)
+
+    def _give_up_the_lost(self, now: float) -> None:
+        self._lost = []
+        self._keep()
+
+    def leave(self) -> None:
+        """This node leaves its cluster, and keeps nothing."""
+        for deployment, _ in list(self._staged):
+            self._staged.forget(deployment)
+        self._lost = []
+        self._keep(is_sweep=True)
+        self._preparing.consider((), is_sweep=False)
+
+    def stock(self, deployment: DeploymentId) -> DeploymentContent:
+        """Of a deployment that is held here."""
+        if deployment not in self._stocks:
+            self._stocks[deployment] = DeploymentContent(self._node, self._node.deployments[deployment])
+        self._stocks[deployment].read()
+        return self._stocks[deployment]
+
+    def stage(self, deployment: DeploymentId, contents: Iterable[Content]) -> None:
+        """Keep these for a deploy that is under way, although no document names them yet."""
+        self._staged.add(deployment, contents)
+        self._keep()
+
+    def _staging_changed(self, deployment: DeploymentId) -> None:
+        self._node.evaluate(deployment)
+        self.look_soon(deployment)
+
+    def drop(self, deployment: DeploymentId) -> None:
+        """Its document is held here no longer."""
+        if deployment in self._stocks:
+            self._stocks.pop(deployment).close()
+        if not self._staged.is_under_way(deployment):
+            self._staged.forget(deployment)
+        self._lost = [id for id in self._lost if id != deployment]
+        self.look_soon(deployment)
+
+    # What deployments ask
+
+    def lack(self, deployment: DeploymentId, service: Service) -> MissingContent | None:
+        lacks = filter(None, (item.lack() for item in self.stock(deployment).needed_for(service)))
+        return max(lacks, key=lambda lack: lack.is_failing, default=None)
+
+    def check(self, deployment: DeploymentId, service: Service) -> bool:
+        items = self.stock(deployment).needed_for(service)
+        if not all(item.is_usable for item in items):
+            return False
+        if items and all(self._node.clock.now > item.seen_at_s + FRESH_S for item in items):
+            for item in items:
+                item.look()
+            return False
+        return True
+
+    def launch(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> None:
+        self._preparing.launch(runtime, request, only_creates=only_creates)
+
+    def progress(self, deployment: DeploymentId) -> dict[Slot, str]:
+        """For reports: how far this node is with the files of each slot that waits for them."""
+        return self._preparing.progress(deployment)
+
+    def hand_over(self, deployment: DeploymentId) -> bool:
+        is_deploying = not self._node.advertising.is_draining and self._staged.is_under_way(deployment)
+        return not is_deploying and self.stock(deployment).hand_over()
+
+    def stay(self, deployment: DeploymentId) -> None:
+        self.stock(deployment).stay()
+
+    def look_soon(self, deployment: DeploymentId) -> None:
+        self._touched[deployment] = None
+
+    # At the end of each input
+
+    def consider(self) -> None:
+        is_sweep = self._node.clock.now >= self._sweep_at_s
+        if not self._touched and not is_sweep:
+            return
+        stocks = [self.stock(id) for id in self._touched if id in self._node.deployments]
+        self._preparing.consider(self._touched, is_sweep=is_sweep)
+        self._touched.clear()
+        if is_sweep or self._kept or any(stock.items for stock in stocks):
+            self._keep(is_sweep=is_sweep)
+        for stock in stocks:
+            stock.consider()
+
+    def _keep(self, *, is_sweep: bool = False) -> None:
+        here, now = self._node, self._node.clock.now
+        self._staged.forget_deployed()
+        needed = self._needed()
+        if is_sweep or needed != self._kept:
+            self._kept, self._sweep_at_s = needed, now + SWEEP_S
+            here.questions.ask(
+                Keep(needed),
+                lambda _: None,
+                lambda reason: here.events.tell("image", f"what is not needed any more stays for now: {reason}"),
+            )
+
+    def _needed(self) -> Needed:
+        """Of containers without a document nothing is known, and nothing of theirs is let go (rule 5)."""
+        needed: Needed = dict.fromkeys((*self._lost, *self._node.engines.deployments()))
+        for id, deployment in self._node.deployments.items():
+            needed[id] = self.stock(id).contents if is_all_known(deployment.state) else None
+        for id, content in self._staged:
+            if (known := needed.get(id, ())) is not None:
+                needed[id] = (*known, content)
+        return {id: contents for id, contents in needed.items() if contents != ()}

@@ -1,0 +1,124 @@
+"""How one container of this node is connected: to private networks, or to the network of another container.
+
+An engine fixes that when it creates the container. So the container carries a label that says how it was connected, and
+is replaced when that is no longer right.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass, replace
+
+from gary.core.deployments.address_allocation import is_occupied
+from gary.core.deployments.address_claims import NETWORKS_SINCE
+from gary.core.deployments.addresses import Layout, networks_of
+from gary.core.deployments.client_names import short_names
+from gary.core.deployments.home_nodes import network_owner
+from gary.core.deployments.host_networks import attachments, network_id
+from gary.core.deployments.node import MemberNode
+from gary.core.deployments.placement import NO_NETWORKS, suits
+from gary.core.deployments.state import State
+from gary.identity import DeploymentId, Slot
+from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
+from gary.spec import DEFAULT_NETWORK, Mode, RuntimeName, Service, needs_network
+
+
+@dataclass(frozen=True, slots=True)
+class NetworkAttachments:
+    """``owner``: the container whose network is used. ``missing``: what it has to wait for; empty: nothing."""
+
+    attachments: tuple[Attachment, ...] = ()
+    owner: Container | None = None
+    missing: str = ""
+
+    @property
+    def label(self) -> str:
+        """Empty: it is connected as its service alone says."""
+        parts = sorted(f"{one.network} {one.addresses} {one.address} {one.is_internal}" for one in self.attachments)
+        if self.owner is not None:  # Each run of a container has a new network namespace.
+            parts.append(f"{self.owner.id} {self.owner.started_at_s}")
+        return hashlib.blake2b(",".join(parts).encode(), digest_size=8).hexdigest() if parts else ""
+
+    def outdates(self, container: Container) -> bool:
+        """Whether ``container`` is known to be connected otherwise."""
+        return container.labels.wiring != "" and self.label not in ("", container.labels.wiring)
+
+    def applied_to(self, request: StartRequest) -> StartRequest:
+        service, labels = request.service, replace(request.labels, wiring=self.label)
+        if self.owner is not None:
+            service = replace(service, network_mode=f"container:{self.owner.id}")
+        return replace(request, labels=labels, service=service, attachments=self.attachments)
+
+
+def wiring(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service) -> NetworkAttachments:
+    """How the container ought to be connected that runs ``service`` on ``slot`` here."""
+    if objection := _objection(here, service):
+        return NetworkAttachments(missing=objection)
+    if owner := network_owner(state, slot, service):
+        found = [c for c in here.engines.containers(id) if c.labels.slot == owner and c.state is ContainerState.RUNNING]
+        return (
+            NetworkAttachments(owner=found[0])
+            if found
+            else NetworkAttachments(missing=f"it waits for {owner} to run on this host")
+        )
+    networks = here.networks
+    if not networks.are_on or state.format < NETWORKS_SINCE:
+        return NetworkAttachments(missing=NO_NETWORKS if needs_network(service) else "")
+    if reason := _occupied(id, here, state, service, may_move=True):
+        return NetworkAttachments(missing=reason)
+    shared = networks.shared(state)
+    places = attachments(id, state, here.node, slot, service, networks.mtu, shared)
+    if len(places) < len(networks_of(service)):
+        return NetworkAttachments(missing="it waits for an address in each of its networks")
+    if not shared:
+        return NetworkAttachments(places)
+    ids, own = {network_id(one.id, DEFAULT_NETWORK) for one in shared.values()}, tuple(sorted(short_names(state)))
+    return NetworkAttachments(tuple(replace(one, reserved_names=own) if one.network in ids else one for one in places))
+
+
+def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service: Service, *, is_bound: bool) -> str:
+    """Why this host does not run a container of ``service``, or cannot connect it; empty: nothing is in the way.
+
+    ``is_bound``: the slot has to be here. Then a network whose range is in the way gets another one. So it does where
+    no other node fits the service.
+    """
+    if objection := _objection(here, service):
+        return objection
+    if not here.networks.are_on:
+        return NO_NETWORKS if needs_network(service) else ""
+    for network in networks_of(service):
+        if network in state.networks and state.allocation.is_full_for(here.node, network):
+            return f"the subnet of the network {network} has no room for another host"
+    reason = _occupied(id, here, state, service, may_move=is_bound)
+    return _occupied(id, here, state, service, may_move=True) if reason and _fits_here_alone(here, service) else reason
+
+
+def _objection(here: MemberNode, service: Service) -> str:
+    if service.files and here.engines.runtime_for(service) == RuntimeName.DOCKER:
+        engine = here.engines.principal()
+        if engine is not None and engine.is_remote:
+            return NO_FILES
+    return here.advertising.objection(service)
+
+
+def _fits_here_alone(here: MemberNode, service: Service) -> bool:
+    rooms = (here.cluster.advertised(node) for node in here.cluster.alive if node != here.node)
+    return service.mode is Mode.GLOBAL or all(room and not suits(service, room, is_kept=False) for room in rooms)
+
+
+def _occupied(id: DeploymentId, here: MemberNode, state: State, service: Service, *, may_move: bool) -> str:
+    """Which of the service's ranges this host cannot have, in words.
+
+    One that the spec names never moves, nor does that of a network which applications share.
+    """
+    shared = here.networks.shared(state)
+    for network in networks_of(service):
+        if network in shared:
+            document, range = shared[network].id, shared[network].state.allocation.ranges.get(DEFAULT_NETWORK)
+        elif may_move:
+            document, range = id, state.allocation.layouts.get(network, Layout()).chosen
+        else:
+            document, range = id, state.allocation.ranges.get(network)
+        if range is not None and is_occupied(range, here.networks.occupied(document)):
+            return f"the addresses of its network mean something else on this host: {range}"
+    return ""

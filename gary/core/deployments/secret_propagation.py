@@ -1,0 +1,54 @@
+"""Which member writes the changed value of an external secret into its application, and when."""
+
+from __future__ import annotations
+
+from gary.core.deployments.assignment import live_members
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.document import Draft
+from gary.core.deployments.new_directories import without_used_directories
+from gary.core.deployments.node import MemberNode
+from gary.core.deployments.secret_values import origins, renewed
+from gary.core.deployments.state import State
+from gary.core.deployments.wake_up import WakeUp
+from gary.identity import Generation, rendezvous
+from gary.spec import Spec, SpecError
+
+STEP_IN_S = 3.0
+RANKS_MAX = 10
+
+
+class SecretPropagation:
+    """The first member by rendezvous does it at once, and each next one ``STEP_IN_S`` later, if nobody has."""
+
+    def __init__(self, here: MemberNode) -> None:
+        self._node = here
+        self._due_since: float | None = None
+        self._refused: Spec | None = None
+
+    def consider(self, state: State, view: ClusterView, draft: Draft, now: float, wake_up: WakeUp) -> None:
+        """Put the next generation into ``draft`` if that is due."""
+        assert state.spec is not None
+        assert state.effective is not None
+        here, members = self._node, live_members(state, view)
+        spec = renewed(state.spec, here.secrets.values(state.secrets))
+        if spec in (state.spec, self._refused) or here.node not in members:
+            self._due_since = None
+            return
+        if self._due_since is None:
+            self._due_since = now
+        rank = min(rendezvous(state.name, members).index(here.node), RANKS_MAX)
+        if now < (due_at := self._due_since + rank * STEP_IN_S * here.pace):
+            wake_up.by(due_at)
+            return
+        self._due_since = None
+        changed = [name for name, origin in origins(spec).items() if origin != state.secrets[name]]
+        what = f"the new value of {', '.join(sorted(changed or state.secrets))}"
+        generation = Generation(state.effective.instance, state.clock + 1, here.node)
+        try:
+            draft.deploy(generation, without_used_directories(state, spec), state.format)
+        except SpecError as error:
+            self._refused = spec
+            words = f"{what} is not taken up, since the spec with it {error.reason}: set a smaller one"
+        else:
+            words = f"generation {state.number(state.effective) + 1} has {what}"
+        here.events.tell("deploy", words, deployment=state.name)

@@ -1,0 +1,1 @@
+"""Rolling updates: their order, failure detection and rollback."""

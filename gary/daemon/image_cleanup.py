@@ -1,0 +1,174 @@
+"""What Gary has brought to this host, in the store and in the engine, and for how long it stays."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Collection, Mapping
+from contextlib import asynccontextmanager, suppress
+
+from gary.config import AgentConfig, content_ports, split_address
+from gary.core.content.io_requests import Fetch, IssueTicket, Keep, Presence
+from gary.daemon.transfer_worker import TransferWorkerProcess, outcome
+from gary.runtime.errors import RuntimeFailure
+from gary.runtime.images import ImageRuntime
+from gary.spec import Origin
+from gary.transfer.base import Content, Image, Ticket
+from gary.transfer.errors import TransferFailed
+from gary.transfer.ipc import Admit, Get, Setup, Sweep
+from gary.transfer.store import Store
+from gossip.transport import Credentials
+
+UNCLAIMED_S = 900.0
+"""A deploy brings content before any document names it. For so long that stays without being needed."""
+SWEEP_PAUSE_S = 300.0
+
+Needed = Mapping[str, tuple[Content, ...] | None]
+
+_log = logging.getLogger("gary")
+
+
+class ContentCache:
+    """``keep``: the core's last word, if any. Methods raise ``TransferFailed``, ``RuntimeFailure`` and ``OSError``."""
+
+    def __init__(
+        self, config: AgentConfig, runtime: ImageRuntime | None, counters: Counter[str], keep: Keep | None
+    ) -> None:
+        free_bytes = config.disk_free_mb * 10**6
+        url = "" if runtime is None else runtime.engine_url
+        setup = Setup(config.content_dir, free_bytes, split_address(config.bind)[0], content_ports(config), url)
+        self._store = Store(config.content_dir, free_bytes)
+        self._runtime = runtime
+        self._needed: Needed | None = None if keep is None else keep.needed
+        self._unclaimed: dict[tuple[str, Content], float] = {}
+        self._arriving: Counter[tuple[str, Content]] = Counter()
+        self._held: set[str] = set()
+        """The deployments of the last ``Keep``, and those for which something was asked since."""
+        self._turn = asyncio.Lock()
+        self._engine_turn = asyncio.Lock()
+        """Apart from that of the store, which serves others while the engine hangs."""
+        self._may_sweep = asyncio.Event()
+        self._sweeping = asyncio.create_task(self._sweep_now_and_then())
+        self.worker = TransferWorkerProcess(setup, counters, self._may_sweep.set)
+
+    @asynccontextmanager
+    async def bringing(self, deployment: str, contents: tuple[Content, ...], *, loads: bool) -> AsyncIterator[None]:
+        """No sweep takes these away meanwhile, nor before the core has had time to name them."""
+        subjects = Counter((deployment, content) for content in contents)
+        self._held.add(deployment)
+        self._arriving += subjects
+        try:
+            async with self._engine_turn if loads else self._turn:
+                self._store.root.mkdir(0o700, exist_ok=True)
+            yield
+        finally:
+            self._arriving -= subjects
+            if deployment not in self._held:
+                self._may_sweep.set()
+            self._unclaimed |= dict.fromkeys(subjects, time.monotonic())
+            self._forget_claimed()
+
+    async def find(self, deployment: str, content: Content) -> Presence:
+        def look() -> Presence:
+            is_whole = self._store.is_whole(deployment, content)
+            sizes = (self._store.size_bytes(deployment, digest) for digest in self._store.digests(deployment, content))
+            return Presence(is_stored=is_whole, stored_bytes=sum(sizes))
+
+        return await asyncio.to_thread(look) if self._store.directory(deployment).exists() else Presence()
+
+    async def admit(self, question: IssueTicket, credentials: Credentials) -> Ticket | None:
+        deployment, contents = question.deployment, question.contents
+        worker_request = Admit(deployment, contents, question.to_upload, credentials.certificate, credentials.key)
+        async with self.bringing(deployment, contents, loads=False):
+            return await self._run(worker_request)
+
+    async def fetch(self, question: Fetch) -> None:
+        """Within ``bringing``."""
+        await self._run(Get(question.deployment, question.content, question.sources, question.loads))
+
+    async def keep(self, question: Keep) -> None:
+        self._needed, self._held = question.needed, set(question.needed)
+        await self._sweep()
+
+    async def close(self) -> None:
+        self._sweeping.cancel()
+        await asyncio.wait({self._sweeping})
+        await self.worker.close()
+
+    async def _run(self, worker_request: Admit | Get) -> Ticket | None:
+        async with self._turn:
+            if worker_request.deployment not in self._held:
+                raise TransferFailed("this host no longer holds the deployment")
+            report = await self.worker.send(worker_request)
+        return outcome(await report)
+
+    def _forget_claimed(self) -> None:
+        self._unclaimed = {
+            (deployment, content): since
+            for (deployment, content), since in self._unclaimed.items()
+            if deployment in self._held
+            and content not in ((self._needed or {}).get(deployment) or ())
+            and time.monotonic() < since + UNCLAIMED_S
+        }
+
+    async def _sweep_now_and_then(self) -> None:
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(SWEEP_PAUSE_S):
+                    await self._may_sweep.wait()
+            self._may_sweep.clear()
+            try:
+                await self._sweep()
+            except RuntimeFailure as error:
+                _log.debug("images that nobody needs stay for now: %s", error)
+            except (TransferFailed, OSError) as error:
+                _log.warning("content that nobody needs stays for now: %s", error)
+
+    async def _sweep(self) -> None:
+        self._forget_claimed()
+        if self._needed is None or not self._store.root.exists():
+            return
+        await self._sweep_store(())
+        if not self.worker.runs:
+            wanted = self._wanted()
+            stored = {content for deployment in self._store.deployments() for content in wanted.get(deployment) or ()}
+            if spare := {content for content in stored if await self._is_spare(content)}:
+                await self._sweep_store(spare)
+        async with self._engine_turn:
+            wanted = self._wanted()
+            if self._runtime is not None and None not in wanted.values():
+                images = [each for contents in wanted.values() for each in contents or () if isinstance(each, Image)]
+                await self._runtime.keep_images(images)
+
+    def _wanted(self) -> Needed:
+        wanted = dict(self._needed or {})
+        for deployment, content in (*self._unclaimed, *self._arriving):
+            if deployment in self._held and (contents := wanted.get(deployment, ())) is not None:
+                wanted[deployment] = (*contents, content)
+        return wanted
+
+    async def _sweep_store(self, spare: Collection[Content]) -> None:
+        async with self._turn:
+            wanted = self._wanted()
+            if self.worker.runs:
+                outcome(await (await self.worker.send(Sweep(wanted))))
+                return
+            # Removing gigabytes takes its time, which is worth a thread only if there is anything.
+            if stored := self._store.deployments():
+                await asyncio.to_thread(self._store.keep_deployments, wanted)
+            for deployment in stored:
+                if (contents := wanted.get(deployment)) is not None:
+                    await asyncio.to_thread(self._store.keep, deployment, set(contents).difference(spare))
+
+    async def _is_spare(self, content: Content) -> bool:
+        """Whether the store does without it: the engine has it, and it is public or the disk is short of room."""
+        if not isinstance(content, Image) or self._runtime is None:
+            return False
+        if content.pin.origin is not Origin.PUBLIC and self._store.spare_bytes() > 0:
+            return False
+        try:
+            return await self._runtime.has_image(content)
+        except RuntimeFailure:
+            return False  # While the engine is away, the store has the only copy here.

@@ -1,0 +1,126 @@
+"""What the world answers to the questions of the core (``gary.core.io_requests``)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from gary.core.io_requests import (
+    AnswerNames,
+    ApplyNetwork,
+    Dial,
+    InspectDisk,
+    InstallCredentials,
+    IoFailure,
+    IoRequest,
+    ListRoutes,
+    ListVolumes,
+    ProbePort,
+    ProbeTunnel,
+    RemoveVolume,
+    SendJoinRequest,
+    VolumesSeen,
+)
+from gary.daemon.certificate_issuer import CertificateIssuer, IssuerFailed
+from gary.daemon.inspection import dial, inspect_disk, try_port
+from gary.daemon.join_transport import JoinConnectionFailed, knock
+from gary.daemon.peer_addresses import Endpoints
+from gary.network.base import HostNetwork, NetworkFailed, Wanted
+from gary.runtime.base import ContainerRuntime, NetworkRuntime, Volume, VolumeRuntime
+from gary.runtime.errors import RuntimeFailure
+from gossip import GossipError, Transport, TransportFactory
+
+
+class IoHandler:
+    """``make_transport``: for guests, who have one of their own."""
+
+    def __init__(
+        self,
+        state_dir: Path,
+        notary: CertificateIssuer,
+        make_transport: TransportFactory,
+        transport: Transport,
+        runtimes: Mapping[str, ContainerRuntime],
+        network: HostNetwork | None,
+    ) -> None:
+        self._state_dir = state_dir
+        self._issuer = notary
+        self._make_transport = make_transport
+        self._transport = transport
+        self._runtimes = runtimes
+        self._network = network
+        self._endpoints = Endpoints()
+
+    async def answer(self, question: IoRequest[Any]) -> object:
+        """What ``Agent.answered`` is to be told."""
+        try:
+            match question:
+                case SendJoinRequest():
+                    return await knock(self._make_transport, question)
+                case InstallCredentials(credentials):
+                    await self._transport.renew(credentials)
+                    return None
+                case Dial(address):
+                    return await dial(address, self._transport.ports)
+                case ProbePort(address, port):
+                    return await try_port(address, port)
+                case InspectDisk():
+                    return await asyncio.to_thread(inspect_disk, self._state_dir)
+                case ListVolumes(with_sizes):
+                    return await self._volumes(with_sizes=with_sizes)
+                case RemoveVolume(runtime, name):
+                    await self._remove_volume(runtime, name)
+                    return None
+                case ApplyNetwork(wanted):
+                    await self._shape_network(wanted)
+                    return None
+                case AnswerNames(networks):
+                    assert self._network is not None
+                    await self._network.answer_names(networks)
+                    return None
+                case ProbeTunnel(wanted):
+                    assert self._network is not None
+                    return await self._network.carried(replace(wanted, peers=self._endpoints.of(wanted.peers)))
+                case ListRoutes():
+                    assert self._network is not None
+                    return await self._network.taken()
+                case _:
+                    return await self._issuer.ask(question)
+        except (IssuerFailed, JoinConnectionFailed, GossipError, NetworkFailed, RuntimeFailure) as error:
+            return IoFailure(str(error))
+
+    async def _volumes(self, *, with_sizes: bool) -> VolumesSeen:
+        found: dict[str, Sequence[Volume]] = {}
+        failures: dict[str, str] = {}
+        for name, runtime in self._runtimes.items():
+            if isinstance(runtime, VolumeRuntime):
+                try:
+                    found[name] = await runtime.volumes(with_sizes=with_sizes)
+                except RuntimeFailure as error:
+                    failures[name] = str(error)
+        return VolumesSeen(found, failures)
+
+    async def _remove_volume(self, runtime: str, name: str) -> None:
+        having = self._runtimes[runtime]
+        assert isinstance(having, VolumeRuntime)
+        await having.remove_volume(name)
+
+    async def _shape_network(self, wanted: Wanted) -> None:
+        assert self._network is not None
+        await self._endpoints.refresh(wanted.peers)
+        failures = []
+        try:
+            await self._network.apply(replace(wanted, peers=self._endpoints.of(wanted.peers)))
+        except NetworkFailed as error:
+            failures.append(str(error))
+        for runtime in self._runtimes.values():
+            if isinstance(runtime, NetworkRuntime):
+                try:
+                    await runtime.keep_networks([network.id for network in wanted.networks])
+                except RuntimeFailure as error:
+                    failures.append(str(error))
+        if failures:
+            raise NetworkFailed("; ".join(failures))

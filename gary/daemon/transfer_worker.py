@@ -1,0 +1,101 @@
+"""The agent's end of its courier: a child that is started for an errand, and ended when it is idle."""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+
+from gary.interpreter import module_command
+from gary.transfer.base import Ticket
+from gary.transfer.errors import TransferFailed
+from gary.transfer.ipc import LENGTH_BYTES, Errand, Get, Report, Setup, framed
+
+FETCHES_MAX = 64
+END_S = 2.0
+
+
+class TransferWorkerProcess:
+    """Adds what the courier counts to ``counters``, and calls ``ended`` whenever it has gone."""
+
+    def __init__(self, setup: Setup, counters: Counter[str], ended: Callable[[], None]) -> None:
+        self._setup = setup
+        self._counters = counters
+        self._ended = ended
+        self._pipe: asyncio.StreamWriter | None = None
+        self._listening: asyncio.Task[None] | None = None
+        self._waiting: dict[int, asyncio.Future[Report]] = {}
+        self._number = 0
+
+    @property
+    def runs(self) -> bool:
+        return self._pipe is not None
+
+    async def send(self, worker_request: Errand) -> asyncio.Future[Report]:
+        """Its report is to come. One caller at a time."""
+        if isinstance(worker_request, Get) and len(self._waiting) >= FETCHES_MAX:
+            raise TransferFailed(f"{FETCHES_MAX} transfers are under way already")
+        pipe = self._pipe or await self._start()
+        self._number += 1
+        report = self._waiting[self._number] = asyncio.get_running_loop().create_future()
+        pipe.write(framed((self._number, worker_request)))
+        return report
+
+    async def close(self) -> None:
+        if self._listening is not None:
+            await asyncio.sleep(0)  # A task that has not begun would not clean up.
+            if self.runs:
+                self._listening.cancel()
+            await asyncio.wait({self._listening})
+
+    async def _start(self) -> asyncio.StreamWriter:
+        await self.close()
+        process = await asyncio.create_subprocess_exec(
+            *module_command("gary.transfer.worker"), stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE
+        )
+        assert process.stdin is not None
+        self._counters["couriers_started"] += 1
+        self._pipe = process.stdin
+        self._pipe.write(framed(self._setup))
+        self._listening = asyncio.create_task(self._listen(process))
+        return self._pipe
+
+    async def _listen(self, process: asyncio.subprocess.Process) -> None:
+        assert process.stdin is not None
+        assert process.stdout is not None
+        try:
+            with suppress(asyncio.IncompleteReadError):  # It has died. Those who wait are told below.
+                await self._read_until_idle(process.stdout)
+        finally:
+            self._pipe = None
+            for number in list(self._waiting):
+                self._take(Report({}, number, failure="the courier's process has ended; the agent's log may say why"))
+            process.stdin.close()
+            try:
+                await asyncio.wait_for(process.wait(), END_S)
+            except TimeoutError:
+                process.kill()
+                await process.wait()
+            self._ended()
+
+    async def _read_until_idle(self, reports: asyncio.StreamReader) -> None:
+        while True:
+            report = pickle.loads(await reports.readexactly(int.from_bytes(await reports.readexactly(LENGTH_BYTES))))
+            self._take(report)
+            if report.is_idle and not self._waiting:
+                return
+
+    def _take(self, report: Report) -> None:
+        self._counters.update(report.counted)
+        waiting = self._waiting.pop(report.number, None)
+        if waiting is not None and not waiting.done():
+            waiting.set_result(report)
+
+
+def outcome(report: Report) -> Ticket | None:
+    """What came of an errand. Raises ``TransferFailed``."""
+    if report.failure is not None:
+        raise TransferFailed(report.failure)
+    return report.ticket

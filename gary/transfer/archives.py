@@ -1,0 +1,302 @@
+"""What ``docker save`` writes and ``docker load`` reads, as streams: nothing large is in memory or on disk.
+
+Engines lay their archives out differently, and tell only at the end which file is what. So a reader takes each file
+that may be a configuration or a layer, and knows it by its digest. ``docs/internals/images.md`` has the layouts.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gzip
+import hashlib
+import itertools
+import json
+import re
+import subprocess
+import tarfile
+import zlib
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import IO, Any, Final, Protocol, cast
+
+from gary.spec.pins import Origin, Pin, Variant
+from gary.transfer.image_identity import digest_in, is_same_platform, platform_of, source_of
+
+CHUNK_BYTES: Final = 256 << 10
+DOCUMENT_BYTES_MAX: Final = 4 << 20
+_BLOCK_BYTES: Final = 512
+_DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
+_BY_DIGEST: Final = re.compile(r"(?:blobs/sha256/)?([0-9a-f]{64})(?:\.json|\.tar)?")
+_GZIP: Final = b"\x1f\x8b\x08"
+_ZSTD: Final = b"\x28\xb5\x2f\xfd"
+_SOURCE: Final = "containerd.io/distribution.source."
+_MANIFEST: Final = "application/vnd.oci.image.manifest.v1+json"
+
+Document = Mapping[str, Any]
+"""A manifest, a list of manifests, or a descriptor, as the OCI image specification has them."""
+OpenLayer = Callable[[str], tuple[int, Iterable[bytes]]]
+"""Gives the size and the bytes of the layer with a diff id."""
+
+
+class ArchiveError(Exception):
+    """It is cut off, damaged, or no archive of an image."""
+
+
+class Readable(Protocol):
+    def read(self, size: int, /) -> bytes: ...
+
+
+@dataclass(frozen=True, slots=True)
+class Piece:
+    """A file of an archive, uncompressed. ``digest`` and ``size_bytes``: as far as the archive tells them beforehand.
+
+    ``chunks`` can be read until the next piece is taken, and need not be.
+    """
+
+    digest: str
+    size_bytes: int | None
+    chunks: Iterator[bytes]
+
+
+class _File:
+    """The next ``size_bytes`` of a stream. ``head``: the first few."""
+
+    def __init__(self, stream: Readable, size_bytes: int) -> None:
+        self._stream = stream
+        self.size_bytes = size_bytes
+        self.head = self._unread = _exactly(stream, min(size_bytes, len(_ZSTD)))
+        self._left = size_bytes - len(self.head)
+
+    def read(self, size: int = CHUNK_BYTES, /) -> bytes:
+        first, self._unread = self._unread[:size], self._unread[size:]
+        rest = _exactly(self._stream, min(size - len(first), self._left))
+        self._left -= len(rest)
+        return first + rest
+
+    def chunks(self) -> Generator[bytes, None, None]:
+        yield from iter(self.read, b"")
+
+
+def _exactly(stream: Readable, size: int) -> bytes:
+    parts = []
+    while size:
+        if not (part := stream.read(size)):
+            raise ArchiveError("the archive of the image breaks off; see if the engine's disk is full")
+        parts.append(part)
+        size -= len(part)
+    return b"".join(parts)
+
+
+def _files(stream: Readable) -> Iterator[tuple[str, _File]]:
+    """``tarfile`` would copy each byte several times, and take a stream that is cut off between two files for whole."""
+    extended: dict[bytes, bytes] = {}
+    while any(block := _exactly(stream, _BLOCK_BYTES)):
+        try:
+            entry = tarfile.TarInfo.frombuf(block, "utf-8", "replace")
+            size = max(0, int(extended.get(b"size", entry.size)))
+        except (tarfile.HeaderError, ValueError) as error:
+            raise ArchiveError(f"this is no archive of an image: {error}") from error
+        file, extended = _File(stream, size), {}
+        if entry.type == tarfile.XHDTYPE:  # which has the size of the next file, from 8 GiB on
+            extended = dict(re.findall(rb"\d+ (\w+)=(.*)\n", file.read()))
+        elif entry.isreg():
+            yield entry.name.removeprefix("./"), file
+        while file.read():
+            pass
+        _exactly(stream, -size % _BLOCK_BYTES)
+
+
+def pieces(stream: Readable) -> Iterator[Piece]:
+    """All that may be a configuration or a layer, in any order and of any platform. Raises ``ArchiveError``."""
+    for name, file in _files(stream):
+        named = _BY_DIGEST.fullmatch(name)
+        if not named and not name.endswith("/layer.tar"):
+            continue
+        if file.head.startswith((_GZIP, _ZSTD)):
+            with contextlib.closing(_from_zstd(file) if file.head == _ZSTD else _from_gzip(file)) as chunks:
+                yield Piece("", None, chunks)
+        else:
+            yield Piece(f"sha256:{named[1]}" if named else "", file.size_bytes, file.chunks())
+
+
+def _from_gzip(file: _File) -> Generator[bytes, None, None]:
+    try:
+        with gzip.GzipFile(fileobj=cast("IO[bytes]", file), mode="rb") as unpacked:
+            while chunk := unpacked.read(CHUNK_BYTES):
+                yield chunk
+    except (gzip.BadGzipFile, EOFError, zlib.error) as error:
+        raise ArchiveError(f"a layer of the image is damaged ({error}); build or pull it again") from error
+
+
+def _from_zstd(file: _File) -> Generator[bytes, None, None]:
+    try:
+        zstd = subprocess.Popen(["zstd", "-dcqq"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    except OSError as error:
+        raise ArchiveError("a layer of the image is compressed with zstd; install the program zstd there") from error
+    assert zstd.stdin is not None
+    assert zstd.stdout is not None
+    with zstd, ThreadPoolExecutor(1) as pool, zstd.stdout:
+        feeding = pool.submit(_feed, file, zstd.stdin)
+        while chunk := zstd.stdout.read(CHUNK_BYTES):
+            yield chunk
+        feeding.result()
+    if zstd.returncode:
+        raise ArchiveError("a layer of the image is damaged (zstd cannot read it); build or pull it again")
+
+
+def _feed(file: _File, pipe: IO[bytes]) -> None:
+    with contextlib.suppress(BrokenPipeError), pipe:  # The program's exit code tells.
+        pipe.writelines(file.chunks())
+
+
+def layers_of(configuration: bytes) -> tuple[str, ...]:
+    """The diff ids, the lowest first; one may come several times. Raises ``ArchiveError``."""
+    return _diff_ids(_document(configuration))
+
+
+def _diff_ids(configuration: Document) -> tuple[str, ...]:
+    contents = configuration.get("rootfs")
+    layers = (contents.get("diff_ids") or []) if isinstance(contents, dict) else None
+    if not isinstance(layers, list) or not all(_DIGEST.fullmatch(str(layer)) for layer in layers):
+        raise ArchiveError("the configuration of the image does not name its layers; build or pull it again")
+    return tuple(layers)
+
+
+def _document(data: bytes) -> dict[str, Any]:
+    """Empty for what is no JSON object, such as a layer."""
+    try:
+        value = json.loads(data)
+    except (ValueError, RecursionError):
+        return {}
+    return value if isinstance(value, dict) else {}
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """What the archive of one image in the containerd store has.
+
+    ``ids``: the digests of the configurations, by platform, of the variants that have all their layers. ``blobs``: the
+    descriptors of those layers, by diff id. ``incomplete``: the manifests of the other variants. ``sources``: the
+    repositories that the image was pulled from or pushed to, as ``identity.source_of`` writes them.
+    """
+
+    ids: Mapping[str, str]
+    blobs: Mapping[str, Document]
+    incomplete: Sequence[Document]
+    sources: frozenset[str]
+
+    def id_for(self, platform: str) -> str:
+        """The digest of that platform's configuration; empty if the archive has no whole variant for it."""
+        alike = (id for other, id in self.ids.items() if is_same_platform(other, platform))
+        return self.ids.get(platform) or next(alike, "")
+
+    def pin(self, name: str, inspected: Mapping[str, Any]) -> Pin | None:
+        """What ``name`` means. The store shows a digest under every name, also one that no registry has heard of."""
+        is_of_registry = "@" in name or source_of(name) in self.sources
+        digest, size = digest_in(name, inspected) if is_of_registry else "", int(inspected.get("Size") or 0)
+        variants = tuple(Variant(platform, id, size) for platform, id in sorted(self.ids.items()))
+        return Pin(Origin.PRIVATE if digest else Origin.LOCAL, variants, digest) if variants else None
+
+
+def survey(stream: Readable, id: str = "") -> Survey:
+    """Read the OCI archive of the image that the engine calls ``id``; without one, of its only image.
+
+    Other images in the archive and attestations do not count. Raises ``ArchiveError``, also if the image is not in it.
+    """
+    documents = _documents(stream)
+    roots = [one for one in _listed(documents.get("index.json", {}), "manifests") if id in ("", one["digest"])]
+    if len({root["digest"] for root in roots}) != 1:
+        raise ArchiveError(f"the engine has exported another image than {id[:19] or 'the one that was asked for'}")
+    ids, incomplete = {}, []
+    blobs: dict[str, Document] = {}
+    for manifest in _manifests(roots[0]["digest"], documents):
+        layers, digest = _listed(manifest, "layers"), str(manifest["config"].get("digest"))
+        configuration = documents.get(digest, {})
+        if not configuration or any(layer["digest"] not in documents for layer in layers):
+            incomplete.append(manifest)
+        elif configuration.get("os") != "unknown" and len(diff_ids := _diff_ids(configuration)) == len(layers):
+            ids[platform_of(configuration)] = digest
+            blobs.update(zip(diff_ids, layers, strict=True))
+    notes = (roots[0].get("annotations") or {}).items()
+    hosts = {key.removeprefix(_SOURCE): str(paths) for key, paths in notes if key.startswith(_SOURCE)}
+    sources = frozenset(f"{host}/{path}" for host, paths in hosts.items() for path in paths.split(","))
+    return Survey(ids, blobs, incomplete, sources)
+
+
+def _documents(stream: Readable) -> dict[str, Document]:
+    """``index.json``, and all blobs by digest. Only lists, manifests and configurations have their content."""
+    documents: dict[str, Document] = {}
+    for name, file in _files(stream):
+        is_document = file.head.startswith(b"{") and file.size_bytes <= DOCUMENT_BYTES_MAX
+        data = file.read(file.size_bytes) if is_document else b""
+        # Lists of an image's packages are large, and many times as large when they are decoded.
+        is_wanted = (b'"layers"' in data or b'"manifests"' in data) and b'"predicateType"' not in data
+        named = _BY_DIGEST.fullmatch(name)
+        documents[f"sha256:{named[1]}" if named else name] = _document(data) if is_wanted else {}
+    return documents
+
+
+def _listed(document: Document, key: str) -> list[Document]:
+    """The descriptors under ``key``."""
+    listed = document.get(key)
+    entries = listed if isinstance(listed, list) else ()
+    return [entry for entry in entries if isinstance(entry, dict) and isinstance(entry.get("digest"), str)]
+
+
+def _manifests(root: str, documents: Mapping[str, Document]) -> Iterator[Document]:
+    """Those in the archive to which ``root`` leads, except for the ones that a list marks as attestations."""
+    reached = [root]
+    for digest in reached:
+        document = documents.get(digest, {})
+        if isinstance(document.get("config"), dict):
+            yield document
+        for entry in _listed(document, "manifests"):
+            if entry["digest"] not in reached and (entry.get("platform") or {}).get("os") != "unknown":
+                reached.append(entry["digest"])
+
+
+def manifest_archive(configuration: Document, layers: Sequence[Document]) -> tuple[str, bytes]:
+    """The id and the archive of an image that is made of blobs which the containerd store has already.
+
+    Takes their descriptors. The archive has nothing but a manifest.
+    """
+    manifest = json.dumps({"schemaVersion": 2, "mediaType": _MANIFEST, "config": configuration, "layers": layers})
+    hashed = hashlib.sha256(manifest.encode()).hexdigest()
+    listed = {"mediaType": _MANIFEST, "digest": f"sha256:{hashed}", "size": len(manifest)}
+    files = {
+        "oci-layout": json.dumps({"imageLayoutVersion": "1.0.0"}),
+        f"blobs/sha256/{hashed}": manifest,
+        "index.json": json.dumps({"schemaVersion": 2, "manifests": [listed]}),
+    }
+    entries = (_entry(name, len(text), [text.encode()]) for name, text in files.items())
+    return f"sha256:{hashed}", b"".join(itertools.chain(*entries)) + bytes(2 * _BLOCK_BYTES)
+
+
+def archive(name: str, configuration: bytes, layer: OpenLayer, present: int = 0) -> Iterator[bytes]:
+    """What every engine loads as the image ``name``, without the ``present`` lowest layers.
+
+    The manifest comes last, so no engine makes an image of an archive that breaks off.
+    """
+    layers = layers_of(configuration)
+    paths = {id: f"{id.removeprefix('sha256:')}.tar" for id in layers}
+    for id in dict.fromkeys(layers[present:]):
+        yield from _entry(paths[id], *layer(id))
+    path = f"{hashlib.sha256(configuration).hexdigest()}.json"
+    manifest = json.dumps([{"Config": path, "RepoTags": [name], "Layers": [paths[id] for id in layers]}]).encode()
+    last = _entry(path, len(configuration), [configuration]), _entry("manifest.json", len(manifest), [manifest])
+    yield b"".join(itertools.chain(*last)) + bytes(2 * _BLOCK_BYTES)
+
+
+def _entry(name: str, size_bytes: int, chunks: Iterable[bytes]) -> Iterator[bytes]:
+    entry = tarfile.TarInfo(name)
+    entry.size = left = size_bytes
+    yield entry.tobuf(tarfile.GNU_FORMAT)
+    for chunk in chunks:
+        left -= len(chunk)
+        if left < 0:
+            break
+        yield chunk
+    if left:
+        raise ArchiveError(f"the layer {name[:12]} has not the {size_bytes} bytes that were announced")
+    yield bytes(-size_bytes % _BLOCK_BYTES)

@@ -1,0 +1,79 @@
+"""Handing out an image straight from the engine, on a host whose store has no room for it.
+
+It is slow: the engine packs the image once to show which piece is which blob, and once more for each blob.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import itertools
+from collections.abc import Callable, Generator
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import closing
+from typing import TypeVar
+
+from gary.transfer.archives import pieces
+from gary.transfer.base import Image
+from gary.transfer.engine import Engine
+from gary.transfer.errors import PeerFailed
+from gary.transfer.exports import keys_of
+from gary.transfer.partial_blobs import PULSE_S, PartialBlobs
+from gary.transfer.protocol import Connection
+from gary.transfer.store import SHA256
+
+T = TypeVar("T")
+
+
+class DirectExport:
+    """One image, for the visitor at ``line``."""
+
+    def __init__(self, arrivals: PartialBlobs, engine: Engine, image: Image, line: Connection) -> None:
+        self._arrivals = arrivals
+        self._engine = engine
+        self._image = image
+        self._line = line
+
+    def send(self, key: str, offset: int) -> None:
+        place = self._awaited(lambda: self._places).get(key)
+        if place is None:
+            raise PeerFailed("the ticket is not good for that")
+        index, size_bytes = place
+        self._line.say(size=size_bytes)
+        with closing(self._chunks(index, offset)) as chunks:
+            while offset < size_bytes:
+                if not (chunk := self._awaited(lambda: next(chunks, b""))):
+                    raise PeerFailed("the engine's archive has changed")
+                offset += len(chunk)
+                self._arrivals.count("sent_bytes", len(chunk))
+                self._line.send(chunk)
+
+    def _awaited(self, work: Callable[[], T]) -> T:
+        """While the engine is silent, the visitor is told to wait."""
+        with ThreadPoolExecutor(1) as pool:
+            future = pool.submit(work)
+            while wait([future], PULSE_S).not_done:
+                self._line.say(wait=[])
+            return future.result()
+
+    @functools.cached_property
+    def _places(self) -> dict[str, tuple[int, int]]:
+        """For each blob the number of its piece, and its size."""
+        keys, places = keys_of(self._engine, self._image), {}
+        with self._engine.export(self._image) as stream:
+            for index, piece in enumerate(pieces(stream)):
+                hashed, size_bytes = hashlib.sha256(), 0
+                for chunk in piece.chunks:
+                    hashed.update(chunk)
+                    size_bytes += len(chunk)
+                if key := keys.get(SHA256 + hashed.hexdigest()):
+                    places[key] = (index, size_bytes)
+        return places
+
+    def _chunks(self, index: int, offset: int) -> Generator[bytes, None, None]:
+        with self._engine.export(self._image) as stream:
+            for piece in itertools.islice(pieces(stream), index, index + 1):
+                for chunk in piece.chunks:
+                    if offset < len(chunk):
+                        yield chunk[offset:]
+                    offset = max(0, offset - len(chunk))

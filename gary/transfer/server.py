@@ -1,0 +1,202 @@
+"""The courier's port: open while tickets are out, and to their bearers alone."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+from gary.syscalls import memfd_create
+from gary.transfer.base import Content, Ticket
+from gary.transfer.downloads import FAILURES, Downloads, reason_of
+from gary.transfer.errors import PeerFailed, TransferFailed
+from gary.transfer.ipc import Admit
+from gary.transfer.protocol import CHUNK_BYTES, GREETING, PATIENCE_S, SILENCE_S, Connection
+from gary.transfer.sessions import Session
+from gary.transfer.store import key_of
+
+TICKET_S = 60.0
+UPLOAD_TICKET_S = 300.0
+"""A ticket ends when it has not been used for so long."""
+TICKETS_MAX = 1024
+VISITS_MAX = 64
+STRANGERS_MAX = 64
+"""Connections that have shown no ticket yet. For one more, the oldest goes."""
+FAREWELL_S = 2.0
+
+
+@dataclass(eq=False, slots=True)
+class _Grant:
+    deployment: str
+    contents: Mapping[str, Content]
+    to_upload: bool
+    used_at: float
+
+
+class Server:
+    """Listens at ``host``, on the first of ``ports`` that is free; 0 is any."""
+
+    def __init__(self, fetches: Downloads, host: str, ports: tuple[int, ...]) -> None:
+        self._fetches = fetches
+        self._host = host
+        self._ports = ports
+        self._lock = threading.Lock()
+        self._listener: socket.socket | None = None
+        self._certificate = ""
+        self._grants: dict[bytes, _Grant] = {}
+        self._strangers: dict[socket.socket, float] = {}
+        self._visits: dict[socket.socket, _Grant] = {}
+
+    @property
+    def is_idle(self) -> bool:
+        return self._listener is None
+
+    def admit(self, worker_request: Admit) -> Ticket:
+        """A new ticket. The certificate that the port was opened with stays for as long as that is open."""
+        secret = os.urandom(32).hex()
+        contents = {key_of(content): content for content in worker_request.contents}
+        with self._lock:
+            if self._listener is None:
+                context, self._certificate = _context(worker_request.certificate, worker_request.key)
+                self._listener = self._listen()
+                threading.Thread(target=self._accept, args=(self._listener, context), daemon=True).start()
+            if len(self._grants) >= TICKETS_MAX:
+                del self._grants[min(self._grants, key=lambda hashed: self._grants[hashed].used_at)]
+            self._grants[_hashed(secret)] = _Grant(
+                worker_request.deployment, contents, worker_request.to_upload, time.monotonic()
+            )
+            return Ticket(self._listener.getsockname()[1], self._certificate, secret)
+
+    def keep(self, deployments: Collection[str]) -> None:
+        """End the tickets and the visits of all others."""
+        with self._lock:
+            self._grants = {hashed: grant for hashed, grant in self._grants.items() if grant.deployment in deployments}
+            for sock, grant in self._visits.items():
+                if grant.deployment not in deployments:
+                    _cut(sock)
+        self.expire(time.monotonic())
+
+    def expire(self, now: float) -> None:
+        """End what has had its time. The port closes with the last ticket."""
+        with self._lock:
+            for grant in self._visits.values():
+                grant.used_at = now
+            for hashed, grant in list(self._grants.items()):
+                if now > grant.used_at + (UPLOAD_TICKET_S if grant.to_upload else TICKET_S):
+                    del self._grants[hashed]
+            for sock, since in self._strangers.items():
+                if now > since + SILENCE_S or not self._grants:
+                    _cut(sock)
+            if not self._grants and self._listener is not None:
+                listener, self._listener = self._listener, None
+                _cut(listener)
+                listener.close()
+
+    def _listen(self) -> socket.socket:
+        family = socket.AF_INET6 if ":" in self._host else socket.AF_INET
+        reason = ""
+        for port in self._ports:
+            try:
+                return socket.create_server((self._host, port), family=family, dualstack_ipv6=self._host == "::")
+            except OSError as error:
+                reason = f"TCP port {port} cannot be opened ({error.strerror})"
+        raise TransferFailed(f"{reason}; name another with the setting content_port")
+
+    def _accept(self, listener: socket.socket, context: ssl.SSLContext) -> None:
+        while self._listener is listener:
+            try:
+                sock, _ = listener.accept()
+            except OSError:
+                time.sleep(0.05)  # It was closed, or descriptors are short.
+                continue
+            with self._lock:
+                if len(self._strangers) >= STRANGERS_MAX:
+                    oldest = next(iter(self._strangers))
+                    del self._strangers[oldest]
+                    _cut(oldest)
+                self._strangers[sock] = time.monotonic()
+            threading.Thread(target=self._serve, args=(sock, context), daemon=True).start()
+
+    def _serve(self, sock: socket.socket, context: ssl.SSLContext) -> None:
+        try:
+            sock.settimeout(PATIENCE_S)
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            # The kernel finds out within half a minute that the host of a silent visitor has gone.
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT):
+                sock.setsockopt(socket.IPPROTO_TCP, option, 5)
+            sock.sendall(GREETING)
+            # TLS gets a copy, so that other threads can cut the connection without touching its state.
+            with sock.dup() as copy, context.wrap_socket(copy, server_side=True) as secured:
+                self._converse(sock, Connection(secured))
+        except OSError:
+            self._fetches.arrivals.count("connections_refused")
+        finally:
+            with self._lock:
+                self._strangers.pop(sock, None)
+                self._visits.pop(sock, None)
+                sock.close()
+
+    def _converse(self, sock: socket.socket, line: Connection) -> None:
+        try:
+            message = line.hear()
+            grant, content = self._let_in(sock, str(message.get("ticket")), str(message.get("content")))
+            line.say()
+            visit = Session(self._fetches, line, grant.deployment, content)
+            if grant.to_upload:
+                visit.take()
+            else:
+                visit.give()
+        except FAILURES as error:
+            with suppress(PeerFailed, OSError):  # Who has hung up needs no reason.
+                line.socket.settimeout(FAREWELL_S)
+                line.say(error=reason_of(error))
+                # Closing with unread bytes resets the connection, and the reason would be lost.
+                deadline = time.monotonic() + FAREWELL_S
+                while time.monotonic() < deadline and line.socket.recv(CHUNK_BYTES):
+                    pass
+
+    def _let_in(self, sock: socket.socket, secret: str, key: str) -> tuple[_Grant, Content]:
+        with self._lock:
+            grant = self._grants.get(_hashed(secret))
+            if grant is None:
+                reason = "the ticket is not known, or has ended; try again"
+            elif key not in grant.contents:
+                reason = "the ticket is not good for that"
+            elif len(self._visits) >= VISITS_MAX:
+                reason = f"it serves {VISITS_MAX} others already; try again"
+            else:
+                self._strangers.pop(sock, None)
+                self._visits[sock], grant.used_at = grant, time.monotonic()
+                return grant, grant.contents[key]
+        self._fetches.arrivals.count("connections_refused")
+        raise PeerFailed(reason)
+
+
+def _hashed(secret: str) -> bytes:
+    """Tickets are looked up by this, so that the time it takes tells nothing of a secret."""
+    return hashlib.sha256(secret.encode(errors="replace")).digest()
+
+
+def _cut(sock: socket.socket) -> None:
+    with suppress(OSError):  # The other end was first.
+        sock.shutdown(socket.SHUT_RDWR)
+
+
+def _context(chain: str, key: str) -> tuple[ssl.SSLContext, str]:
+    """What shows the first certificate of ``chain``, and its SHA-256."""
+    certificate = "".join(chain.strip().partition("-----END CERTIFICATE-----")[:2])
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.num_tickets = 0
+    with os.fdopen(memfd_create("key"), "w") as file:  # OpenSSL wants a file, and this one is on no disk.
+        file.write(f"{certificate}\n{key}")
+        file.flush()
+        context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+    return context, hashlib.sha256(ssl.PEM_cert_to_DER_cert(certificate)).hexdigest()

@@ -1,0 +1,150 @@
+"""Content on this host's disk: a directory for each deployment, and in it a file for each blob, named by its digest.
+
+A file gets that name only once it is verified. An image is the blob of its configuration, and those of the layers that
+this names. Deployments that have one blob share its file.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import shutil
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from gary.transfer.archives import ArchiveError, layers_of
+from gary.transfer.base import Blob, Content
+from gary.transfer.errors import DiskFull, TransferFailed
+
+CONFIGURATION_BYTES_MAX = 8 * 2**20
+SHA256 = "sha256:"
+
+_KEY = re.compile(r"(sha256:|for-)[0-9a-f]{64}")
+_DEPLOYMENT = re.compile(r"[\w-]{1,64}")
+
+
+def key_of(content: Content) -> str:
+    """The digest of a blob, or of an image's configuration. Where a pin lacks that, a name that stands for it."""
+    if isinstance(content, Blob):
+        return content.digest
+    known = next((variant.id for variant in content.pin.variants if variant.platform == content.platform), "")
+    return known or "for-" + hashlib.sha256(f"{content.pin.digest} {content.platform}".encode()).hexdigest()
+
+
+def digest_of(data: bytes) -> str:
+    """As blobs are named."""
+    return SHA256 + hashlib.sha256(data).hexdigest()
+
+
+class Store:
+    """Lies at ``root``, and takes nothing that leaves less than ``free_bytes`` of the disk. Raises ``OSError``."""
+
+    def __init__(self, root: Path, free_bytes: int) -> None:
+        self.root = root
+        self._free_bytes = free_bytes
+
+    def directory(self, deployment: str) -> Path:
+        if not _DEPLOYMENT.fullmatch(deployment):
+            raise TransferFailed(f"{deployment[:80]!r} is not the id of a deployment")
+        return self.root / deployment
+
+    def path(self, deployment: str, digest: str) -> Path:
+        if not _KEY.fullmatch(digest):
+            raise TransferFailed(f"{digest[:80]!r} is not a digest")
+        return self.directory(deployment) / digest.removeprefix(SHA256)
+
+    def partial(self, deployment: str, digest: str) -> Path:
+        return self.path(deployment, digest).with_suffix(".part")
+
+    def deployments(self) -> list[str]:
+        return sorted(path.name for path in self.root.glob("*") if path.is_dir() and _DEPLOYMENT.fullmatch(path.name))
+
+    def prepare(self, deployment: str) -> None:
+        self.root.mkdir(0o700, exist_ok=True)
+        self.directory(deployment).mkdir(0o700, exist_ok=True)
+
+    def has(self, deployment: str, digest: str) -> bool:
+        return self.path(deployment, digest).exists()
+
+    def adopt(self, deployment: str, digest: str) -> bool:
+        """Whether it has that blob, if need be from another deployment."""
+        if digest.startswith(SHA256) and not self.has(deployment, digest):
+            for other in self.deployments():
+                with suppress(FileNotFoundError, FileExistsError):
+                    os.link(self.path(other, digest), self.path(deployment, digest))
+        return self.has(deployment, digest)
+
+    def configuration(self, deployment: str, key: str) -> bytes | None:
+        """None: it is not there, or has been damaged."""
+        try:
+            with self.path(deployment, key).open("rb") as file:
+                data = file.read(min(os.fstat(file.fileno()).st_size, CONFIGURATION_BYTES_MAX))
+            layers_of(data)
+        except (FileNotFoundError, ArchiveError):
+            return None
+        return data if not key.startswith(SHA256) or digest_of(data) == key else None
+
+    def digests(self, deployment: str, content: Content) -> tuple[str, ...]:
+        """What it consists of, as far as that is known here: its key, and then its layers."""
+        key = key_of(content)
+        configuration = None if isinstance(content, Blob) else self.configuration(deployment, key)
+        return (key,) if configuration is None else (key, *dict.fromkeys(layers_of(configuration)))
+
+    def is_whole(self, deployment: str, content: Content) -> bool:
+        is_known = isinstance(content, Blob) or self.configuration(deployment, key_of(content)) is not None
+        return is_known and all(self.has(deployment, digest) for digest in self.digests(deployment, content))
+
+    def flush(self, deployment: str, content: Content) -> None:
+        """Make it outlast a loss of power: others are about to count on this copy."""
+        blobs = [self.path(deployment, digest) for digest in self.digests(deployment, content)]
+        for path in (*blobs, self.directory(deployment), self.root):
+            descriptor = os.open(path, os.O_RDONLY)
+            try:
+                os.fsync(descriptor)
+            finally:
+                os.close(descriptor)
+
+    def size_bytes(self, deployment: str, digest: str) -> int:
+        """How much of it is here."""
+        for path in (self.path(deployment, digest), self.partial(deployment, digest)):
+            with suppress(FileNotFoundError):
+                return path.stat().st_size
+        return 0
+
+    def spare_bytes(self) -> int:
+        """How much more it may take. Below zero, the disk is fuller than it should be."""
+        return shutil.disk_usage(self.root).free - self._free_bytes
+
+    def check_room(self, size_bytes: int) -> None:
+        if size_bytes > (spare_bytes := self.spare_bytes()):
+            raise DiskFull(
+                f"the disk is full: {self.root} has {(spare_bytes + self._free_bytes) // 10**6} MB free, "
+                f"{-(-size_bytes // 10**6)} MB are needed and {self._free_bytes // 10**6} MB are kept free; "
+                "make room there, or lower the setting disk_free_mb"
+            )
+
+    def discard_if_damaged(self, deployment: str, digest: str) -> bool:
+        """Read it again. Returns whether it had to go, which it does for all deployments that share it."""
+        if not digest.startswith(SHA256) or not self.has(deployment, digest):
+            return False
+        with self.path(deployment, digest).open("rb") as file:
+            if SHA256 + hashlib.file_digest(file, "sha256").hexdigest() == digest:
+                return False
+            for other in self.deployments():
+                with suppress(FileNotFoundError):
+                    if os.path.samestat(os.fstat(file.fileno()), self.path(other, digest).stat()):
+                        self.path(other, digest).unlink()
+        return True
+
+    def keep_deployments(self, deployments: Collection[str]) -> None:
+        for deployment in set(self.deployments()).difference(deployments):
+            shutil.rmtree(self.directory(deployment))
+
+    def keep(self, deployment: str, contents: Iterable[Content]) -> None:
+        """Remove all else of that deployment. Nothing of it may be arriving."""
+        kept = {digest.removeprefix(SHA256) for content in contents for digest in self.digests(deployment, content)}
+        for path in self.directory(deployment).glob("*"):
+            if path.stem not in kept or (path.suffix and path.with_suffix("").exists()):
+                path.unlink()

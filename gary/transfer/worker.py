@@ -1,0 +1,109 @@
+"""The process that moves content for an agent: ``python -m gary.transfer.worker``.
+
+It ends when its standard input does, whatever it is doing: nothing counts before it is whole.
+"""
+
+from __future__ import annotations
+
+import os
+import pickle
+import signal
+import sys
+import threading
+import time
+import traceback
+from typing import Any, NoReturn
+
+from gary.transfer.base import Ticket
+from gary.transfer.downloads import FAILURES, Downloads, reason_of
+from gary.transfer.engine import Engine
+from gary.transfer.ipc import LENGTH_BYTES, Admit, Errand, Get, Report, Setup, Sweep, framed
+from gary.transfer.partial_blobs import PartialBlobs
+from gary.transfer.server import Server
+from gary.transfer.store import Store
+
+TICK_S = 1.0
+IDLE_S = 5.0
+
+
+class TransferWorker:
+    """Runs errands, and reports on standard output."""
+
+    def __init__(self, setup: Setup) -> None:
+        self._arrivals = PartialBlobs(Store(setup.root, setup.free_bytes))
+        self._fetches = Downloads(self._arrivals, Engine(setup.engine_url) if setup.engine_url else None)
+        self._server = Server(self._fetches, setup.host, setup.ports)
+        self._reporting = threading.Lock()
+        self._busy_at = time.monotonic()
+
+    def take(self, number: int, worker_request: Errand) -> None:
+        """Errands begin in their order. A fetch goes on in a thread of its own."""
+        try:
+            if not isinstance(worker_request, Sweep):
+                self._busy_at = time.monotonic()
+                self._arrivals.store.prepare(worker_request.deployment)
+            match worker_request:
+                case Admit():
+                    self._report(number, self._server.admit(worker_request))
+                case Get():
+                    threading.Thread(target=self._fetch, args=(number, worker_request), daemon=True).start()
+                case Sweep(needed):
+                    self._server.keep(needed)
+                    self._fetches.keep(needed)
+                    self._report(number)
+        except FAILURES as error:
+            self._report(number, failure=reason_of(error))
+
+    def tick(self) -> NoReturn:
+        while True:
+            time.sleep(TICK_S)
+            self._server.expire(time.monotonic())
+            self._report(0)
+
+    def _fetch(self, number: int, worker_request: Get) -> None:
+        failure: str | None = "the courier failed; the agent's log has the details, and this is a fault in Gary"
+        try:
+            self._fetches.fetch(
+                worker_request.deployment, worker_request.content, worker_request.sources, loads=worker_request.loads
+            )
+            failure = None
+        except FAILURES as error:
+            failure = reason_of(error)
+        finally:
+            self._arrivals.count("fetches" if failure is None else "fetches_failed")
+            self._busy_at = time.monotonic()
+            self._report(number, failure=failure)
+
+    def _report(self, number: int, ticket: Ticket | None = None, failure: str | None = None) -> None:
+        with self._reporting:
+            with self._arrivals.changed:
+                counted = dict(self._arrivals.counters)
+                self._arrivals.counters.clear()
+            is_idle = self._server.is_idle and self._fetches.is_idle and time.monotonic() > self._busy_at + IDLE_S
+            if number or counted or is_idle:
+                sys.stdout.buffer.write(framed(Report(counted, number, ticket, failure, is_idle)))
+                sys.stdout.buffer.flush()
+
+
+def main() -> NoReturn:
+    """Serve the agent until it hangs up. No thread is waited for."""
+    os.umask(0o077)
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # At a terminal the agent gets it too, and ends this process.
+    try:
+        worker = TransferWorker(_read())
+        threading.Thread(target=worker.tick, daemon=True).start()
+        while True:
+            worker.take(*_read())
+    except (EOFError, BrokenPipeError):
+        os._exit(0)
+    finally:
+        traceback.print_exc()
+        os._exit(1)
+
+
+def _read() -> Any:
+    return pickle.loads(sys.stdin.buffer.read(int.from_bytes(sys.stdin.buffer.read(LENGTH_BYTES))))
+
+
+if __name__ == "__main__":
+    main()

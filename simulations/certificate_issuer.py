@@ -1,0 +1,44 @@
+"""The notary of a simulated cluster: it answers as the real one does, with words in place of certificates.
+
+Nothing in a simulation checks certificates: the virtual network vouches for every sender.
+"""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+from gary.core.certificate_requests import (
+    NUMBER_SIZE_BYTES,
+    CaCreated,
+    CaRotated,
+    Certified,
+    Certify,
+    CertifyGuest,
+    CreateCa,
+    Examine,
+    GuestCertified,
+    Keys,
+    MakeKeys,
+    NotaryAnswer,
+    RotateCa,
+)
+from gary.core.io_requests import IoRequest
+
+
+def answer(request: IoRequest[Any], rng: random.Random) -> NotaryAnswer:
+    """Never fails."""
+    match request:
+        case CreateCa(root, node):
+            return CaCreated(f"<{root}>", f"<key of {root}>", f"<key of {node}>", f"<{node} by <{root}>>")
+        case MakeKeys(number):
+            return Keys(f"<key {rng.getrandbits(32)}>", rng.randbytes(NUMBER_SIZE_BYTES), f"<key {number.hex()}>")
+        case Certify(root_certificate, _, _, name):
+            return Certified(f"<{name} by {root_certificate}>")
+        case CertifyGuest(root_certificate, _, name):
+            return GuestCertified(f"<{name} by {root_certificate}>", rng.randbytes(NUMBER_SIZE_BYTES))
+        case Examine(_, certificate, _, _):
+            return Certified(certificate)
+        case RotateCa(root_certificate, _, root):
+            return CaRotated(f"<{root}>", f"<key of {root}>", f"<{root} by {root_certificate}>")
+    raise AssertionError(f"no question for a notary: {request}")

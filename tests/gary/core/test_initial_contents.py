@@ -1,0 +1,76 @@
+"""Decisions about what services write beside a Compose file, in cases that a healthy cluster does not show."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from gary.core.commands.deploy_warnings import immovable
+from gary.core.commands.mounts.carry_over import former_sources, with_host_paths
+from gary.core.commands.mounts.initial_contents import Hosts, seeded
+from gary.core.commands.mounts.path_search import Found
+from gary.core.deployments.initial_contents import with_versions
+from gary.core.deployments.placement import AvailableResources
+from gary.core.deployments.state import Home, Promise, PromiseState, State
+from gary.errors import CommandError
+from gary.identity import Claim, Generation
+from gary.spec import Mount, MountType, Partition, Payload, Service, Spec
+
+MOUNT = Mount(MountType.BIND, "/srv/shop/db", "/db", beside="db", payload=Payload.of(b"1"), imprint="file:1")
+FULL = Hosts({"a": AvailableResources("a", runtimes=("docker",))}, str)
+
+
+def shop(mount: Mount = MOUNT) -> Spec:
+    return Spec("shop", (Service("web", image="img", mounts=(mount,), partition=Partition.HOLD),))
+
+
+def after(*mounts: Mount) -> State:
+    return State({Generation("i", clock, "a"): shop(mount) for clock, mount in enumerate(mounts)})
+
+
+def test_nothing_is_deployed_while_a_live_host_does_not_say_what_it_has() -> None:
+    with pytest.raises(CommandError, match=r"a did not say whether it has \./db"):
+        seeded(State(), shop(), Found(silent={"a": "no answer"}), FULL)
+
+
+@pytest.mark.parametrize(("imprint", "homes"), [("file:rows", {"web/1": "a"}), ("file:1", {})])
+def test_a_full_host_is_waited_for_if_it_has_more_than_a_copy(imprint: str, homes: dict[str, str]) -> None:
+    assert seeded(State(), shop(), Found({"db": {"a": imprint}}), FULL)[1].homes == homes
+
+
+@pytest.mark.parametrize("has_run", [False, True])
+def test_a_path_of_the_hosts_goes_along_if_its_service_has_never_run(has_run: bool) -> None:
+    promise = Promise("a", "web/1", Claim(1, "a"), Generation("i", 0, "a"), 1, PromiseState.FAILING, has_run)
+    state = replace(after(MOUNT.of_the_host()), promises=(promise,))
+    assert with_host_paths(state, shop(), lambda spec: spec) == (state.spec if has_run else shop())
+
+
+def test_another_checkout_keeps_the_path_that_an_older_gary_has_deployed() -> None:
+    assert former_sources(after(MOUNT.of_the_host()), shop(replace(MOUNT, source="/home/db"))) == {"db": MOUNT.source}
+
+
+@pytest.mark.parametrize(("at_home", "undone"), [("file:1", ("file:2",)), ("file:2", ())])
+def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(at_home: str, undone: tuple[str, ...]) -> None:
+    running = replace(after(MOUNT), homes=(Home("a", "web/1", 0, 0, (MOUNT.source,), "a"),))
+    spec, _ = seeded(running, shop(replace(MOUNT, imprint="file:2")), Found({"db": {"a": at_home}}), FULL)
+    state = after(MOUNT, *spec.services[0].mounts, MOUNT)
+    assert with_versions(state, state.services["web"]).mounts[0].replaces == undone
+
+
+@pytest.mark.parametrize(
+    ("others", "advice"),
+    [
+        ((), "it may write to ./db; if it only reads ./db, add ':ro', and it can move"),
+        (
+            (Mount(MountType.VOLUME, "rows", "/rows"),),
+            "its data are there (rows) and it may write to ./db; "
+            "if it only reads ./db, add ':ro', and each deploy brings your version",
+        ),
+    ],
+)
+def test_the_warning_about_a_writable_file_says_what_read_only_would_gain(
+    others: tuple[Mount, ...], advice: str
+) -> None:
+    service = replace(shop().services[0], mounts=(MOUNT, *others))
+    assert immovable(Spec("shop", (service,)), []) == [f"web will not move if its host dies: {advice}"]

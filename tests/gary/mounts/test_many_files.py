@@ -1,0 +1,71 @@
+"""Trees with many entries are compared, packed and made durable without a cost for each that adds up."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import os
+import time
+from pathlib import Path
+
+import pytest
+
+from gary import syscalls
+from gary.cli.mounts.tar_archives import packed, survey
+from gary.mounts import archives, content_hashes
+from gary.mounts.archives import FLUSHED_SINGLY_MAX, unpack
+from gary.mounts.content_hashes import imprint
+from gary.spec.data import TREE, UNKNOWN
+
+
+def filled(directory: Path, count: int) -> Path:
+    directory.mkdir()
+    for number in range(count):
+        (directory / str(number)).touch()
+    return directory
+
+
+def test_the_size_limit_alone_decides_how_many_entries_a_tree_may_have(tmp_path: Path) -> None:
+    data = filled(tmp_path / "data", content_hashes.FREE_ENTRIES + 1)
+    assert imprint(data).startswith(TREE)
+    assert imprint(data, size_bytes_max=0) == UNKNOWN
+
+
+def test_a_tree_that_is_not_read_in_time_is_unknown(tmp_path: Path) -> None:
+    assert imprint(filled(tmp_path / "data", 1), deadline=time.monotonic() - 1) == UNKNOWN
+
+
+def test_imprints_are_those_that_released_versions_have_stored(tmp_path: Path) -> None:
+    """They hash one line for each file and link, sorted as bytes."""
+    lines = [b"link\0-> a/b\0"]
+    (tmp_path / "link").symlink_to("a/b")
+    for name in ("a/b", "a-b", "a.d/c", "a0", "ab", "ab-c", "caf\udce9"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text("text")
+        lines.append(os.fsencode(f"{name}\0{hashlib.sha256(b'text').hexdigest()}\0"))
+    assert imprint(tmp_path) == TREE + hashlib.sha256(b"".join(sorted(lines))).hexdigest()
+
+
+@pytest.mark.parametrize("count", [3, 10 * FLUSHED_SINGLY_MAX])
+def test_a_tree_is_durable_after_a_bounded_number_of_flushes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    archive, copy = b"".join(packed(survey(filled(tmp_path / "site", count), 2**30), {})), tmp_path / "copy"
+    flushes: list[set[str]] = []
+    offsets: list[int] = []
+    fsync, syncfs = os.fsync, syscalls.syncfs
+
+    def flush_one(descriptor: int) -> None:
+        flushes.append({Path(f"/proc/self/fd/{descriptor}").readlink().name})
+        fsync(descriptor)
+
+    def flush_all(descriptor: int) -> None:
+        flushes.append({copy.name, *(one.name for one in copy.iterdir())})
+        syncfs(descriptor)
+
+    monkeypatch.setattr(os, "fsync", flush_one)
+    monkeypatch.setattr(archives, "syncfs", flush_all)
+    unpack(io.BytesIO(archive), copy, is_written=False, progress=offsets.append)
+    assert set().union(*flushes) == {copy.name, *map(str, range(count))}
+    assert len(flushes) <= FLUSHED_SINGLY_MAX + 1
+    assert offsets == list(range(0, 512 * (count + 1), 512))

@@ -1,0 +1,212 @@
+"""What is laid down on a real disk, what is refused, and what is removed."""
+
+from __future__ import annotations
+
+import errno
+import io
+import os
+import tarfile
+import tracemalloc
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gary.core.host_policy import Policy
+from gary.daemon.host_access import check_links
+from gary.mounts.archives import remove
+from gary.mounts.content_hashes import imprint
+from gary.mounts.directories import MountDirs
+from gary.mounts.errors import MountError
+from gary.mounts.host import HostFiles
+from gary.runtime.errors import StartRefused
+from gary.spec import File, FileKind, Mount, MountType, Payload, Service
+from gary.spec.data import FILE, UNKNOWN
+from gary.transfer.store import Store
+
+Entry = tuple[tarfile.TarInfo, bytes]
+SECRET = File(FileKind.SECRET, "key", "/run/secrets/key", payload=Payload.of(b"sesame"))
+
+
+def entry(name: str, data: bytes = b"", **fields: Any) -> Entry:
+    info = tarfile.TarInfo(name)
+    for field, value in {"size": len(data), "uid": os.getuid(), "gid": os.getgid(), **fields}.items():
+        setattr(info, field, value)
+    return info, data
+
+
+def packed(*entries: Entry) -> Payload:
+    with tarfile.open(fileobj=(buffer := io.BytesIO()), mode="w") as archive:
+        for info, data in entries:
+            archive.addfile(info, io.BytesIO(data))
+    return Payload.of(buffer.getvalue())
+
+
+ROOT = entry(".", type=tarfile.DIRTYPE, mode=0o755)
+TREE = packed(
+    ROOT,
+    entry("bin", type=tarfile.DIRTYPE, mode=0o555),
+    entry("bin/run", b"one", mode=0o750),
+    entry("link", type=tarfile.SYMTYPE, linkname="bin/run"),
+)
+
+
+class Node:
+    def __init__(self, directory: Path) -> None:
+        self.data = directory / "project" / "data"
+        self.places = MountDirs.of(directory / "state")
+        self.places.state_dir.mkdir()
+        self.store = Store(self.places.state_dir / "content", 0)
+        self.files = HostFiles(self.places, self.store, 0)
+
+    def mount(self, payload: Payload | None, **more: Any) -> Mount:
+        return Mount(MountType.BIND, str(self.data), "/data", beside="data", payload=payload, **more)
+
+    def lay(self, what: Mount | File, fingerprint: str = "f1", *, may_seed: bool = True) -> Path:
+        service = Service("web", files=(what,)) if isinstance(what, File) else Service("web", mounts=(what,))
+        return Path(self.files.lay_down("shop", fingerprint, service, [str(self.data)] * may_seed)[0].source)
+
+    def stored(self, payload: Payload) -> Payload:
+        self.store.prepare("shop")
+        self.store.path("shop", payload.digest).write_bytes(payload.data or b"")
+        return replace(payload, data=None)
+
+
+@pytest.fixture
+def node(tmp_path: Path) -> Iterator[Node]:
+    yield (made := Node(tmp_path))
+    for root in made.places.in_use():
+        remove(root)
+
+
+def test_a_tree_is_shared_and_stays_until_the_last_that_mounts_it_has_gone(node: Node) -> None:
+    (path,) = {node.lay(node.mount(TREE, read_only=True), one) for one in ("f1", "f2")}
+    secret, data = node.lay(SECRET), node.lay(node.mount(TREE))
+    assert not secret.is_relative_to(node.places.state_dir)
+    node.files.keep("shop", {"f2"})
+    assert not secret.exists()
+    assert (path / "link").readlink() == Path("bin/run")
+    assert [(path / name).stat().st_mode & 0o777 for name in ("bin", "link")] == [0o555, 0o750]
+    node.files.keep("shop", ())
+    assert node.files.deployments() == []
+    assert (data / "link").read_text() == "one"
+
+
+@pytest.mark.parametrize(
+    "entries",
+    [
+        (),
+        (ROOT, entry("../../out")),
+        (ROOT, entry("up", type=tarfile.SYMTYPE, linkname="../.."), entry("up/out")),
+        (ROOT, entry("twice", type=tarfile.SYMTYPE, linkname="../../out"), entry("twice")),
+        (ROOT, entry("hard", type=tarfile.LNKTYPE, linkname="../../out")),
+        (ROOT, entry("pipe", type=tarfile.FIFOTYPE)),
+        (ROOT, entry("long", pax_headers={"comment": "x" * 100_000})),
+        (entry(".", type=tarfile.SYMTYPE, linkname=".."),),
+    ],
+)
+def test_a_bad_archive_leaves_nothing_anywhere(node: Node, entries: tuple[Entry, ...]) -> None:
+    with pytest.raises(MountError, match="cannot lay down data"):
+        node.lay(node.mount(packed(*entries)))
+    assert not list(node.data.parent.iterdir())
+
+
+def test_a_large_file_takes_little_memory(node: Node) -> None:
+    blob = node.stored(packed(entry(".", bytes(20_000_000))))
+    tracemalloc.start()
+    try:
+        assert node.lay(node.mount(blob, read_only=True)).stat().st_size == 20_000_000
+        assert tracemalloc.get_traced_memory()[1] < 10_000_000
+    finally:
+        tracemalloc.stop()
+
+
+def test_a_damaged_blob_is_thrown_away(node: Node) -> None:
+    blob = node.stored(replace(TREE, data=packed(ROOT).data))
+    with pytest.raises(MountError, match="damaged"):
+        node.lay(node.mount(blob))
+    assert not node.store.has("shop", blob.digest)
+
+
+def test_no_seed_hides_data_or_their_loss(node: Node) -> None:
+    with pytest.raises(MountError, match="its data are gone"):
+        node.lay(node.mount(TREE), may_seed=False)
+    with pytest.raises(MountError, match="did not go along"):
+        node.lay(node.mount(None, imprint=UNKNOWN))
+    (node.lay(node.mount(None)) / "rows").touch()
+    assert list(node.lay(node.mount(TREE, imprint="tree:1")).iterdir()) == [node.data / "rows"]
+
+
+def test_no_seed_goes_into_the_state_directory(node: Node) -> None:
+    node.data.parent.symlink_to(node.places.state_dir)
+    with pytest.raises(MountError, match="a directory of the agent"):
+        node.lay(node.mount(TREE))
+
+
+def test_a_single_file_is_replaced_only_while_the_service_has_not_changed_it(node: Node) -> None:
+    path = node.lay(node.mount(packed(entry(".", b"one"))))
+    second = node.mount(packed(entry(".", b"two")), imprint=f"{FILE}2", replaces=(imprint(path),))
+    assert node.lay(second, may_seed=False).read_text() == "two"
+    path.write_text("its own")
+    assert node.lay(second, may_seed=False).read_text() == "its own"
+
+
+def test_an_agent_that_may_set_no_owner_refuses_where_that_matters(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object) -> None:
+        raise PermissionError(errno.EPERM, "Operation not permitted")
+
+    monkeypatch.setattr(os, "lchown", refuse)
+    assert node.lay(replace(SECRET, uid=54321)).read_text() == "sesame"
+    with pytest.raises(MountError, match="the secret key: the agent may not give a file to 54321:0"):
+        node.lay(replace(SECRET, uid=54321, mode=0o400), "f2")
+
+
+def test_a_policy_counts_seeds_and_links_but_not_what_lies_in_garys_directories(node: Node) -> None:
+    def check(path: Path) -> None:
+        service = Service("web", mounts=(Mount(MountType.BIND, str(path), "/data"),))
+        check_links(Policy(("bind-mounts",)), service, node.places)
+
+    tree = node.lay(node.mount(TREE, read_only=True))
+    check(tree)
+    check(node.lay(SECRET))
+    for path in (tree / "link", node.data):
+        with pytest.raises(StartRefused):
+            check(path)
+
+
+@pytest.mark.parametrize("beside", ["data", "var/data", ".", "../data"])
+def test_other_users_of_a_host_cannot_reach_what_is_seeded_in_new_directories(node: Node, beside: str) -> None:
+    top = node.data.parent
+    node.data = Path(os.path.normpath(top / "shop" / beside))
+    path = node.lay(replace(node.mount(TREE), beside=beside))
+    assert 0o700 in [parent.stat().st_mode & 0o777 for parent in path.parents if parent.is_relative_to(top)]
+
+
+def test_restoring_modes_follows_no_link_and_leaves_what_services_write(node: Node) -> None:
+    service = Service("web", mounts=(node.mount(TREE, read_only=True), replace(node.mount(TREE), target="/rw")))
+    tree, data = (Path(one.source) for one in node.files.lay_down("shop", "f1", service, [str(node.data)]))
+    remove(tree / "bin")
+    (tree / "bin").symlink_to(data / "bin")
+    (data / "bin/run").chmod(0o600)
+    node.files.restore("shop", "f1", service)
+    assert (data / "bin/run").stat().st_mode & 0o777 == 0o600
+
+
+def test_an_absolute_path_is_created_only_below_what_has_to_exist(node: Node) -> None:
+    service = Service("web", user=f"{os.getuid()}:{os.getgid()}", mounts=(node.mount(None).of_the_host(),))
+
+    def create(path: Path, base: Path) -> None:
+        node.files.lay_down("shop", "f1", service, (), [(str(path), str(base))])
+
+    with pytest.raises(MountError, match="may have held data"):
+        create(node.data, node.data.parent)
+    with pytest.raises(MountError, match="a directory of the agent"):
+        create(node.places.state_dir / "new", Path("/"))
+    assert not node.data.parent.exists()
+    create(node.data, Path("/"))
+    assert [path.stat().st_mode & 0o777 for path in (node.data, node.data.parent)] == [0o755, 0o755]
+    (node.data / "rows").touch()
+    create(node.data, Path("/"))
+    assert (node.data / "rows").exists()

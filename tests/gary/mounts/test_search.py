@@ -1,0 +1,53 @@
+"""A host finds a path of which it has hashes only, and says what lies there."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+from gary.core.host_policy import Policy
+from gary.core.path_search import HIDDEN, Search, Sought, trail
+from gary.mounts.content_hashes import imprint
+from gary.mounts.search import search
+from gary.spec.data import EMPTY, FILE, TREE, UNKNOWN
+
+
+def found(path: Path, policy: Policy | None = None, size_bytes_max: int = 100) -> str:
+    question = Search("salt", (Sought(trail("salt", str(path)), size_bytes_max),), policy or Policy())
+    assert path.name not in repr(question.sought)
+    return search(question)[0]
+
+
+def test_it_tells_apart_what_may_lie_there(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    assert found(data) == ""
+    data.mkdir()
+    (data / ".gitkeep").touch()
+    os.mkfifo(data / "pipe")
+    assert found(data) == EMPTY
+    (data / "rows").write_text("one")
+    assert found(data).startswith(TREE)
+    assert found(data / "rows").startswith(FILE)
+    (data / "link").symlink_to("unmounted")
+    assert found(data / "rows" / "below") == found(data / "link") == found(data / "link" / "below") == HIDDEN
+    assert found(data, size_bytes_max=2) == found(data / "pipe") == UNKNOWN
+
+
+def test_a_copy_has_the_same_imprint_until_it_is_written(tmp_path: Path) -> None:
+    (tmp_path / "one" / "deep").mkdir(parents=True)
+    (tmp_path / "one" / "deep" / "rows").write_text("a")
+    copy = shutil.copytree(tmp_path / "one", tmp_path / "copy")
+    (copy / "deep" / "rows").chmod(0o600)
+    assert found(copy) == imprint(tmp_path / "one")
+    (copy / "deep" / "rows").write_text("b")
+    assert found(copy) != imprint(tmp_path / "one")
+
+
+def test_it_says_nothing_of_what_nobody_may_mount(tmp_path: Path) -> None:
+    allowed, other = tmp_path / "allowed", tmp_path / "other"
+    (allowed / "data").mkdir(parents=True)
+    other.mkdir()
+    (allowed / "link").symlink_to(other)
+    policy = Policy(("bind-mounts",), (str(allowed),))
+    assert [found(path, policy) for path in (allowed / "data", other, allowed / "link")] == [EMPTY, "", ""]

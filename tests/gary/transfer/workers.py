@@ -1,0 +1,143 @@
+"""Couriers on loopback within the test's process, with engines that are dictionaries."""
+
+from __future__ import annotations
+
+import functools
+import io
+import json
+import random
+import tarfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import cast
+
+from gary.core.certificate_requests import CaCreated, CreateCa
+from gary.daemon.certificates import answer
+from gary.spec import Origin, Pin, Variant
+from gary.transfer.archives import OpenLayer, layers_of
+from gary.transfer.base import Blob, Content, Image, Source
+from gary.transfer.downloads import Downloads
+from gary.transfer.engine import Engine, EngineError
+from gary.transfer.ipc import Admit
+from gary.transfer.partial_blobs import PartialBlobs
+from gary.transfer.server import Server
+from gary.transfer.store import Store, digest_of
+from gossip.transport import Credentials
+
+APP, OTHER = "a" * 32, "b" * 32
+DATA = random.Random(1).randbytes(3_000_000)
+BLOB = Blob(digest_of(DATA), len(DATA))
+
+
+@functools.cache
+def credentials() -> Credentials:
+    founded = answer(CreateCa("1" * 32, "2" * 32))
+    assert isinstance(founded, CaCreated)
+    return Credentials(founded.certificate, founded.tls_key, ())
+
+
+def until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.01)
+
+
+def _tar(files: dict[str, bytes]) -> bytes:
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as archive:
+        for name, data in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.size = len(data)
+            archive.addfile(entry, io.BytesIO(data))
+    return packed.getvalue()
+
+
+class Built:
+    """An image with a layer for each of ``files``."""
+
+    def __init__(self, *files: bytes, origin: Origin = Origin.LOCAL) -> None:
+        self.layers = {digest_of(layer): layer for layer in (_tar({"file": file}) for file in files)}
+        self.configuration = json.dumps({"rootfs": {"type": "layers", "diff_ids": list(self.layers)}}).encode()
+        self.id = digest_of(self.configuration)
+        self.blobs = self.layers | {self.id: self.configuration}
+        self.size_bytes = sum(map(len, self.blobs.values()))
+        self.image = Image("web", Pin(origin, (Variant("linux/amd64", self.id),)), "linux/amd64")
+
+    def saved(self, *, names_layers: bool = False) -> io.BytesIO:
+        if names_layers:
+            return io.BytesIO(_tar({f"blobs/sha256/{digest[7:]}": blob for digest, blob in self.blobs.items()}))
+        files = {f"{index:064}/layer.tar": layer for index, layer in enumerate(self.layers.values())}
+        return io.BytesIO(_tar(files | {f"{self.id[7:]}.json": self.configuration}))
+
+
+class FakeEngine:
+    def __init__(self) -> None:
+        self.built: dict[Image, Built] = {}
+        self.loaded: list[Image] = []
+        self.names_layers = False
+        self.present = 0
+        self.read_bytes = 0
+
+    def has(self, image: Image) -> bool:
+        return image in self.built
+
+    def id_of(self, image: Image) -> str:
+        return self.built[image].id
+
+    def layers(self, image: Image) -> tuple[str, ...]:
+        return tuple(self.built[image].layers)
+
+    def export(self, image: Image) -> io.BytesIO:
+        return self.built[image].saved(names_layers=self.names_layers)
+
+    def present_layers(self, _layers: Sequence[str]) -> int:
+        return self.present
+
+    def load(self, image: Image, configuration: bytes, layer: OpenLayer, present: int) -> None:
+        for digest in layers_of(configuration)[present:]:
+            data = b""
+            for chunk in layer(digest)[1]:
+                data += chunk
+                self.read_bytes += len(chunk)
+            if digest_of(data) != digest:
+                raise EngineError("invalid diffID")
+        self.loaded.append(image)
+
+
+class Host:
+    def __init__(self, root: Path, free_bytes: int = 0, silence_s: float = 60) -> None:
+        self.store = Store(root, free_bytes)
+        self.store.prepare(APP)
+        self.store.prepare(OTHER)
+        self.arrivals = PartialBlobs(self.store)
+        self.counters = self.arrivals.counters
+        self.engine = FakeEngine()
+        self.fetches = Downloads(self.arrivals, cast(Engine, self.engine), silence_s)
+        self.server = Server(self.fetches, "127.0.0.1", (0,))
+
+    def source(self, *contents: Content, deployment: str = APP, to_upload: bool = False) -> Source:
+        worker_request = Admit(deployment, contents, to_upload, credentials().certificate, credentials().key)
+        return Source(self.store.root.name, "127.0.0.1", self.server.admit(worker_request))
+
+    def holding(self, *blobs: bytes) -> Host:
+        for blob in blobs:
+            self.store.path(APP, digest_of(blob)).write_bytes(blob)
+        return self
+
+    def fetch(self, content: Content, *sources: Source, deployment: str = APP, loads: bool = False) -> None:
+        self.fetches.fetch(deployment, content, sources, loads=loads)
+
+    def files(self) -> set[str]:
+        return {path.name for path in self.store.directory(APP).iterdir()}
+
+    @contextmanager
+    def halfway(self, blob: bytes) -> Iterator[None]:
+        """Half of it has arrived here. At the end it stops arriving."""
+        with self.arrivals.claim(APP, digest_of(blob)) as arrival:
+            assert arrival is not None
+            arrival.written_bytes = self.store.partial(APP, arrival.digest).write_bytes(blob[: len(blob) // 2])
+            arrival.size_bytes = len(blob)
+            yield

@@ -1,0 +1,350 @@
+"""How whole agents get pinned images from each other, keep copies of them, and let them go."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary.core.agent import Agent
+from gary.core.content.io_requests import Fetch
+from gary.core.content.peer_requests import HOLDINGS, TICKET
+from gary.core.content.staging import QUIET_S, STAGED_S
+from gary.core.effects import Effect
+from gary.core.messages import Request
+from gary.runtime.memory import DEFAULT_CAPACITY
+from gary.spec import Constraint, FailureAction, Mode, Order, Origin, Pin, Service, Spec, Update
+from gary.transfer.base import Image
+from simulations.cluster import Cluster
+from simulations.content.images import PLATFORM, made
+from simulations.host import Host
+from tests.simulations.support import Tap, app, cluster_of, growth, runs, settled
+from tests.simulations.test_doctor import verdicts
+
+ONE, TWO, THREE = (made("img", version=version) for version in (1, 2, 3))
+
+
+def id_of(pin: Pin) -> str:
+    return pin.variants[0].id
+
+
+def on(host: Host, *, equal: bool = True) -> tuple[Constraint, ...]:
+    return (Constraint(attribute="node.hostname", equal=equal, value=host.name),)
+
+
+def built(cluster: Cluster, pin: Pin, replicas: int = 1, **more: Any) -> Spec:
+    """An application whose image is on the first host."""
+    cluster.couriers.give(cluster.hosts[0], "img", pin)
+    return app(replicas, pin=pin, **more)
+
+
+def holders(cluster: Cluster, pin: Pin) -> list[Host]:
+    def has(host: Host) -> bool:
+        stored = (size for (_, id), size in host.holdings.stored.items() if id == id_of(pin))
+        return id_of(pin) in host.holdings.loaded or pin.variants[0].size_bytes in stored
+
+    return list(filter(has, cluster.live()))
+
+
+def status(cluster: Cluster) -> Any:
+    return cluster.answer(cluster.hosts[0], "status", {"app": "shop"})
+
+
+def reasons(cluster: Cluster) -> set[str]:
+    held = (one for host in cluster.live() if host.agent for one in host.agent.deployments.values())
+    return {promise.reason for one in held for promise in one.state.promises}
+
+
+def seconds_until_it_runs(cluster: Cluster, spec: Spec) -> float:
+    began = cluster.clock.now
+    cluster.deploy(cluster.hosts[0], spec)
+    assert cluster.run_until(lambda: runs(cluster, spec.services[0].replicas), 120.0)
+    return cluster.clock.now - began
+
+
+def test_as_many_as_resilience_says_have_the_image_and_then_nobody_asks_anything() -> None:
+    cluster = cluster_of(5, 1)
+    settled(cluster, built(cluster, ONE, constraints=on(cluster.hosts[0])))
+    said = status(cluster)
+    assert said["services"][0]["pin"]["variants"][0]["id"] == id_of(ONE)
+    assert said["images"][0]["held_by"] == [host.name for host in holders(cluster, ONE)]
+    assert len(holders(cluster, ONE)) == said["images"][0]["wanted"] == 3
+    cluster.watch(tap := Tap())
+    assert not growth(cluster, 130.0)
+    assert not [one for host in cluster.hosts for one in tap.to(host) if isinstance(one, Request)]
+
+
+def test_nothing_moves_where_the_engines_have_the_image() -> None:
+    cluster = cluster_of(3, 1)
+    for host in cluster.hosts:
+        cluster.couriers.give(host, "img", ONE)
+    settled(cluster, app(3, pin=ONE))
+    assert not cluster.counters["tickets"]
+    assert not any(host.holdings.stored for host in cluster.hosts)
+
+
+def test_the_image_outlives_all_that_had_it_at_first() -> None:
+    cluster = cluster_of(6, 1)
+    settled(cluster, built(cluster, ONE))
+    for host in holders(cluster, ONE)[:3]:
+        cluster.kill(host)
+        assert cluster.run_until(lambda: runs(cluster, 1) and len(holders(cluster, ONE)) >= 3, 60.0)
+
+
+def test_ten_newcomers_take_little_longer_than_one() -> None:
+    def seconds(count: int) -> float:
+        cluster = cluster_of(count + 1, 1)
+        spec = built(cluster, made("img", size_bytes=500_000_000), count + 1)
+        took = seconds_until_it_runs(cluster, spec)
+        assert (cluster.counters["transfers"], cluster.counters["transfers_broken"]) == (count, 0)
+        return took
+
+    assert seconds(10) < 1.5 * seconds(1)
+
+
+def test_a_chain_goes_on_when_a_link_dies() -> None:
+    cluster = cluster_of(5, 1)
+    senders: list[Host] = []
+    cluster.couriers.watch(lambda sender, *_: senders.append(sender))
+    cluster.deploy(cluster.hosts[0], built(cluster, made("img", size_bytes=500_000_000), 5))
+    cluster.run(2.0)
+    cluster.kill(next(host for host in senders if host is not cluster.hosts[0]))
+    assert cluster.run_until(lambda: runs(cluster, 5), 60.0)
+
+
+def test_a_long_transfer_is_waited_for_and_named() -> None:
+    cluster = cluster_of(3, 1)
+    cluster.couriers.bytes_per_s = 400_000
+    cluster.deploy(cluster.hosts[0], built(cluster, ONE, constraints=on(cluster.hosts[0], equal=False)))
+    cluster.run(10.0)
+    assert not growth(cluster, 100.0)
+    assert reasons(cluster) == {"it waits for the image img"}
+    assert cluster.run_until(lambda: runs(cluster, 1), 30.0)
+
+
+@pytest.mark.parametrize("order", Order)
+def test_the_old_container_runs_until_the_new_image_is_there(order: Order) -> None:
+    cluster = cluster_of(2, 1)
+    more: dict[str, Any] = {"constraints": on(cluster.hosts[1]), "update": Update(order=order)}
+    before = settled(cluster, built(cluster, ONE, **more)).started()
+    cluster.couriers.bytes_per_s = 2e6
+    cluster.deploy(cluster.hosts[0], built(cluster, TWO, **more))
+    cluster.run(20.0)
+    assert (cluster.started(), reasons(cluster)) == (before, {"before its update it waits for the image img"})
+    cluster.run(20.0)
+    assert [cluster.hosts[1].holdings.runs[id] for id in cluster.started()] == [id_of(TWO)]
+
+
+def test_an_update_to_an_image_that_nobody_has_goes_back() -> None:
+    cluster, update = cluster_of(3, 1), Update(failure_action=FailureAction.ROLLBACK)
+    before = settled(cluster, built(cluster, ONE, update=update)).started()
+    cluster.deploy(cluster.hosts[0], app(1, pin=TWO, update=update))
+    cluster.run(20.0)
+    assert status(cluster)["rolled_back_from"]
+    assert cluster.started() == before
+
+
+def test_who_cannot_get_the_image_gives_way_and_says_why() -> None:
+    cluster = cluster_of(2, 1)
+    cluster.hosts[0].holdings.damages = True
+    cluster.deploy(cluster.hosts[0], built(cluster, ONE, 2))
+    why = f"cannot get the image img: {cluster.hosts[0].name}: what it has sent is damaged"
+    assert cluster.run_until(lambda: why in reasons(cluster), 15.0)
+    assert cluster.run_until(lambda: runs(cluster, 2, cluster.hosts[:1]), 15.0)
+    cluster.run(5.0)
+    assert "damaged" in status(cluster)["images"][0]["reason"]
+
+
+def test_an_image_that_nobody_has_is_no_cause_to_write_and_runs_once_somebody_has_it() -> None:
+    cluster = cluster_of(3, 1)
+    cluster.deploy(cluster.hosts[0], app(1, pin=ONE))
+    cluster.run(60.0)
+    assert "cannot get the image img: no member in reach has it" in reasons(cluster)
+    assert not growth(cluster, 70.0)
+    cluster.couriers.give(cluster.hosts[0], "img", ONE)
+    assert cluster.run_until(lambda: runs(cluster, 1) and len(holders(cluster, ONE)) == 3, 60.0)
+
+
+@pytest.mark.parametrize("bad", [0, 1])
+def test_another_source_is_tried(bad: int) -> None:
+    cluster = cluster_of(3, 1)
+    cluster.couriers.give(cluster.hosts[1], "img", ONE)
+    cluster.hosts[bad].holdings.damages = True
+    assert seconds_until_it_runs(cluster, built(cluster, ONE, 3)) < 3.0
+
+
+@pytest.mark.parametrize("trouble", ["", "is_down", "is_silent"])
+def test_a_public_image_is_pulled_and_comes_from_a_fellow_when_that_does_not_work(trouble: str) -> None:
+    cluster, pin = cluster_of(2, 1), made("img", Origin.PUBLIC, size_bytes=10_000_000)
+    cluster.registry.push("img", pin)
+    cluster.registry.is_down, cluster.registry.is_silent = trouble == "is_down", trouble == "is_silent"
+    assert seconds_until_it_runs(cluster, built(cluster, pin, 2)) < 2.5
+    assert (cluster.counters["images_pulled"], cluster.counters["transfers"]) == ((0, 1) if trouble else (1, 0))
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_public_image_that_cannot_be_had_fails_with_what_the_registry_said(is_silent: bool) -> None:
+    cluster = cluster_of(2, 1)
+    cluster.registry.is_down, cluster.registry.is_silent = not is_silent, is_silent
+    cluster.deploy(cluster.hosts[0], app(1, pin=made("img", Origin.PUBLIC)))
+    assert cluster.run_until(lambda: any("cannot get the image img: " in one for one in reasons(cluster)), 60.0)
+    assert any("registry" in one for one in reasons(cluster))
+
+
+def test_an_image_that_somebody_has_removed_comes_again() -> None:
+    cluster = cluster_of(2, 1)
+    other = cluster.hosts[1]
+    settled(cluster, built(cluster, ONE, constraints=on(other)))
+    other.holdings.prune(())
+    other.holdings.stored.clear()
+    assert seconds_until_it_runs(cluster, app(2, pin=ONE, constraints=on(other))) < 3.0
+    cluster.hosts[0].holdings.prune(())
+    assert cluster.run_until(lambda: len(holders(cluster, ONE)) == 2, 130.0)
+
+
+def test_a_host_that_comes_back_alone_starts_what_it_has() -> None:
+    cluster = cluster_of(2, 1)
+    other = cluster.hosts[1]
+    settled(cluster, built(cluster, ONE, constraints=on(other)))
+    for host in cluster.hosts:
+        cluster.kill(host)
+    other.holdings.prune(())
+    cluster.start(other)
+    assert cluster.run_until(lambda: runs(cluster, 1), 10.0)
+
+
+def test_a_node_leaves_only_when_enough_others_have_its_images() -> None:
+    cluster = cluster_of(3, 1)
+    cluster.couriers.bytes_per_s = 4e6
+    cluster.deploy(cluster.hosts[0], built(cluster, ONE, 0, resilience=2))
+    assert cluster.command(cluster.hosts[0], "leave", {}, 60.0).error is None
+    assert set(holders(cluster, ONE)) >= set(cluster.hosts[1:])
+
+
+def test_a_member_that_is_not_needed_stays_until_its_image_is_elsewhere() -> None:
+    cluster = cluster_of(2, 1)
+    cluster.couriers.bytes_per_s = 1e6
+    seconds_until_it_runs(cluster, built(cluster, ONE, resilience=1, constraints=on(cluster.hosts[1])))
+    agent = cluster.hosts[0].agent
+    assert agent is not None
+    assert cluster.run_until(lambda: not agent.deployments, 40.0)
+
+
+def test_the_image_before_stays_older_ones_go_and_all_go_with_the_application() -> None:
+    cluster = cluster_of(3, 1)
+    for pin, replicas in ((ONE, 3), (TWO, 3), (THREE, 3), (THREE, 4)):
+        settled(cluster, built(cluster, pin, replicas))
+    assert [len(holders(cluster, pin)) for pin in (ONE, TWO, THREE)] == [1, 3, 3]
+    cluster.answer(cluster.hosts[0], "remove", {"app": "shop"})
+    cluster.run(15.0)
+    assert not any(host.holdings.loaded or host.holdings.stored for host in cluster.hosts[1:])
+
+
+def test_what_a_deploy_has_staged_stays_for_a_while() -> None:
+    cluster = cluster_of(1, 1)
+    host, deployment = cluster.hosts[0], "ab" * 16
+
+    def stage(agent: Agent, now: float) -> list[Effect]:
+        agent.here.supply.stage(deployment, [Image("img", TWO, PLATFORM)])
+        return agent.here.take_effects()
+
+    cluster.act(host, stage)
+    host.holdings.bring(deployment, id_of(TWO))
+    settled(cluster, built(cluster, ONE))
+    assert holders(cluster, TWO)
+    cluster.run(STAGED_S + QUIET_S)
+    assert not holders(cluster, TWO)
+
+
+def test_what_was_left_before_a_restart_goes() -> None:
+    cluster = cluster_of(1, 1)
+    cluster.hosts[0].holdings.bring("ab" * 16, id_of(ONE))
+    cluster.restart(cluster.hosts[0])
+    assert cluster.run_until(lambda: not holders(cluster, ONE), 90.0)
+
+
+def test_a_host_of_another_platform_declines_and_says_so() -> None:
+    cluster = cluster_of(2, 1)
+    cluster.deploy(cluster.hosts[0], built(cluster, made("img", platforms=["linux/arm64"])))
+    cluster.run(5.0)
+    assert "its platform is linux/amd64, and the image is for linux/arm64" in str(status(cluster)["missing"])
+
+
+def test_each_host_runs_its_own_variant_and_keeps_a_copy_of_all() -> None:
+    cluster, pin = Cluster(2, 1), made("img", platforms=[PLATFORM, "linux/arm64"])
+    arm = cluster.add(replace(DEFAULT_CAPACITY, architecture="aarch64"))
+    cluster.join_all()
+    cluster.run(5.0)
+    cluster.hosts[0].holdings.loaded.update(variant.id for variant in pin.variants)
+    settled(cluster, app(3, pin=pin))
+    assert arm.holdings.loaded == {pin.variants[1].id}
+    assert len(status(cluster)["images"][0]["held_by"]) == 3
+
+
+def test_only_a_fellow_gets_a_ticket_and_only_for_what_the_document_names() -> None:
+    cluster = cluster_of(3, 1)
+    first = cluster.hosts[0]
+    cluster.couriers.give(first, "other", TWO)
+    settled(cluster, built(cluster, ONE, resilience=2, constraints=on(first)))
+    assert first.agent is not None
+    (deployment,), (_, fellow) = first.agent.deployments, holders(cluster, ONE)
+    stranger = next(host for host in cluster.hosts if host not in (first, fellow))
+
+    def answer(host: Host, operation: str, **arguments: object) -> object:
+        heard: list[object] = []
+
+        def ask(agent: Agent, now: float) -> list[Effect]:
+            agent.here.requests.ask(
+                first.node,
+                operation,
+                {"deployment": deployment, **arguments},
+                now,
+                timeout_s=1.0,
+                heard=lambda item, last: heard.append(sorted(item)),
+                failed=lambda error: heard.append(error.code.name),
+            )
+            return agent.here.take_effects()
+
+        cluster.act(host, ask)
+        cluster.run(1.0)
+        return heard[0]
+
+    assert answer(stranger, TICKET, key=id_of(ONE)) == answer(stranger, HOLDINGS, keys=[id_of(ONE)]) == "REFUSED"
+    assert answer(fellow, TICKET, key=id_of(ONE)) == ["after", "certificate", "port", "secret"]
+    assert answer(fellow, TICKET, key=id_of(TWO)) == "NOT_FOUND"
+    assert answer(fellow, HOLDINGS, keys=[id_of(TWO), {}]) == []
+    assert answer(fellow, HOLDINGS, keys=7) == "BAD_REQUEST"
+
+
+def test_another_takes_a_copy_when_a_member_has_lost_its_own_and_cannot_get_it_again(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cluster = cluster_of(4, 1)
+    spec = built(cluster, ONE, resilience=2, constraints=on(cluster.hosts[0]))
+    settled(cluster, replace(spec, services=(Service("all", "other", mode=Mode.GLOBAL), *spec.services)))
+    cluster.run(40.0)
+    (_, loser), ask = holders(cluster, ONE), cluster.couriers.ask
+
+    def failing(host: Host, question: Any, tell: Any) -> None:
+        if host is loser and isinstance(question, Fetch):
+            question = replace(question, sources=())
+        ask(host, question, tell)
+
+    monkeypatch.setattr(cluster.couriers, "ask", failing)
+    loser.holdings.stored.clear()
+    assert cluster.run_until(lambda: len(holders(cluster, ONE)) == 2, 180.0)
+    assert loser not in holders(cluster, ONE)
+    cluster.run(60.0)
+    cluster.watch(tap := Tap())
+    cluster.run(60.0)
+    assert not [one for host in cluster.hosts for one in tap.to(host) if isinstance(one, Request)]
+
+
+def test_the_doctor_says_what_cannot_be_fetched_and_why() -> None:
+    cluster = cluster_of(2, 1)
+    cluster.hosts[0].holdings.damages = True
+    cluster.deploy(cluster.hosts[0], built(cluster, ONE, constraints=on(cluster.hosts[0])))
+    cluster.run(20.0)
+    why = f"shop: cannot get the image img: {cluster.hosts[0].name}: what it has sent is damaged"
+    assert [verdicts(cluster, host).get("content") for host in cluster.hosts] == [None, ("warning", why)]

@@ -1,0 +1,99 @@
+"""Simulated couriers fail where real ones would."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from gary.core.content.io_requests import Fetch, Find, IssueTicket, Keep, Presence, Pull, QueryRegistry
+from gary.core.io_requests import IoFailure
+from gary.errors import CommandError
+from gary.runtime.errors import RegistryTrouble
+from gary.spec import Origin
+from gary.transfer.base import Blob, Image, Source
+from simulations.cluster import Cluster
+from simulations.content.images import LOGIN, PLATFORM, made
+from tests.simulations.content import answer, source_of
+
+SIZE_BYTES = 400_000_000
+IMAGE = Image("img", made("img", size_bytes=SIZE_BYTES), PLATFORM)
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    cluster = Cluster(3, 1)
+    cluster.form()
+    cluster.couriers.give(cluster.hosts[0], "img", IMAGE.pin)
+    return cluster
+
+
+def source(cluster: Cluster, index: int) -> Source:
+    return source_of(cluster, cluster.hosts[index], "id", IMAGE)
+
+
+def fetch(cluster: Cluster, *sources: Source) -> Any:
+    return answer(cluster, cluster.hosts[2], Fetch("id", IMAGE, sources, loads=True))
+
+
+@pytest.mark.parametrize(
+    ("trouble", "reason"),
+    [
+        (lambda cluster: cluster.cut(cluster.hosts[0]), "nothing has come"),
+        (lambda cluster: cluster.kill(cluster.hosts[0]), "nothing has come"),
+        (lambda cluster: cluster.restart(cluster.hosts[0]), "the ticket is refused"),
+        (lambda cluster: setattr(cluster.hosts[0].holdings, "damages", True), "damaged"),
+        (lambda cluster: setattr(cluster.hosts[2].storage, "failing", "full"), "no space left"),
+    ],
+)
+def test_a_transfer_breaks_off_and_goes_on_where_it_was(
+    cluster: Cluster, trouble: Callable[[Cluster], None], reason: str
+) -> None:
+    cluster.clock.after(2.0, trouble, cluster)
+    assert reason in fetch(cluster, source(cluster, 0)).reason
+    presence = answer(cluster, cluster.hosts[2], Find("id", IMAGE))
+    assert not presence.is_loaded
+    assert 0 < presence.stored_bytes < SIZE_BYTES
+    cluster.hosts[2].storage.failing = None
+    cluster.couriers.give(cluster.hosts[1], "img", IMAGE.pin)
+    assert fetch(cluster, source(cluster, 1)) is None
+    assert cluster.counters["content_bytes"] == SIZE_BYTES
+
+
+def test_what_still_arrives_is_passed_on(cluster: Cluster) -> None:
+    cluster.couriers.ask(cluster.hosts[1], Fetch("id", IMAGE, (source(cluster, 0),)), lambda answer: None)
+    began = cluster.clock.now
+    assert answer(cluster, cluster.hosts[2], Fetch("id", IMAGE, (source(cluster, 1),))) is None
+    assert 4.0 <= cluster.clock.now - began < 4.5
+
+
+def test_a_ticket_is_good_for_what_it_names_alone(cluster: Cluster) -> None:
+    first, blob = cluster.hosts[0], Blob("sha256:1", 10)
+    for other in (source_of(cluster, first, "other", IMAGE), source_of(cluster, first, "id", blob)):
+        assert fetch(cluster, other) == IoFailure("n0: the ticket is refused")
+    with pytest.raises(CommandError, match="the ticket is refused"):
+        cluster.upload(cluster.hosts[1], other.ticket, blob)
+    cluster.upload(cluster.hosts[1], answer(cluster, first, IssueTicket("id", (blob,), to_upload=True)), blob)
+    assert cluster.couriers.holders(cluster.hosts, blob.digest) == [first]
+
+
+def test_only_what_gary_has_brought_is_removed(cluster: Cluster) -> None:
+    fetch(cluster, source(cluster, 0))
+    answer(cluster, cluster.hosts[2], Keep({"id": None}))
+    assert answer(cluster, cluster.hosts[2], Find("id", IMAGE)) == Presence(True, True, SIZE_BYTES)
+    for host in cluster.hosts:
+        answer(cluster, host, Keep({}))
+    assert cluster.couriers.holders(cluster.hosts, IMAGE.pin.variants[0].id) == cluster.hosts[:1]
+
+
+def test_a_private_image_is_pulled_with_a_login_by_its_digest_wherever_its_tag_has_moved(cluster: Cluster) -> None:
+    host, first = cluster.hosts[1], made("img", Origin.PRIVATE)
+    cluster.registry.push("img", first)
+    assert RegistryTrouble.LOGIN_REFUSED in answer(cluster, host, QueryRegistry("img")).reason
+    image = replace(IMAGE, pin=answer(cluster, host, QueryRegistry("img", LOGIN)))
+    cluster.registry.push("img", made("img", Origin.PRIVATE, version=2))
+    assert answer(cluster, host, Pull("id", image, LOGIN)) == first
+    cluster.registry.is_silent = True
+    assert RegistryTrouble.OUT_OF_REACH in answer(cluster, host, Pull("id", image, LOGIN)).reason
