@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Callable, Sequence
 from enum import StrEnum
@@ -16,6 +15,7 @@ from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exits import PASSING_ERRORS, AgentUnreachable, JobFailed, NotConverged
 from gary.cli.terminal import is_watched, say, talk_console, wrapped
 from gary.errors import CommandError, ErrorCode, GaryError
+from gary.reasons import ReasonCode, code_of
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -29,7 +29,6 @@ AGENT_AWAY_S = 5.0
 
 _TROUBLES = frozenset({"failing", "unkept", "held"})
 _SETTLED_STATES = _TROUBLES | {"healthy", "completed", "withdrawn"}
-_WAITING = re.compile(r"it waits for \S+/")
 
 
 class Progress(StrEnum):
@@ -98,12 +97,18 @@ def _is_settled(status: Answer) -> bool:
     if updates.are_under_way(status):
         return False
     slots = status.get("slots", ())
-    travelling = ("image", "path", "secret", "config")
-    if any(f"waits for the {what}" in str(slot.get("reason")) for slot in slots for what in travelling):
+    if any(_reason_code(slot) == ReasonCode.WAITING_FOR_CONTENT for slot in slots):
         return False
-    states = [slot.get("job") or slot.get("state") for slot in slots if not _WAITING.search(str(slot.get("reason")))]
+    states = [
+        slot.get("job") or slot.get("state") for slot in slots if _reason_code(slot) != ReasonCode.WAITING_FOR_SLOT
+    ]
     # Who waits for another slot is under way for as long as nothing is wrong with the others: a job may take long.
     return _SETTLED_STATES.issuperset(states) and (len(states) == len(slots) or not _TROUBLES.isdisjoint(states))
+
+
+def _reason_code(slot: Answer) -> str:
+    """Agents before 0.5 send no ``reason_code``. Their ``reason`` starts with the stored reason."""
+    return str(slot.get("reason_code") or code_of(str(slot.get("reason") or "")))
 
 
 class ProgressView(Protocol):

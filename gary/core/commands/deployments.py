@@ -27,12 +27,12 @@ from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.home_nodes import HEARSAY, HOMES_SINCE
 from gary.core.deployments.new_directories import without_used_directories
 from gary.core.deployments.pending_deploy import PendingDeploy
-from gary.core.deployments.reconciler import COMPLETED
 from gary.core.deployments.state import Move, Promise, State
 from gary.core.requests import Responder
 from gary.core.trust.credentials import Credential
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_of
+from gary.reasons import ReasonCode
 from gary.spec import Mode, Mount, Spec, SpecError
 from gary.spec.data import FILE, TREE
 from gary.spec.files import written
@@ -409,7 +409,7 @@ def _send_home(seeding: Seeding, draft: Draft) -> None:
 
 
 def _has_completed(state: State, promise: Promise) -> bool:
-    is_done = promise.reason == COMPLETED and state.is_current(promise)
+    is_done = promise.reason_code is ReasonCode.COMPLETED and state.is_current(promise)
     return is_done or state.has_completed(promise.slot, promise.node)
 
 

@@ -5,18 +5,15 @@ The promise of a job is healthy while it runs and when it has completed: that is
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 
 from gary.core.commands.command import Json
 from gary.core.deployments.assignment import SlotAssignment
-from gary.core.deployments.reconciler import COMPLETED, ENDED
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.plan import is_job
 from gary.identity import Slot, service_of
+from gary.reasons import ReasonCode, exit_code_of
 from gary.spec import Mode, RestartCondition
-
-_EXIT_CODE = re.compile(rf"{ENDED} with code (\d{{1,3}})\b")
 
 
 def names(state: State) -> set[str]:
@@ -28,7 +25,7 @@ def names(state: State) -> set[str]:
 def has_completed(state: State, promise: Promise) -> bool:
     """Whether the promised container has ended well, and for good."""
     ending = state.ending(promise)
-    return promise.reason == COMPLETED if ending is None else not ending.reason
+    return promise.reason_code is ReasonCode.COMPLETED if ending is None else not ending.reason
 
 
 def needs_no_keeper(state: State, keeping: SlotAssignment) -> bool:
@@ -63,7 +60,7 @@ def progress(state: State, keeping: SlotAssignment, jobs: set[str]) -> Json:
     """``job`` and ``exit_code`` of a slot in a status, where they apply. ``jobs``: see ``names``."""
     promise = keeping.holder
     if needs_no_keeper(state, keeping) or (promise is not None and has_completed(state, promise)):
-        return {"job": COMPLETED, "exit_code": 0}
+        return {"job": "completed", "exit_code": 0}
     if promise is None or service_of(promise.slot) not in jobs:
         return {}
     if promise.state is PromiseState.HEALTHY:
@@ -71,5 +68,4 @@ def progress(state: State, keeping: SlotAssignment, jobs: set[str]) -> Json:
     # What has failed at an earlier generation is about to be tried again.
     if promise.state is not PromiseState.FAILING or promise.generation != state.effective:
         return {}
-    code = _EXIT_CODE.match(promise.reason)
-    return {"job": "failed" if state.ending(promise) else "failing", "exit_code": int(code[1]) if code else None}
+    return {"job": "failed" if state.ending(promise) else "failing", "exit_code": exit_code_of(promise.reason)}

@@ -11,11 +11,11 @@ from gary.core.commands.command import Command, Json
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.streams import AnswerStream, Streams
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.reconciler import PAUSED
 from gary.core.deployments.state import PromiseState, Role, State
 from gary.core.failure_logs import LINES_MAX, Failure
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot, index_of, service_of, slot_order
+from gary.reasons import ReasonCode
 
 LOCAL_PREVIOUS_LOGS = "local_previous_logs"
 FAILURES_SINCE = 3
@@ -43,7 +43,7 @@ def _is_unresolved(state: State, node: NodeId, slot: Slot, failure: Failure) -> 
     if promise is None or promise.state is PromiseState.WITHDRAWN:
         return False
     is_well = promise.state is PromiseState.HEALTHY and state.is_current(promise)
-    is_paused = promise.reason == PAUSED
+    is_paused = promise.reason_code is ReasonCode.PAUSED
     return not is_well and not is_paused and failure.fingerprint == state.fingerprints.get((state.effective, service))
 
 

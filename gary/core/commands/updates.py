@@ -7,11 +7,11 @@ from collections.abc import Iterable
 from gary.core.commands.command import Json
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import PromiseState, Stage, State
-from gary.core.deployments.supervisor import NOT_UPDATED
 from gary.core.deployments.updates.plan import plan, reason_to_stop_first
 from gary.core.deployments.updates.rollbacks import due_rollback
 from gary.core.deployments.updates.slot_status import failed_trials, is_halted
 from gary.identity import NodeId, service_of
+from gary.reasons import ReasonCode
 from gary.runtime.base import Container
 from gary.spec import FailureAction, Order, Service, Spec
 
@@ -76,6 +76,6 @@ def _has_open_trial(state: State, view: ClusterView, service: Service) -> bool:
         if service_of(trial.slot) != service.name or trial.stage is not Stage.OPEN or promise is None:
             continue
         is_going = promise.state in (PromiseState.STARTING, PromiseState.HEALTHY) and trial.node in view.alive
-        if is_going and not promise.reason.startswith(NOT_UPDATED):
+        if is_going and promise.reason_code is not ReasonCode.NOT_UPDATED:
             return True
     return False

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from gary import frozen_text
 from gary import spec as specs
 from gary.core.commands import jobs, updates
 from gary.core.commands.command import Json
@@ -29,9 +30,10 @@ from gary.core.deployments.assignment import keeping as keeping_of
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.network_services import guest_applications
-from gary.core.deployments.reconciler import ENDED_CLEANLY, PAUSED, RestartState
+from gary.core.deployments.reconciler import RestartState
 from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import Generation, NodeId, Slot, service_of
+from gary.reasons import ReasonCode, code_of, exit_code_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec import DEFAULT_NETWORK, Pin
 from gary.spec.external import PREFIX
@@ -399,7 +401,7 @@ def missing(situation: Mapping[Slot, SlotAssignment], names: Naming, reports: Ma
         if keeping.holder is not None and keeping.holder.state is not PromiseState.FAILING:
             continue
         declined = refusals(slot, reports)
-        if keeping.holder is not None and keeping.holder.reason == PAUSED:
+        if keeping.holder is not None and keeping.holder.reason_code is ReasonCode.PAUSED:
             detail = f"it gets no traffic until 'docker unpause' on {names(keeping.holder.node)}"
         elif keeping.holder is not None:
             detail = keeping.holder.reason or "it fails"
@@ -464,6 +466,7 @@ def _slot(state: State, slot: Slot, keeping: SlotAssignment, names: Naming, repo
         "generation": None,
         "current": jobs.needs_no_keeper(state, keeping),
         "reason": f"last kept by {', '.join(names(node) for node in keeping.lost)}" if keeping.lost else "",
+        "reason_code": (ReasonCode.OTHER if keeping.lost else ReasonCode.NONE).value,
         "restarts": 0,
         "container": None,
         "ports": [],
@@ -480,7 +483,7 @@ def _troubles(state: State, promise: Promise, report: Json) -> list[str]:
 
 
 def engine_trouble(runtime: str) -> str:
-    return f"its {runtime} engine does not answer"
+    return frozen_text.ENGINE_DOWN.format(runtime=runtime)
 
 
 def _surplus(state: State, promise: Promise, names: Naming, reports: Mapping[NodeId, Json]) -> Json:
@@ -488,7 +491,7 @@ def _surplus(state: State, promise: Promise, names: Naming, reports: Mapping[Nod
     said = reports.get(promise.node, {})
     reason = promise.reason or said.get("reasons", {}).get(promise.slot, "")
     restarts = said.get("restarts", {}).get(promise.slot, 0)
-    keeps_exiting = reason == ENDED_CLEANLY and (restarts > 1 or promise.state is PromiseState.FAILING)
+    keeps_exiting = exit_code_of(reason) == 0 and (restarts > 1 or promise.state is PromiseState.FAILING)
     reasons = (reason, jobs.hint(state, promise) if keeps_exiting else "", *_troubles(state, promise, said))
     return {
         "slot": promise.slot,
@@ -499,8 +502,9 @@ def _surplus(state: State, promise: Promise, names: Naming, reports: Mapping[Nod
         "generation": state.number(promise.generation),
         "current": state.is_current(promise),
         "reason": "; ".join(reason for reason in reasons if reason),
+        "reason_code": code_of(reason).value,
         "restarts": restarts,
-        "paused": promise.reason == PAUSED,
+        "paused": promise.reason_code is ReasonCode.PAUSED,
         "container": live.get("id"),
         "ports": live.get("ports", []),
     }
@@ -518,6 +522,7 @@ def promises(state: State, names: Naming, reports: Mapping[NodeId, Json], member
                 "generation": state.number(promise.generation),
                 "claim": str(promise.claim.lamport),
                 "reason": promise.reason,
+                "reason_code": promise.reason_code.value,
                 "assessments": {
                     names(member): reports.get(member, {})
                     .get("assessments", {})

@@ -18,6 +18,7 @@ from gary.core.content.source_search import NOBODY_HAS_IT, Search
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node import MissingContent
 from gary.identity import NodeId
+from gary.reasons import waiting_for
 from gary.spec.pins import Origin
 from gary.transfer.base import Content, Image, Source
 
@@ -113,7 +114,7 @@ class Download:
         if self.presence is None or self.is_usable:
             return None
         if not self.trouble:
-            return MissingContent(f"it waits for {self.in_words}")
+            return MissingContent(waiting_for(self.in_words))
         is_local = self._effort.reason != NOBODY_HAS_IT
         return MissingContent(f"cannot get {self.in_words}: {self.trouble}", is_failing=True, is_local=is_local)
 

@@ -19,6 +19,7 @@ from gary.core.deployments.node import MemberNode
 from gary.core.deployments.placement import NO_NETWORKS, suits
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, Slot
+from gary.reasons import waiting_for
 from gary.runtime.base import NO_FILES, Attachment, Container, ContainerState, StartRequest
 from gary.spec import DEFAULT_NETWORK, Mode, RuntimeName, Service, needs_network
 
@@ -59,7 +60,7 @@ def wiring(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service
         return (
             NetworkAttachments(owner=found[0])
             if found
-            else NetworkAttachments(missing=f"it waits for {owner} to run on this host")
+            else NetworkAttachments(missing=waiting_for(f"{owner} to run on this host"))
         )
     networks = here.networks
     if not networks.are_on or state.format < NETWORKS_SINCE:
@@ -69,7 +70,7 @@ def wiring(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service
     shared = networks.shared(state)
     places = attachments(id, state, here.node, slot, service, networks.mtu, shared)
     if len(places) < len(networks_of(service)):
-        return NetworkAttachments(missing="it waits for an address in each of its networks")
+        return NetworkAttachments(missing=waiting_for("an address in each of its networks"))
     if not shared:
         return NetworkAttachments(places)
     ids, own = {network_id(one.id, DEFAULT_NETWORK) for one in shared.values()}, tuple(sorted(short_names(state)))

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from gary.core.deployments.assignment import current_slots, is_believed_healthy, keeping
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.reconciler import ENDED, UNHEALTHY
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.identity import Slot, service_of
+from gary.reasons import ReasonCode, waiting_for
 from gary.spec import Condition, Dependency
 
-STARTED = "it runs, and is not healthy yet"
-"""The reason of a promise that is starting, where others wait for no more than that."""
+_HAS_STARTED = (ReasonCode.STARTED, ReasonCode.EXITED, ReasonCode.UNHEALTHY)
 _AIMS = {Condition.STARTED: "to start", Condition.HEALTHY: "to be healthy", Condition.COMPLETED: "to complete"}
 
 
@@ -50,11 +49,11 @@ def _unmet(state: State, view: ClusterView, dependency: Dependency, slot: Slot) 
     elif holder is not None and holder.state is PromiseState.FAILING:
         trouble = ", which fails: 'gary logs' may say why"
     else:
-        return f"it waits for {slot} {_AIMS[dependency.condition]}"
-    return f"it waits for {slot}{trouble}" if dependency.required else ""
+        return waiting_for(f"{slot} {_AIMS[dependency.condition]}")
+    return waiting_for(f"{slot}{trouble}") if dependency.required else ""
 
 
 def _has_reached(promise: Promise, view: ClusterView, condition: Condition) -> bool:
     if condition is Condition.STARTED:
-        return promise.once_healthy or promise.reason.startswith((STARTED, ENDED, UNHEALTHY))
+        return promise.once_healthy or promise.reason_code in _HAS_STARTED
     return condition is Condition.HEALTHY and is_believed_healthy(promise, view)

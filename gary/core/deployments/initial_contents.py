@@ -6,14 +6,10 @@ from dataclasses import replace
 
 from gary.core.deployments.home_nodes import companions
 from gary.core.deployments.state import State
+from gary.frozen_text import IN_PLACE
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Mount, Service
 from gary.spec.data import FILE, is_seeded, lies_in
-
-IN_PLACE = "in place "
-"""With a file's own imprint in ``Mount.replaces``: a host had this version before the deploy, so nothing undoes it."""
-ORIGINAL_AT = "original at "
-"""With a node in ``Mount.replaces``: the deploy was typed there, so the service may have written this version."""
 
 
 def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozenset[str]:

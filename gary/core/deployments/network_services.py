@@ -14,11 +14,10 @@ from gary.core.deployments.addresses import SharedEndpoint, address_at, guest_sl
 from gary.core.deployments.assignment import current_slots
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import host_name
-from gary.core.deployments.dependencies import STARTED
-from gary.core.deployments.reconciler import PAUSED
 from gary.core.deployments.serving import may_run, reachable, serves
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.identity import DeploymentId, NodeId, Slot, service_of, slot_order
+from gary.reasons import ReasonCode
 from gary.spec import DEFAULT_NETWORK, Alias, EndpointMode, Network, Service
 
 Addresses = Mapping[tuple[NodeId, Slot], str]
@@ -138,8 +137,8 @@ def _is_starting(state: State, promise: Promise) -> bool:
     reason of a starting promise says what it waits for. Then a connection is better refused than left to time out.
     """
     if promise.state is PromiseState.FAILING:
-        return promise.reason != PAUSED and state.ending(promise) is None
-    return promise.state is PromiseState.STARTING and promise.reason in ("", STARTED)
+        return promise.reason_code is not ReasonCode.PAUSED and state.ending(promise) is None
+    return promise.state is PromiseState.STARTING and promise.reason_code in (ReasonCode.NONE, ReasonCode.STARTED)
 
 
 # Guests of shared networks

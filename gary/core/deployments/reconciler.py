@@ -11,9 +11,11 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from gary import frozen_text, reasons
 from gary.core.deployments.document import REASON_LENGTH_MAX
 from gary.core.deployments.state import Promise, PromiseState
 from gary.identity import Slot
+from gary.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy, Service
 
@@ -30,11 +32,6 @@ SHUTDOWN_S = 15.0
 """An engine that is shutting down stops its containers first, and may still answer for this long."""
 FAILURES_TO_FAIL = 2
 FAILURES_TO_YIELD = 3
-UNHEALTHY = "its health check fails"
-ENDED = "the container ended"
-ENDED_CLEANLY = f"{ENDED} with code 0"
-COMPLETED = "completed"
-PAUSED = "the container is paused"
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +126,7 @@ def operations(
         if keep is None or keep.state is not ContainerState.RUNNING:
             todo.append(Start(slot, want.service))
         elif keep.health is Health.UNHEALTHY and not keep.is_paused and restart_state.counted == _incarnation(keep):
-            todo.append(Stop(keep, UNHEALTHY))
+            todo.append(Stop(keep, frozen_text.UNHEALTHY))
     return todo
 
 
@@ -180,7 +177,9 @@ def observe(
             or not _may_restart(policy, restart_state)
         ):
             return restart_state
-        return replace(failed(restart_state, policy, UNHEALTHY, now, container=incarnation), running=incarnation)
+        return replace(
+            failed(restart_state, policy, frozen_text.UNHEALTHY, now, container=incarnation), running=incarnation
+        )
     if restart_state.counted == incarnation or restart_state.completed:
         return replace(restart_state, running="") if restart_state.running else restart_state
     clean = container.exit_code == 0
@@ -188,9 +187,11 @@ def observe(
         return replace(restart_state, counted=incarnation, running="", completed=True, completed_at_s=now, reason="")
     if not _may_restart(policy, restart_state):
         is_done = clean and policy.condition is RestartCondition.NONE
-        reason = "" if is_done else _ending(container)
+        reason = "" if is_done else reasons.exited(container.exit_code, container.reason)
         return replace(restart_state, counted=incarnation, running="", completed=True, reason=reason)
-    ended = failed(restart_state, policy, _ending(container), now, container=incarnation)
+    ended = failed(
+        restart_state, policy, reasons.exited(container.exit_code, container.reason), now, container=incarnation
+    )
     if restart_state.running == incarnation and _is_steady(restart_state, policy, now):
         # It ran well for a while: restart it at once, and count from there.
         return replace(ended, retry_at_s=now)
@@ -227,8 +228,12 @@ def may_have_been_shut_down(container: Container) -> bool:
 def failure_of(container: Container, policy: RestartPolicy) -> str:
     """Why the container counts as failed now; empty: it does not."""
     if container.state is ContainerState.EXITED:
-        return _ending(container) if container.exit_code != 0 or policy.condition is RestartCondition.ANY else ""
-    return UNHEALTHY if container.health is Health.UNHEALTHY else ""
+        return (
+            reasons.exited(container.exit_code, container.reason)
+            if container.exit_code != 0 or policy.condition is RestartCondition.ANY
+            else ""
+        )
+    return frozen_text.UNHEALTHY if container.health is Health.UNHEALTHY else ""
 
 
 def _without_old_failures(restart_state: RestartState, policy: RestartPolicy, now: float) -> RestartState:
@@ -261,11 +266,6 @@ def _may_restart(policy: RestartPolicy, restart_state: RestartState) -> bool:
     return not policy.attempts_max or restart_state.attempts < policy.attempts_max
 
 
-def _ending(container: Container) -> str:
-    code = "an unknown code" if container.exit_code is None else f"code {container.exit_code}"
-    return f"{ENDED} with {code}" + (f": {container.reason}" if container.reason else "")
-
-
 def settles_at_s(restart_state: RestartState) -> float:
     """When a running container counts as healthy, if it runs until then."""
     needed = SETTLE_S if restart_state.failures == 0 else max(STEADY_S, SETTLE_S)
@@ -280,17 +280,17 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
     """
     if container is not None and container.is_paused:
         # Failing takes its traffic away. Only a promise that yields would be replaced.
-        return replace(promise, state=PromiseState.FAILING, reason=PAUSED)
-    if promise.reason == PAUSED:
+        return replace(promise, state=PromiseState.FAILING, reason=frozen_text.PAUSED)
+    if promise.reason_code is ReasonCode.PAUSED:
         promise = replace(promise, state=PromiseState.STARTING, reason="")
     if restart_state.completed:
         if restart_state.reason:
             return replace(promise, state=PromiseState.FAILING, reason=restart_state.reason)
-        return _healthy(promise, COMPLETED)
+        return _healthy(promise, frozen_text.COMPLETED)
     running = container is not None and container.state is ContainerState.RUNNING
     if running and container is not None:
         if container.health is Health.UNHEALTHY:
-            return _failing(promise, restart_state, UNHEALTHY)
+            return _failing(promise, restart_state, frozen_text.UNHEALTHY)
         well = container.health is Health.HEALTHY or (
             container.health is Health.NONE and restart_state.running != "" and now >= settles_at_s(restart_state)
         )

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.reconciler import COMPLETED
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.identity import NodeId, Slot
+from gary.reasons import ReasonCode
 
 
 def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:
@@ -36,4 +36,4 @@ def serves(promise: Promise) -> bool:
 
     A promise is also healthy when its container has completed, but then nothing listens.
     """
-    return promise.state is PromiseState.HEALTHY and promise.reason != COMPLETED
+    return promise.state is PromiseState.HEALTHY and promise.reason_code is not ReasonCode.COMPLETED

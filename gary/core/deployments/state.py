@@ -26,6 +26,7 @@ from gary.core.deployments.addresses import (
 )
 from gary.core.deployments.secret_values import origins
 from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of, slot_order
+from gary.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
 
 UNKEPT_MAX = 128
@@ -75,6 +76,10 @@ class Promise:
     instead_of: tuple[NodeId, ...] = ()
     reason: str = ""
     further: bytes = b""
+
+    @property
+    def reason_code(self) -> ReasonCode:
+        return code_of(self.reason)
 
     @property
     def precedence(self) -> tuple[int, int, int, str]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from gary import frozen_text
 from gary import spec as specs
 from gary.core.deployments.assignment import (
     Withdrawal,
@@ -25,7 +26,7 @@ from gary.core.deployments.assignment import (
 from gary.core.deployments.attachments import NetworkAttachments, reason_to_decline, wiring
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import container_name
-from gary.core.deployments.dependencies import STARTED, awaited, awaited_before_start, is_start_awaited
+from gary.core.deployments.dependencies import awaited, awaited_before_start, is_start_awaited
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.drains import Drains
 from gary.core.deployments.home_nodes import HOMES_SINCE, after_others, home_of, places, uses_data
@@ -33,9 +34,7 @@ from gary.core.deployments.new_directories import mounts_new_directory
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.placement import AvailableResources, after, per_node_max, refusal, requirement
 from gary.core.deployments.reconciler import (
-    COMPLETED,
     FAILURES_TO_FAIL,
-    PAUSED,
     Containers,
     RestartState,
     Start,
@@ -62,6 +61,7 @@ from gary.core.deployments.updates.rollout import waits_for
 from gary.core.deployments.updates.start_first import StartFirst
 from gary.core.deployments.wake_up import WakeUp
 from gary.identity import Claim, DeploymentId, Generation, Slot, index_of, service_of
+from gary.reasons import ReasonCode, not_updated, update_waiting
 from gary.runtime.base import Container, ContainerState, Labels, StartRequest
 from gary.spec import RestartCondition, RestartPolicy, Service
 from gary.spec.data import is_seeded
@@ -74,7 +74,6 @@ SLOW_STOP_S = 1.5
 """A container that takes longer to end is named as the reason why its successor does not run yet."""
 DEFAULT_GRACE_S = 10.0
 UNANSWERED = "the container engine does not answer"
-NOT_UPDATED = "it runs on, not updated: "
 STARTS_BESIDE = "the new one starts beside it"
 ENDINGS_SINCE = 2
 """The format of documents that has endings."""
@@ -261,7 +260,7 @@ class SlotSupervisor:
         # A document of format 1 has no endings: only the reason tells that the container had completed before.
         return (
             interrupted(restart_state, container)
-            if self._was_unwatched(promise) and promise.reason != COMPLETED
+            if self._was_unwatched(promise) and promise.reason_code is not ReasonCode.COMPLETED
             else restart_state
         )
 
@@ -400,7 +399,7 @@ class SlotSupervisor:
         if delay is not None and stated.state is PromiseState.HEALTHY:
             stated = _not_updated(promise, stated, delay)
         if waiting and stated.state is PromiseState.HEALTHY:
-            stated = replace(stated, reason=f"before its update {waiting}")
+            stated = replace(stated, reason=update_waiting(waiting))
         if self._node.advertising.is_draining or is_left_behind(state, view, promise):
             return replace(stated, yielding=True)
         return replace(stated, instead_of=relieved(state, view, stated))
@@ -436,7 +435,7 @@ class SlotSupervisor:
         self._replacements.end(state, slot)
         new, restart_state = self._start_first.observe(state, slot, present, now, wake_up)
         fares = outcome(replace(promise, state=PromiseState.STARTING), new, restart_state, now)
-        if fares.reason == PAUSED:
+        if fares.reason_code is ReasonCode.PAUSED:
             return UpdateDelay(note="the new one is paused")
         if fares.state is PromiseState.FAILING:
             self._monitor.successor_failed(slot, fares.reason)
@@ -494,7 +493,9 @@ class SlotSupervisor:
         if stated.state is not PromiseState.STARTING:
             return stated
         has_started = container is not None and container.state is not ContainerState.CREATED
-        return replace(stated, reason=STARTED if has_started and is_start_awaited(state, promise.slot) else "")
+        return replace(
+            stated, reason=frozen_text.STARTED if has_started and is_start_awaited(state, promise.slot) else ""
+        )
 
     def _missing(self, state: State, view: ClusterView, promise: Promise, service: Service) -> str:
         """What the promised container waits for before it can start; empty: nothing."""
@@ -832,10 +833,10 @@ def _not_updated(promise: Promise, stated: Promise, delay: UpdateDelay) -> Promi
     reason = stated.reason
     if delay.note:
         reason = delay.note
-    elif promise.reason.startswith(NOT_UPDATED):
+    elif promise.reason_code is ReasonCode.NOT_UPDATED:
         reason = promise.reason
     elif delay.reason:
-        reason = f"{NOT_UPDATED}{delay.reason}"
+        reason = not_updated(delay.reason)
     return replace(stated, reason=reason, yielding=delay.is_local)
 
 

@@ -16,10 +16,10 @@ from gary.core.commands.mounts.carry_over import (
 from gary.core.commands.mounts.path_search import Found
 from gary.core.commands.node_names import listed
 from gary.core.deployments.home_nodes import companions, group_of, home_of
-from gary.core.deployments.initial_contents import IN_PLACE, ORIGINAL_AT
 from gary.core.deployments.placement import AvailableResources, after, refusal, requirement, suits
 from gary.core.deployments.state import State
 from gary.errors import CommandError, ErrorCode
+from gary.frozen_text import IN_PLACE, ORIGINAL_AT
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.spec import Mount, MountType, Service, Spec
 from gary.spec.data import EMPTY, FILE, TREE, UNKNOWN, is_seeded

@@ -11,13 +11,14 @@ from dataclasses import dataclass, replace
 from gary.core.deployments.assignment import is_wanted
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
-from gary.core.deployments.reconciler import PAUSED, UNHEALTHY, RestartState
+from gary.core.deployments.reconciler import RestartState
 from gary.core.deployments.state import Promise, PromiseState, Stage, State, UpdateStatus
 from gary.core.deployments.updates.plan import plan
 from gary.core.deployments.updates.rollout import delay_s
 from gary.core.deployments.updates.slot_status import has_trials, trial_for
 from gary.core.deployments.wake_up import WakeUp
 from gary.identity import Generation, Slot
+from gary.reasons import ReasonCode
 
 
 @dataclass(slots=True)
@@ -93,6 +94,6 @@ class Monitor:
 
 def _failure(stated: Promise, restart_state: RestartState) -> str:
     """Once a container has been healthy, a single end is a failure. What the engine suffers is none of the version."""
-    if stated.state is PromiseState.FAILING and stated.reason != PAUSED:
-        return restart_state.reason or (UNHEALTHY if stated.reason == UNHEALTHY else "")
+    if stated.state is PromiseState.FAILING and stated.reason_code is not ReasonCode.PAUSED:
+        return restart_state.reason or (stated.reason if stated.reason_code is ReasonCode.UNHEALTHY else "")
     return restart_state.reason if stated.state is PromiseState.HEALTHY and not restart_state.running else ""

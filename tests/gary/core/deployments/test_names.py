@@ -13,10 +13,9 @@ from hypothesis import strategies as st
 from gary.core.deployments.addresses import SharedEndpoint
 from gary.core.deployments.client_names import OWN_NAME_ADDRESSES_MAX
 from gary.core.deployments.container_names import container_name
-from gary.core.deployments.dependencies import STARTED
 from gary.core.deployments.facts import GUESTS
-from gary.core.deployments.reconciler import COMPLETED, PAUSED, UNHEALTHY
 from gary.core.deployments.state import PromiseState, TerminalStatus
+from gary.frozen_text import COMPLETED, PAUSED, STARTED, UNHEALTHY
 from gary.network.base import LABEL_LENGTH_MAX, default_host_name
 from gary.spec import Service, fingerprint
 from gary.spec.limits import NAME

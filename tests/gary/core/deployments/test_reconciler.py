@@ -13,7 +13,6 @@ from gary.core.deployments.reconciler import (
     BACKOFF_S_MAX,
     SETTLE_S,
     STEADY_S,
-    UNHEALTHY,
     Operation,
     RestartState,
     Start,
@@ -28,6 +27,7 @@ from gary.core.deployments.reconciler import (
     settles_at_s,
 )
 from gary.core.deployments.state import Promise, PromiseState
+from gary.frozen_text import UNHEALTHY
 from gary.runtime.base import Container, ContainerState, Health, Labels
 from gary.spec import Healthcheck, RestartCondition, RestartPolicy, Service
 from tests.gary.facts import G1, A, promise, service
