@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.deployments.supervisor import ENGINE_PATIENCE_S
+from gary.core.deployments.outages import ENGINE_PATIENCE_S
 from tests.engines.applications import application, slots
 from tests.engines.hosts import Cluster, Host
 from tests.engines.requirement import require_other_clocks

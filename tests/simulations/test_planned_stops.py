@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from gary.core.deployments import supervisor
 from gary.core.deployments.drains import DRAIN_S, HEARING_S_MAX
 from gary.core.deployments.state import Promise, State
+from gary.core.deployments.updates import slot_updater
 from gary.spec import DEFAULT_NETWORK, EndpointMode, Order, Service, Spec, Update
 from tests.simulations.support import Safely, is_whole
 from tests.simulations.traffic import EDGE, Traffic, traffic_of
@@ -109,7 +109,7 @@ def test_the_rollout_checker_finds_a_drained_replica_that_did_not_wait_for_its_t
     traffic.cluster.watch(safely)
     traffic.deploy(shop(replicas=3))
     traffic.cluster.run(5.0)
-    monkeypatch.setattr(supervisor, "waits_for", waits_for)
+    monkeypatch.setattr(slot_updater, "waits_for", waits_for)
     traffic.deploy(shop(replicas=3, image="web:2"))
     traffic.cluster.run(2 * DRAIN_S)
     assert "down already" in safely.pop()

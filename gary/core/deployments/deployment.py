@@ -36,6 +36,7 @@ from gary.core.deployments.deploy_notices import Notices
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.drains import Drains, Wait
 from gary.core.deployments.home_nodes import HEARSAY, HOMES_SINCE, unclaimed, uses_data
+from gary.core.deployments.home_records import inherit_homes
 from gary.core.deployments.membership_proofs import digest, is_proven, proof_of_instance, proofs
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.pending_deploy import PendingDeploy
@@ -412,7 +413,7 @@ class Deployment:
         keeper.observe_containers(state, containers, now, wake_up)
         if self.replication.is_synced:
             keeper.restate(state, view, containers, draft, now, wake_up)
-            keeper.inherit(state, containers, draft)
+            inherit_homes(self._node, state, containers, draft)
             for slot in keeper.adoptable(state, view, containers):
                 keeper.claim(draft, state, view, slot)
 

@@ -13,8 +13,8 @@ from dataclasses import dataclass, replace
 
 from gary import frozen_text, reasons
 from gary.core.deployments.document import REASON_LENGTH_MAX
-from gary.core.deployments.state import Promise, PromiseState
-from gary.identity import Slot
+from gary.core.deployments.state import Promise, PromiseState, State
+from gary.identity import Slot, service_of
 from gary.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy, Service
@@ -91,6 +91,13 @@ def by_slot(containers: Iterable[Container]) -> dict[Slot, list[Container]]:
     for container in containers:
         found.setdefault(container.labels.slot, []).append(container)
     return found
+
+
+def promised_container(state: State, containers: Containers, promise: Promise) -> Container | None:
+    """The container that keeps ``promise``, the running one if there are several."""
+    wanted = state.fingerprints.get((promise.generation, service_of(promise.slot)))
+    matching = [c for c in containers.get(promise.slot, ()) if c.labels.fingerprint == wanted]
+    return next((c for c in matching if c.state is ContainerState.RUNNING), next(iter(matching), None))
 
 
 def operations(

@@ -36,6 +36,8 @@ class UpdateDelay:
     reason: str = ""
     is_local: bool = False
     note: str = ""
+    waiting: str = ""
+    """The dependency or the delay that the update waits for before it begins."""
 
 
 class Replacements:

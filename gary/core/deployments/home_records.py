@@ -1,0 +1,44 @@
+"""Record in the deployment's document that this node has a slot's data, which makes it the slot's home node."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from gary import spec as specs
+from gary.core.deployments.document import Draft
+from gary.core.deployments.home_nodes import HOMES_SINCE
+from gary.core.deployments.new_directories import mounts_new_directory
+from gary.core.deployments.node import MemberNode
+from gary.core.deployments.reconciler import (
+    Containers,
+    promised_container,
+)
+from gary.core.deployments.state import Home, Promise, State
+from gary.spec.data import is_seeded
+
+
+def record_home(
+    here: MemberNode, state: State, promise: Promise, containers: Containers, draft: Draft, *, is_synced_with_all: bool
+) -> None:
+    """Say that the slot's data are here, if it has any: its container is there, and is about to write to them."""
+    node, slot, service = here.node, promise.slot, state.promised(promise)
+    if state.format < HOMES_SINCE or service is None or not state.has_data(slot):
+        return
+    may_make_paths = any(is_seeded(service, one) for one in service.mounts) or mounts_new_directory(state, service)
+    if may_make_paths and promised_container(state, containers, promise) is None:
+        return  # What is said to be here is not seeded or created any more.
+    home, moved = state.at_home.get(slot), state.turns.get(slot)
+    written = specs.sources(service)
+    if home is None and (moved is None or moved.to in ("", node)) and is_synced_with_all:
+        turn = 0 if moved is None else moved.turn
+        since, host = promise.generation.clock, here.cluster.display_name(node)
+        draft.settle(Home(node, slot, turn, since, written, host))
+    elif home is not None and home.node == node and not set(written) <= set(home.sources):
+        draft.settle(replace(home, sources=tuple(sorted({*written, *home.sources}))))
+
+
+def inherit_homes(here: MemberNode, state: State, containers: Containers, draft: Draft) -> None:
+    """This host had another id before its agent's disk was lost. Say that the data of that node are here."""
+    for slot, home in state.at_home.items():
+        if home.node in here.enrolment.former and containers.get(slot):
+            draft.settle(replace(home, node=here.node, turn=home.turn + 1))

@@ -1,0 +1,50 @@
+"""Record in the deployment's document that a slot's container has exited and will not be restarted.
+
+With this record a finished job does not run again after an agent restart, or on another node.
+"""
+
+from __future__ import annotations
+
+from gary.core.deployments.document import Draft
+from gary.core.deployments.reconciler import (
+    RestartState,
+)
+from gary.core.deployments.state import Promise, PromiseState, State, TerminalStatus
+from gary.core.deployments.updates.replacements import wanted_fingerprint
+from gary.identity import NodeId, Slot, service_of
+
+ENDINGS_SINCE = 2
+"""The format of documents that has endings."""
+
+
+def record_terminal_status(
+    state: State, promise: Promise, stated: Promise, restart_state: RestartState, draft: Draft
+) -> None:
+    """Say whether the slot's container has ended for good.
+
+    This node has to know it after a restart, and the others when it is gone. It counts no more once the slot is to
+    have another container, or none.
+    """
+    slot, said, last = promise.slot, state.ending(promise), state.last_endings.get(promise.slot)
+    if stated.state is PromiseState.WITHDRAWN or stated.generation != promise.generation:
+        if last is not None and last.fingerprint:
+            _write(state, promise.node, slot, "", "", draft)
+        return
+    fingerprint = state.fingerprints.get((promise.generation, service_of(slot)))
+    if restart_state.completed and said is None and fingerprint is not None:
+        _write(state, promise.node, slot, fingerprint, restart_state.reason, draft)
+    elif said is not None and not restart_state.completed:
+        _write(state, promise.node, slot, "", "", draft)  # Somebody has started it again.
+
+
+def reset_terminal_status(state: State, node: NodeId, slot: Slot, draft: Draft) -> None:
+    """Record for a slot that ``node`` takes over whether its job is already done, if the slot has a terminal status."""
+    if slot in state.last_endings:
+        is_done = state.has_completed(slot, node)
+        _write(state, node, slot, wanted_fingerprint(state, slot) if is_done else "", "", draft)
+
+
+def _write(state: State, node: NodeId, slot: Slot, fingerprint: str, reason: str, draft: Draft) -> None:
+    if state.format >= ENDINGS_SINCE:
+        last = state.last_endings.get(slot)
+        draft.end(TerminalStatus(node, slot, 0 if last is None else last.turn + 1, fingerprint, reason))

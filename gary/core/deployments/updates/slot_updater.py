@@ -1,0 +1,295 @@
+"""Move this node's slots through a rolling update.
+
+When the rollout reaches a slot, the slot waits for its dependencies and for ``update_config.delay``. Then the new
+container is created (``replacements``) or started next to the old one (``start_first``). Finally the slot's promise
+moves to the new generation, and the reconciler stops the old container.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from gary.core.deployments.assignment import (
+    reason_not_to_start,
+)
+from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.container_operations import ContainerOperations, stop_grace_period_s
+from gary.core.deployments.dependencies import awaited
+from gary.core.deployments.document import Draft
+from gary.core.deployments.node import MemberNode
+from gary.core.deployments.outages import (
+    ENGINE_PATIENCE_S,
+    engine_down_since,
+)
+from gary.core.deployments.reconciler import (
+    FAILURES_TO_FAIL,
+    Containers,
+    RestartState,
+    Start,
+    Stop,
+    outcome,
+    promised_container,
+    reset,
+)
+from gary.core.deployments.state import Promise, PromiseState, State
+from gary.core.deployments.updates.failure_monitor import Monitor
+from gary.core.deployments.updates.plan import starts_first
+from gary.core.deployments.updates.replacements import Replacements, UpdateDelay, is_successor, wanted_fingerprint
+from gary.core.deployments.updates.rollout import waits_for
+from gary.core.deployments.updates.start_first import StartFirst
+from gary.core.deployments.wake_up import WakeUp
+from gary.identity import DeploymentId, Slot, service_of
+from gary.reasons import ReasonCode, not_updated, update_waiting
+from gary.runtime.base import Container
+
+SLOW_STOP_S = 1.5
+"""A container that takes longer to end is named as the reason why its successor does not run yet."""
+STARTS_BESIDE = "the new one starts beside it"
+
+
+class SlotUpdater:
+    """Updates the slots that this node runs for one deployment.
+
+    ``restart_states`` is shared with ``SlotSupervisor``. A slot's entry is replaced when the slot changes generation.
+    """
+
+    def __init__(
+        self,
+        id: DeploymentId,
+        here: MemberNode,
+        operations: ContainerOperations,
+        restart_states: dict[Slot, RestartState],
+    ) -> None:
+        self._id = id
+        self._node = here
+        self._operations = operations
+        self._restart_states = restart_states
+        self._start_first = StartFirst()
+        self._monitor = Monitor()
+        self._replacements = Replacements(id, here, self._monitor, ENGINE_PATIENCE_S)
+        self._slow_stops: dict[Slot, float] = {}
+        """For each slot whose container is being replaced, the time from which stopping the old one counts as slow."""
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a replacement container is being created."""
+        return bool(self._replacements.creating)
+
+    def retain(self, state: State, slots: set[Slot]) -> None:
+        """Forget the updates of all slots except ``slots``, and the updates that a later deploy has superseded."""
+        self._start_first.forget_outdated(state, self._node.node)
+        self._slow_stops = {slot: at for slot, at in self._slow_stops.items() if slot in slots}
+        self._replacements.forget_outdated(state, slots)
+
+    # Promises
+
+    def advance(
+        self, state: State, view: ClusterView, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
+    ) -> Promise | UpdateDelay | None:
+        """Return ``promise`` moved to the effective generation, or why it cannot move yet; None if no update is due."""
+        if not self._may_update(state, view, promise, engine_down_since(self._node, state, promise), now):
+            return None
+        waiting = "" if promise.slot in self._start_first else awaited(state, view, promise.slot)
+        if not waiting and self._monitor.delays(state, view, promise, now, wake_up):
+            waiting = "it lets the delay pass"
+        if waiting:
+            return UpdateDelay(waiting=waiting)
+        return self._moved(state, view, promise, containers, now, wake_up)
+
+    def _may_update(
+        self, state: State, view: ClusterView, promise: Promise, away_since: float | None, now: float
+    ) -> bool:
+        """Whether it is this promise's turn to move to the effective generation."""
+        # With each deploy, what fails or was given up is tried again, even if its container stays the same.
+        tries_again = promise.state is PromiseState.FAILING and promise.generation != state.effective
+        if state.is_current(promise) and not tries_again:
+            return False
+        # An engine that is back soon will tell whether something runs that has to wait for its successor.
+        if away_since is not None and now - away_since < ENGINE_PATIENCE_S:
+            return False
+        return state.is_understood(promise.slot) and (
+            promise.slot in self._start_first or not waits_for(state, view, promise)
+        )
+
+    def _moved(
+        self, state: State, view: ClusterView, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
+    ) -> Promise | UpdateDelay:
+        """``promise``, whose turn it is, at the effective generation; or why it is not there yet."""
+        slot, container = promise.slot, promised_container(state, containers, promise)
+        if slot not in self._start_first and (
+            delay := self._replacements.delay(state, containers, promise, now, wake_up)
+        ):
+            return delay
+        if elsewhere := reason_not_to_start(state, view, promise):
+            return UpdateDelay(elsewhere.reason)
+        is_serving = (
+            promise.state is PromiseState.HEALTHY and not self._restart_states.get(slot, RestartState()).completed
+        )
+        if is_serving and starts_first(state, promise):
+            if container is None or not container.anonymous_volumes:
+                return self._moved_beside(state, promise, containers.get(slot, ()), now, wake_up)
+            words = "the old container has to stop first: two must not write to the volumes that its image declares"
+            self._node.events.tell("volumes", words, deployment=state.name, slot=slot)
+        self._slow_stops[slot] = now + SLOW_STOP_S
+        wake_up.by(now + SLOW_STOP_S)
+        return self._updated(state, promise, container)
+
+    def _moved_beside(
+        self, state: State, promise: Promise, present: Sequence[Container], now: float, wake_up: WakeUp
+    ) -> Promise | UpdateDelay:
+        """Likewise, where the promise moves only once the new container is healthy."""
+        slot, service = promise.slot, state.services[service_of(promise.slot)]
+        self._replacements.end(state, slot)
+        new, restart_state = self._start_first.observe(state, slot, present, now, wake_up)
+        fares = outcome(replace(promise, state=PromiseState.STARTING), new, restart_state, now)
+        if fares.reason_code is ReasonCode.PAUSED:
+            return UpdateDelay(note="the new one is paused")
+        if fares.state is PromiseState.FAILING:
+            self._monitor.successor_failed(slot, fares.reason)
+            return UpdateDelay(f"the new one fails: {fares.reason}")
+        is_connected = new is not None and not self._operations.attachments(state, slot, service).outdates(new)
+        if fares.state is not PromiseState.HEALTHY or not is_connected or slot in self._operations.busy:
+            return UpdateDelay(note="" if restart_state.failures >= FAILURES_TO_FAIL else STARTS_BESIDE)
+        moved = self._updated(state, promise, None)
+        self._restart_states[slot] = restart_state
+        return replace(moved, state=fares.state, once_healthy=True, reason=fares.reason)
+
+    def _updated(self, state: State, promise: Promise, container: Container | None) -> Promise:
+        """``promise`` at the effective generation. Its container is replaced, unless the spec wants the same one."""
+        assert state.effective is not None
+        is_same = state.is_current(promise)
+        self._start_first.end(promise.slot)
+        self._restart_states[promise.slot] = reset(container) if is_same else RestartState()
+        self._replacements.end(state, promise.slot)
+        return replace(
+            promise,
+            generation=state.effective,
+            state=PromiseState.STARTING,
+            once_healthy=is_same and promise.once_healthy,
+            yielding=self._node.advertising.is_draining,
+            reason="",
+        )
+
+    def slow_stop_reason(
+        self, state: State, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
+    ) -> str:
+        """What to say while the container that an update replaces does not heed its stop signal; empty: nothing."""
+        slow_at = self._slow_stops.get(promise.slot)
+        if slow_at is None or promise.state is not PromiseState.STARTING:
+            self._slow_stops.pop(promise.slot, None)
+            return ""
+        if now < slow_at:
+            wake_up.by(slow_at)
+            return ""
+        old = next(filter(self._node.engines.is_being_stopped, containers.get(promise.slot, ())), None)
+        return "" if old is None else f"stopping the old one, up to {stop_grace_period_s(state, old):g} s"
+
+    def record_status(
+        self,
+        state: State,
+        view: ClusterView,
+        promise: Promise,
+        stated: Promise,
+        containers: Containers,
+        draft: Draft,
+        now: float,
+        wake_up: WakeUp,
+    ) -> None:
+        """Write the slot's update status if it has changed. ``stated`` is the new version of ``promise``."""
+        status = self._monitor.trial(state, view, promise, stated, draft)
+        if status is None:
+            return
+        if promise.boot_epoch == self._node.boot_epoch:
+            restart_state = self._restart_states.get(promise.slot, RestartState())
+            is_alone = len(containers.get(promise.slot, ())) <= 1
+            status = self._monitor.judged(state, status, stated, restart_state, now, wake_up, is_alone=is_alone)
+        if status != state.trial(promise.node, promise.slot):
+            draft.try_out(status)
+
+    # Containers
+
+    def postpone_slow_stops(self, unsignalled: set[Slot], now: float, wake_up: WakeUp) -> None:
+        """Restart the slow-stop timer of the slots whose old container has not been sent its stop signal yet."""
+        for slot in self._slow_stops.keys() & unsignalled:
+            self._slow_stops[slot] = now + SLOW_STOP_S
+            wake_up.by(now + SLOW_STOP_S)
+
+    def operate(
+        self, state: State, wanted: Collection[Slot], containers: Containers, being_read: Collection[Slot], now: float
+    ) -> None:
+        """Create or start the new containers of the ``wanted`` slots that are being updated.
+
+        ``being_read``: slots whose failure logs are being saved, so their containers must not be touched.
+        """
+        for slot in self._replacements.due(now):
+            if slot in wanted:
+                self._create_successor(state, slot)
+        for slot in wanted:
+            if slot in self._start_first and slot not in self._operations.busy and slot not in being_read:
+                self._operate_beside(state, slot, containers.get(slot, ()), now)
+
+    def operated(self, slot: Slot, error: str, now: float) -> bool:
+        """Record the result of an operation. Return whether it concerned the new container of a start-first update."""
+        return self._start_first.operated(slot, error, now)
+
+    def created(self, state: State, slot: Slot, error: str, now: float) -> None:
+        """Record the result of creating a replacement container. ``error`` is empty on success."""
+        self._replacements.created(state, slot, error, now)
+
+    def _create_successor(self, state: State, slot: Slot) -> None:
+        service = state.service(slot)
+        runtime = None if service is None else self._node.engines.runtime_for(service)
+        if service is None or runtime is None or self._node.engines.away_since(runtime) is not None:
+            return
+        if self._operations.attachments(state, slot, service).missing or not self._node.supply.check(self._id, service):
+            return
+        assert state.effective is not None
+        self._replacements.creating.add(slot)
+        self._node.supply.launch(
+            runtime, self._operations.request(state, slot, service, state.effective), only_creates=True
+        )
+
+    def _operate_beside(self, state: State, slot: Slot, present: Sequence[Container], now: float) -> None:
+        """Have the container run that starts before the promised one stops."""
+        assert state.effective is not None
+        service, fingerprint = state.services[service_of(slot)], wanted_fingerprint(state, slot)
+        runtime, wired = self._node.engines.runtime_for(service), self._operations.attachments(state, slot, service)
+        if runtime is None or self._node.engines.away_since(runtime) is not None or wired.missing:
+            return
+        miswired = next((c for c in present if c.labels.fingerprint == fingerprint and wired.outdates(c)), None)
+        due = (
+            Stop(miswired, "its network has changed")
+            if miswired
+            else self._start_first.next_operation(slot, present, now)
+        )
+        if isinstance(due, Start) and self._operations.may_start(service, wired):
+            self._operations.busy.add(slot)
+            self._node.supply.launch(runtime, self._operations.request(state, slot, service, state.effective))
+        elif isinstance(due, Stop):
+            self._operations.perform(state, due)
+
+
+def with_update_delay(promise: Promise, stated: Promise, delay: UpdateDelay) -> Promise:
+    """``stated``, which is healthy, of a container that cannot be replaced yet.
+
+    If it is this host that lacks something, another one may take over. What runs here ends when that one is healthy.
+    Until then the first reason stays: each new one would be a write.
+    """
+    if delay.waiting:
+        return replace(stated, reason=update_waiting(delay.waiting))
+    reason = stated.reason
+    if delay.note:
+        reason = delay.note
+    elif promise.reason_code is ReasonCode.NOT_UPDATED:
+        reason = promise.reason
+    elif delay.reason:
+        reason = not_updated(delay.reason)
+    return replace(stated, reason=reason, yielding=delay.is_local)
+
+
+def is_replacement(state: State, promise: Promise, container: Container) -> bool:
+    """Whether ``container`` is to replace the promised one: it waits for that, or starts beside it."""
+    if state.is_current(promise) or container.labels.fingerprint != wanted_fingerprint(state, promise.slot):
+        return False
+    return is_successor(state, container) or starts_first(state, promise)
