@@ -28,7 +28,7 @@ from gary.cli.demo.cluster import free_ports
 from gary.compose import load
 from gary.config import resolve
 from gary.core.advertisements import PROTOCOL
-from gary.core.deployments.assignment import patience_s
+from gary.core.deployments.failover_delay import patience_s
 from gary.core.trust import join_request
 from gary.runtime import records
 from gossip import VERSIONS, framing

@@ -30,7 +30,7 @@ from gary.core.deployments.assignment import keeping as keeping_of
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.network_services import guest_applications
-from gary.core.deployments.reconciler import RestartState
+from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.reasons import ReasonCode, code_of, exit_code_of

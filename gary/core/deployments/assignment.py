@@ -138,39 +138,6 @@ def current_assignments(state: State, view: ClusterView) -> dict[Slot, SlotAssig
     return {slot: keeping(state, view, slot) for slot in current_slots(state, view)}
 
 
-OBSERVERS_MIN = 2
-"""So many members must have found another one silent, each for itself, before its slots are replaced."""
-ALONE_S = 30.0
-"""After so long the word of one is enough, if it is well itself and nobody who could confirm it says anything."""
-
-
-@dataclass(frozen=True, slots=True)
-class Confidence:
-    """How sure a node may be that another one is gone, when it is about to replace what that one kept.
-
-    A view may be wrong for a moment, and costs nothing; a replacement starts containers. So it asks for more evidence
-    than a view does (Rapid, Suresh and others 2018, section 4). ``observers``: live nodes, this one perhaps among them,
-    that have each found the other one silent. ``doubters``: live nodes that were asked and hold it alive. ``unheard``:
-    those that were asked and have not answered. ``missing_for_s``: for how long it has been held down here.
-    ``is_well``: this node finds nothing wrong with itself; otherwise what it observed itself is not among the evidence.
-    """
-
-    observers: frozenset[NodeId]
-    doubters: frozenset[NodeId]
-    unheard: frozenset[NodeId]
-    missing_for_s: float
-    is_well: bool
-
-    @property
-    def suffices(self) -> bool:
-        """Two independent observers; or one, where nobody else is there to ask, or nobody has answered for long."""
-        if len(self.observers) >= OBSERVERS_MIN:
-            return True
-        if self.doubters:
-            return False
-        return not self.unheard or (self.is_well and self.missing_for_s >= ALONE_S)
-
-
 @dataclass(frozen=True, slots=True)
 class Withdrawal:
     """Why a promise ends; ``keeper``: the node that keeps the slot instead, if it is kept at all."""
@@ -326,13 +293,3 @@ def callers(state: State, view: ClusterView, missing: NodeId) -> list[NodeId]:
     if not missing and state.effective is not None and state.effective.author in members:
         order.sort(key=lambda node: state.effective is None or node != state.effective.author)
     return order
-
-
-def patience_s(vanished: int, others: int) -> float:
-    """How long to wait before replacing the slots of nodes that vanished together.
-
-    The larger the share of its peers that a node misses, the likelier it is the one that was cut off. One of five costs
-    about 1.5 s; all others at once cost 8 s.
-    """
-    share = vanished / others if others else 0.0
-    return float(1.5 + 6.5 * min(1.0, share) ** 4)

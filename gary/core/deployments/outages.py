@@ -16,11 +16,7 @@ from gary.core.deployments.assignment import (
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.home_nodes import home_of
 from gary.core.deployments.node import MemberNode
-from gary.core.deployments.reconciler import (
-    RestartState,
-    engine_lost,
-    interrupted,
-)
+from gary.core.deployments.restart_backoff import RestartState, engine_lost, interrupted
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.plan import is_job
 from gary.core.deployments.wake_up import WakeUp

@@ -7,56 +7,20 @@ of it goes into the document (rule 6): the document hears of transitions alone.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from gary import frozen_text, reasons
 from gary.core.deployments.document import REASON_LENGTH_MAX
+from gary.core.deployments.restart_backoff import STEADY_S, RestartState, run_id, settles_at_s
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.identity import Slot, service_of
 from gary.reasons import ReasonCode
 from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import RestartCondition, RestartPolicy, Service
 
-SETTLE_S = 1.0
-"""A container without a health check is healthy when it has run for this long."""
-BACKOFF_S_MAX = 300.0
-"""How far a delay doubles. One that is longer from the start stays as it is."""
-DELAY_S_MIN = 0.1
-DOUBLINGS_MAX = 12
-"""Enough to get from the least delay past the longest. Without a limit the power of two would overflow a float."""
-STEADY_S = 10.0
-"""Failures in a row are forgotten once a container has run well for this long (or as long as its last backoff)."""
-SHUTDOWN_S = 15.0
-"""An engine that is shutting down stops its containers first, and may still answer for this long."""
 FAILURES_TO_FAIL = 2
 FAILURES_TO_YIELD = 3
-
-
-@dataclass(frozen=True, slots=True)
-class RestartState:
-    """What is remembered of one slot.
-
-    ``failures``: how often it has failed in a row, for ``reason``. ``retry_at_s``: when it is tried again.
-    ``running``: the container that runs, since ``since_s``. ``well_since_s``: since when it has been healthy, or has
-    run if it has no health check. ``counted``: the container whose failure was counted last, so that it counts once.
-    ``attempts``: those of the ``restarts`` that count against the policy's ``attempts_max``.
-    """
-
-    failures: int = 0
-    retry_at_s: float = 0.0
-    reason: str = ""
-    counted: str = ""
-    running: str = ""
-    since_s: float = 0.0
-    well_since_s: float = math.inf
-    restarts: int = 0
-    attempts: int = 0
-    completed: bool = False
-    """It has ended for good: well, or given up for ``reason``."""
-    completed_at_s: float = -math.inf
-    """When it was seen to exit with 0 under ``on-failure``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,98 +96,9 @@ def operations(
             continue
         if keep is None or keep.state is not ContainerState.RUNNING:
             todo.append(Start(slot, want.service))
-        elif keep.health is Health.UNHEALTHY and not keep.is_paused and restart_state.counted == _incarnation(keep):
+        elif keep.health is Health.UNHEALTHY and not keep.is_paused and restart_state.counted == run_id(keep):
             todo.append(Stop(keep, frozen_text.UNHEALTHY))
     return todo
-
-
-def backoff_s(policy: RestartPolicy, failures: int) -> float:
-    doublings = min(max(1, failures) - 1, DOUBLINGS_MAX)
-    delay_s = max(DELAY_S_MIN, policy.delay_s)
-    return float(max(delay_s, min(BACKOFF_S_MAX, delay_s * 2**doublings)))
-
-
-def failed(
-    restart_state: RestartState, policy: RestartPolicy, reason: str, now: float, *, container: str = ""
-) -> RestartState:
-    """Count a start that did not work, or a ``container`` that ended or is unhealthy."""
-    failures = restart_state.failures + 1
-    return replace(
-        restart_state,
-        failures=failures,
-        retry_at_s=now + backoff_s(policy, failures),
-        reason=reason,
-        counted=container or restart_state.counted,
-        running="",
-        restarts=restart_state.restarts + 1,
-        attempts=restart_state.attempts + 1,
-    )
-
-
-def observe(
-    restart_state: RestartState, container: Container | None, policy: RestartPolicy, now: float
-) -> RestartState:
-    """Take in what a slot's container looks like now."""
-    restart_state = _without_old_failures(restart_state, policy, now)
-    if container is None or container.state is ContainerState.CREATED:
-        return replace(restart_state, running="") if restart_state.running else restart_state
-    incarnation = _incarnation(container)
-    if container.state is ContainerState.RUNNING:
-        if restart_state.running != incarnation:
-            restart_state = replace(
-                restart_state, running=incarnation, since_s=now, well_since_s=math.inf, completed=False
-            )
-        if container.is_paused:
-            return replace(restart_state, well_since_s=math.inf)
-        if container.health in (Health.NONE, Health.HEALTHY):
-            return replace(restart_state, well_since_s=min(restart_state.well_since_s, now))
-        restart_state = replace(restart_state, well_since_s=math.inf)
-        if (
-            container.health is Health.STARTING
-            or restart_state.counted == incarnation
-            or not _may_restart(policy, restart_state)
-        ):
-            return restart_state
-        return replace(
-            failed(restart_state, policy, frozen_text.UNHEALTHY, now, container=incarnation), running=incarnation
-        )
-    if restart_state.counted == incarnation or restart_state.completed:
-        return replace(restart_state, running="") if restart_state.running else restart_state
-    clean = container.exit_code == 0
-    if clean and policy.condition is RestartCondition.ON_FAILURE:
-        return replace(restart_state, counted=incarnation, running="", completed=True, completed_at_s=now, reason="")
-    if not _may_restart(policy, restart_state):
-        is_done = clean and policy.condition is RestartCondition.NONE
-        reason = "" if is_done else reasons.exited(container.exit_code, container.reason)
-        return replace(restart_state, counted=incarnation, running="", completed=True, reason=reason)
-    ended = failed(
-        restart_state, policy, reasons.exited(container.exit_code, container.reason), now, container=incarnation
-    )
-    if restart_state.running == incarnation and _is_steady(restart_state, policy, now):
-        # It ran well for a while: restart it at once, and count from there.
-        return replace(ended, retry_at_s=now)
-    return ended
-
-
-def reset(container: Container | None) -> RestartState:
-    """Try again at once, whatever has become of ``container``."""
-    return RestartState() if container is None or container.is_paused else RestartState(counted=_incarnation(container))
-
-
-def interrupted(restart_state: RestartState, container: Container | None) -> RestartState:
-    """``restart_state`` for an ``on-failure`` server whose host, engine or agent was down for a while.
-
-    A server exits with 0 when a shutdown stops it. That must not count as finished, nor as a failure.
-    """
-    if container is None or container.exit_code != 0 or restart_state.completed:
-        return restart_state
-    return replace(restart_state, counted=_incarnation(container), running="")
-
-
-def engine_lost(restart_state: RestartState, away_since_s: float) -> RestartState:
-    """``restart_state`` for a server whose engine is down. An exit with 0 just before that was part of the shutdown."""
-    is_recent = away_since_s - restart_state.completed_at_s <= SHUTDOWN_S
-    return replace(restart_state, completed=False, completed_at_s=-math.inf) if is_recent else restart_state
 
 
 def may_have_been_shut_down(container: Container) -> bool:
@@ -241,42 +116,6 @@ def failure_of(container: Container, policy: RestartPolicy) -> str:
             else ""
         )
     return frozen_text.UNHEALTHY if container.health is Health.UNHEALTHY else ""
-
-
-def _without_old_failures(restart_state: RestartState, policy: RestartPolicy, now: float) -> RestartState:
-    """Forget former failures once the container has run well for long enough."""
-    if (
-        restart_state.attempts
-        and policy.window_s
-        and restart_state.running
-        and now >= restart_state.well_since_s + policy.window_s
-    ):
-        restart_state = replace(restart_state, attempts=0)
-    if restart_state.failures and _is_steady(restart_state, policy, now):
-        restart_state = replace(restart_state, failures=0, retry_at_s=0.0, reason="")
-    return restart_state
-
-
-def _is_steady(restart_state: RestartState, policy: RestartPolicy, now: float) -> bool:
-    steady_s = max(STEADY_S, backoff_s(policy, restart_state.failures))
-    return restart_state.running != "" and now >= restart_state.well_since_s + steady_s
-
-
-def _incarnation(container: Container) -> str:
-    """One life of a container, which may be started more than once."""
-    return f"{container.id}@{container.started_at_s}"
-
-
-def _may_restart(policy: RestartPolicy, restart_state: RestartState) -> bool:
-    if policy.condition is RestartCondition.NONE:
-        return False
-    return not policy.attempts_max or restart_state.attempts < policy.attempts_max
-
-
-def settles_at_s(restart_state: RestartState) -> float:
-    """When a running container counts as healthy, if it runs until then."""
-    needed = SETTLE_S if restart_state.failures == 0 else max(STEADY_S, SETTLE_S)
-    return restart_state.since_s + needed
 
 
 def outcome(promise: Promise, container: Container | None, restart_state: RestartState, now: float) -> Promise:

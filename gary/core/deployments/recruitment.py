@@ -11,16 +11,13 @@ ago, nothing happens. Otherwise at least two members must have found the node si
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 
 from gary import formats
 from gary.core.deployments.assignment import (
-    Confidence,
     SlotAssignment,
-    callers,
     live_members,
     live_promises,
-    patience_s,
     resilience,
     staying_members,
     witnesses_needed,
@@ -28,6 +25,7 @@ from gary.core.deployments.assignment import (
 from gary.core.deployments.attachments import reason_to_decline
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
+from gary.core.deployments.failover_delay import FailoverDelay, Waits
 from gary.core.deployments.home_nodes import group_of, places
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.placement import (
@@ -45,12 +43,10 @@ from gary.core.deployments.placement import (
 )
 from gary.core.deployments.state import PromiseState, State
 from gary.core.deployments.wake_up import WakeUp
-from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, ContactQuery, Invitation, Offer
+from gary.core.messages import Acceptance, CallForVolunteers, ContactAnswer, Invitation, Offer
 from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rendezvous, service_of
 from gary.spec import needs_network
 
-STRANGERS_ASKED_MAX = 3
-"""Where no fellow is left, so many others are asked instead."""
 NOTHING_DUE_S = 3600.0
 """When to look again though nothing is due: the deployment does so earlier anyway."""
 BACKOFF_S_MIN = 0.5
@@ -59,48 +55,6 @@ FAILED_S = 300.0
 """For so long a node on which a service has failed for good is the last one that is asked to keep more of it."""
 WITNESSES = "witness"
 TOO_OLD = "its Gary is too old to read the deployment"
-
-
-@dataclass(frozen=True, slots=True)
-class Waits:
-    """How long to wait for what, in seconds, where messages take a few milliseconds."""
-
-    answers_wait_s: float = 0.4
-    """For offers, after a call for volunteers."""
-    invitation_wait_s: float = 2.0
-    """For the answer to an invitation."""
-    step_in_s: float = 3.0
-    """For the member that is one place higher in rank."""
-    query_lead_s: float = 0.3
-    """For what fellows say of a missing node: they are asked this long before it is time to act."""
-    hearsay_s: float = 1.5
-    """For news that a node is back, after another one has withdrawn a promise because of that."""
-    veto_age_s: float = 1.5
-    """A fellow that has heard from the missing node within this time is right, and the node is not replaced."""
-    ask_again_s: float = 0.5
-    """Until fellows are asked again, while there is too little evidence."""
-
-    def at(self, pace: float) -> Waits:
-        """The same where everything takes ``pace`` times as long."""
-        return Waits(**{wait.name: getattr(self, wait.name) * pace for wait in fields(self)})
-
-
-@dataclass(slots=True)
-class _Absence:
-    """What was learned about one node that is missing.
-
-    ``asked``: the fellows that were asked last, at ``asked_at``. ``answers``: whether they miss it, too.
-    ``contact_at``: when one of them has heard from it last. ``caller``: who has called for replacements, as became
-    known here at ``caller_seen``.
-    """
-
-    first_seen: float
-    asked_at: float = -1e9
-    asked: tuple[NodeId, ...] = ()
-    answers: dict[NodeId, bool] = field(default_factory=dict)
-    contact_at: float = -1e9
-    caller: NodeId = ""
-    caller_seen: float = -1e9
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +72,7 @@ class Recruitment:
         self._deployment = deployment
         self._node = here
         self._waits = Waits().at(here.pace)
-        self._absences: dict[NodeId, _Absence] = {}
+        self._failover = FailoverDelay(here, self._waits)
         self._vacant_since: dict[Slot, float] = {}
 
         self._call: Call | None = None
@@ -160,12 +114,7 @@ class Recruitment:
             self._declined_invitations.setdefault(slot, {})[sender] = reason
 
     def received_contact_answer(self, sender: NodeId, answer: ContactAnswer, now: float) -> None:
-        absence = self._absences.get(answer.node)
-        if absence is None or sender not in absence.asked:
-            return
-        if answer.age_s >= 0:
-            absence.contact_at = max(absence.contact_at, now - answer.age_s)
-        absence.answers[sender] = answer.is_missed
+        self._failover.received_contact_answer(sender, answer, now)
 
     @property
     def is_looking(self) -> bool:
@@ -254,8 +203,7 @@ class Recruitment:
         return dict.fromkeys(invited, ()), min((self._invited_until[node] for node in due), default=now + NOTHING_DUE_S)
 
     def _forget_what_passed(self, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], now: float) -> None:
-        for node in [node for node in self._absences if node in view.alive]:
-            del self._absences[node]
+        self._failover.forget_returned(view)
         self._slots_invited = {
             slot: (node, until)
             for slot, (node, until) in self._slots_invited.items()
@@ -279,7 +227,7 @@ class Recruitment:
         """The vacant slots for which this member is to act now, each with the missing node that kept it, if any did."""
         due: list[tuple[Slot, NodeId]] = []
         due_at: dict[NodeId, float] = {}
-        turn_s = self._rank(state, view, "") * self._waits.step_in_s
+        turn_s = self._failover.rank_delay_s(state, view, "")
         for slot, keeping in assignments.items():
             if not state.is_understood(slot):
                 continue  # Those who know what the service needs look for its keepers.
@@ -292,7 +240,7 @@ class Recruitment:
             missing = max(keeping.lost, key=self._node.cluster.missing_since, default="")
             vacant_since = self._vacant_since.setdefault(slot, now)
             if missing and missing not in due_at:
-                due_at[missing] = self._due_at(state, view, missing, now, wake_up)
+                due_at[missing] = self._failover.due_at(state, view, missing, now, wake_up)
             if not missing:
                 at = vacant_since + turn_s
             elif missing in view.left:
@@ -319,90 +267,13 @@ class Recruitment:
             return 0
         absent = [node for node in state.holders if node not in view.alive]
         latest = max(absent, key=self._node.cluster.missing_since, default="")
-        at = self._vacant_since.setdefault(WITNESSES, now) + self._rank(state, view, latest) * self._waits.step_in_s
+        at = self._vacant_since.setdefault(WITNESSES, now) + self._failover.rank_delay_s(state, view, latest)
         if latest:
-            at = max(at, self._due_at(state, view, latest, now, wake_up))
+            at = max(at, self._failover.due_at(state, view, latest, now, wake_up))
         if at > now:
             wake_up.by(at)
             return 0
         return short
-
-    def _due_at(self, state: State, view: ClusterView, missing: NodeId, now: float, wake_up: WakeUp) -> float:
-        """When this member acts on the slots of ``missing``: by its patience, its rank, and what the others say."""
-        # Whoever called when this node was last away has nothing to do with this time.
-        absence = self._absences.setdefault(missing, _Absence(now, caller=state.calling.get(missing, "")))
-        turn_s = self._rank(state, view, missing) * self._waits.step_in_s
-        if missing in view.left:
-            at = absence.first_seen + turn_s
-        else:
-            # Those that have come back count, too: when a cut heals, the others return one after the other.
-            vanished = self._node.cluster.vanished_with(missing)
-            others = len(view.alive) - 1 + sum(node not in view.alive for node in vanished)
-            patience = self._node.pace * patience_s(len(vanished), others)
-            at = self._node.cluster.missing_since(missing) + patience + turn_s
-        caller = state.calling.get(missing, "")
-        if caller in view.alive and caller != view.node:
-            # Another member has called: give it the time to find somebody.
-            if absence.caller != caller:
-                absence.caller, absence.caller_seen = caller, now
-            at = max(at, absence.caller_seen + 2 * self._waits.step_in_s)
-        if missing not in view.left:
-            at = self._due_with_evidence_at(view, state, missing, absence, at, now, wake_up)
-        return at
-
-    def _rank(self, state: State, view: ClusterView, missing: NodeId) -> int:
-        order = callers(state, view, missing)
-        return order.index(view.node) if view.node in order else len(order)
-
-    def _due_with_evidence_at(
-        self,
-        view: ClusterView,
-        state: State,
-        missing: NodeId,
-        absence: _Absence,
-        at: float,
-        now: float,
-        wake_up: WakeUp,
-    ) -> float:
-        """When to act, if that would be ``at`` without asking anybody whether ``missing`` is really gone.
-
-        The fellows are asked shortly before. If one of them has heard from ``missing`` a moment ago, this member acts
-        later. So it does for as long as there is too little evidence.
-        """
-        if absence.contact_at > at - self._waits.veto_age_s:
-            at = absence.contact_at + 2 * self._waits.veto_age_s
-        if now < at - self._waits.query_lead_s:
-            wake_up.by(at - self._waits.query_lead_s)
-        elif absence.asked_at < at - 2 * self._waits.veto_age_s:
-            self._ask(view, state, missing, absence, now)
-            if absence.asked:
-                at = max(at, now + self._waits.query_lead_s)
-        elif now >= at and not self._confidence(view, missing, absence, now).suffices:
-            if now >= absence.asked_at + self._waits.ask_again_s:
-                self._ask(view, state, missing, absence, now)
-            at = absence.asked_at + self._waits.ask_again_s
-        return at
-
-    def _ask(self, view: ClusterView, state: State, missing: NodeId, absence: _Absence, now: float) -> None:
-        fellows = [node for node in live_members(state, view) if node != view.node]
-        absence.asked = tuple(fellows or sorted(set(view.alive) - {view.node})[:STRANGERS_ASKED_MAX])
-        absence.answers.clear()
-        absence.asked_at = now
-        for fellow in absence.asked:
-            self._node.outbox.send(fellow, ContactQuery(self._node.next_number(), missing))
-
-    def _confidence(self, view: ClusterView, missing: NodeId, absence: _Absence, now: float) -> Confidence:
-        is_well = self._node.cluster.is_well
-        missed_by = {node for node, is_missed in absence.answers.items() if is_missed}
-        observers = {node for node in self._node.cluster.observers(missing) | missed_by if node in view.alive}
-        asked = {node for node in absence.asked if node in view.alive}
-        return Confidence(
-            frozenset(observers if is_well else observers - {view.node}),
-            doubters=frozenset(asked & absence.answers.keys() - missed_by),
-            unheard=frozenset(asked - absence.answers.keys()),
-            missing_for_s=(now - self._node.cluster.missing_since(missing)) / self._node.pace,
-            is_well=is_well,
-        )
 
     def _vacancy(self, state: State, view: ClusterView, slot: Slot) -> Vacancy:
         service = state.service(slot)

@@ -43,20 +43,17 @@ from gary.core.deployments.outages import (
 from gary.core.deployments.placement import AvailableResources, after, per_node_max, refusal, requirement
 from gary.core.deployments.reconciler import (
     Containers,
-    RestartState,
     Start,
     Stop,
     Wanted,
     by_slot,
-    failed,
     failure_of,
     may_have_been_shut_down,
-    observe,
     operations,
     outcome,
     promised_container,
-    settles_at_s,
 )
+from gary.core.deployments.restart_backoff import RestartState, failed, observe, settles_at_s
 from gary.core.deployments.serving import serves
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.terminal_status import record_terminal_status, reset_terminal_status

@@ -6,9 +6,7 @@ With this record a finished job does not run again after an agent restart, or on
 from __future__ import annotations
 
 from gary.core.deployments.document import Draft
-from gary.core.deployments.reconciler import (
-    RestartState,
-)
+from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import Promise, PromiseState, State, TerminalStatus
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.identity import NodeId, Slot, service_of

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from gary.core.commands import views
-from gary.core.deployments.reconciler import RestartState
+from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import DocumentMember, Home, PromiseState, Role
 from gary.identity import NodeId
 from gary.runtime.base import Container, ContainerState, Labels, PublishedPort

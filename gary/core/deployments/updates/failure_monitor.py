@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from gary.core.deployments.assignment import is_wanted
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
-from gary.core.deployments.reconciler import RestartState
+from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import Promise, PromiseState, Stage, State, UpdateStatus
 from gary.core.deployments.updates.plan import plan
 from gary.core.deployments.updates.rollout import delay_s

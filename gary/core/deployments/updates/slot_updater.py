@@ -22,16 +22,8 @@ from gary.core.deployments.outages import (
     ENGINE_PATIENCE_S,
     engine_down_since,
 )
-from gary.core.deployments.reconciler import (
-    FAILURES_TO_FAIL,
-    Containers,
-    RestartState,
-    Start,
-    Stop,
-    outcome,
-    promised_container,
-    reset,
-)
+from gary.core.deployments.reconciler import FAILURES_TO_FAIL, Containers, Start, Stop, outcome, promised_container
+from gary.core.deployments.restart_backoff import RestartState, reset
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.failure_monitor import Monitor
 from gary.core.deployments.updates.plan import starts_first

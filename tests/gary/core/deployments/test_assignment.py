@@ -20,7 +20,6 @@ from gary.core.deployments.assignment import (
     is_wanted,
     keeping,
     live_promises,
-    patience_s,
     reason_to_withdraw,
     relieved,
     resilience,
@@ -28,6 +27,7 @@ from gary.core.deployments.assignment import (
     witnesses_needed,
 )
 from gary.core.deployments.cluster_view import ClusterView
+from gary.core.deployments.failover_delay import patience_s
 from gary.core.deployments.state import UNKEPT_MAX, DocumentMember, Promise, PromiseState, Role
 from gary.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Mode, Mount, MountType, Partition, Spec

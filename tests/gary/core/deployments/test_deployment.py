@@ -9,10 +9,10 @@ import pytest
 
 from gary.core.cluster import NodeChange
 from gary.core.deployments.deployment import GIVE_AGAIN_S, UNHEARD_S, Deployment
+from gary.core.deployments.failover_delay import Waits
 from gary.core.deployments.home_nodes import HOMES_SINCE
 from gary.core.deployments.membership_proofs import digest, proofs
 from gary.core.deployments.outages import ENGINE_PATIENCE_S, UNANSWERED
-from gary.core.deployments.recruitment import Waits
 from gary.core.deployments.replication import AWAITED_COMPARE_S, COMPARE_S
 from gary.core.deployments.state import Home, PromiseState
 from gary.core.messages import CallForVolunteers, Gone, Invitation, Offer, OrphanQuery, Released, Snapshot, Without

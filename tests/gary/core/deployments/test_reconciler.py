@@ -9,21 +9,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.core.deployments.reconciler import (
+from gary.core.deployments.reconciler import Operation, Start, Stop, Wanted, by_slot, operations, outcome
+from gary.core.deployments.restart_backoff import (
     BACKOFF_S_MAX,
     SETTLE_S,
     STEADY_S,
-    Operation,
     RestartState,
-    Start,
-    Stop,
-    Wanted,
     backoff_s,
-    by_slot,
     failed,
     observe,
-    operations,
-    outcome,
     settles_at_s,
 )
 from gary.core.deployments.state import Promise, PromiseState
