@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-from gary.core.commands.diagnosis import FREE_BYTES_LOW
+from gary.core.commands.doctor.host import FREE_BYTES_LOW
 from gary.core.effects import (
     Alarm,
     CreateContainer,

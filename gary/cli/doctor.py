@@ -17,7 +17,7 @@ from gary.cli.terminal import print_json, show, working
 from gary.errors import ConfigError
 
 if TYPE_CHECKING:
-    from gary.core.commands.diagnosis import HostFacts
+    from gary.core.commands.doctor.facts import HostFacts
     from gary.core.engines import EngineFacts
 
 ENGINE_TIMEOUT_S = 2.0
@@ -34,7 +34,8 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
     Peers are asked for the time, and to connect to this node's address. Where no agent answers, what can be seen
     without one is looked at. The exit code is 1 if anything is a problem.
     """
-    from gary.core.commands.diagnosis import Severity, examine, finding_from, worst
+    from gary.core.commands.doctor.checks import examine
+    from gary.core.commands.doctor.findings import Severity, finding_from, worst
 
     agent = client(context)
     with working("looking, and asking peers"):
@@ -61,7 +62,7 @@ def _rows(answer: Answer) -> list[Mapping[str, object]]:
 
 
 def _seen_of_an_agent(path: Path) -> HostFacts:
-    from gary.core.commands.diagnosis import HostFacts, SocketFacts
+    from gary.core.commands.doctor.facts import HostFacts, SocketFacts
 
     return HostFacts(socket=SocketFacts(True, f"it answers at {path}"))
 
@@ -69,7 +70,7 @@ def _seen_of_an_agent(path: Path) -> HostFacts:
 def _seen_without_an_agent(error: AgentUnreachable, environment: Mapping[str, str]) -> HostFacts:
     """The facts that an agent would find if it were started here without flags."""
     from gary.config import resolve
-    from gary.core.commands.diagnosis import HostFacts, SocketFacts
+    from gary.core.commands.doctor.facts import HostFacts, SocketFacts
     from gary.core.engines import EngineFacts
     from gary.daemon.inspection import inspect_disk
 

@@ -20,7 +20,7 @@ from gary.core.commands.node_names import listed
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
-    from gary.core.commands.diagnosis import Finding
+    from gary.core.commands.doctor.findings import Finding
 
 _GOOD, _UNDERWAY, _BAD, _QUIET = "green", "yellow", "red", "dim"
 _STYLES = {

@@ -10,7 +10,7 @@ from gary.core.commands.cluster import ClusterCommands
 from gary.core.commands.command import Command, LocalResponder
 from gary.core.commands.content import ContentCommands
 from gary.core.commands.deployments import DeploymentCommands
-from gary.core.commands.doctor import Doctor
+from gary.core.commands.doctor.examination import Doctor
 from gary.core.commands.events import Events
 from gary.core.commands.images.member_engines import ASK_ENGINE, MemberEngines
 from gary.core.commands.images.resolve import ResolveCommands

@@ -20,28 +20,20 @@ from typer.testing import CliRunner, Result
 from gary.cli.app import app
 from gary.cli.demo.cluster import free_ports
 from gary.core.commands.command import Command
-from gary.core.commands.diagnosis import (
-    CHECKS,
-    FREE_BYTES_LOW,
-    FREE_BYTES_MIN,
-    FREE_FILES_LOW,
-    FREE_FILES_MIN,
+from gary.core.commands.doctor.checks import CHECKS, examine
+from gary.core.commands.doctor.examination import DIALS_MAX, Doctor
+from gary.core.commands.doctor.facts import (
     ClockFacts,
     DialFacts,
-    Finding,
     HealthFacts,
     HostFacts,
     NetworkFacts,
     PeerFacts,
-    Severity,
     SocketFacts,
     TrustFacts,
-    examine,
-    finding_from,
-    privacy,
-    worst,
 )
-from gary.core.commands.doctor import DIALS_MAX, Doctor
+from gary.core.commands.doctor.findings import Finding, Severity, finding_from, worst
+from gary.core.commands.doctor.host import FREE_BYTES_LOW, FREE_BYTES_MIN, FREE_FILES_LOW, FREE_FILES_MIN, privacy
 from gary.core.engines import EngineFacts
 from gary.core.io_requests import Dial, DiskFacts
 from gary.daemon.inspection import dial, inspect_disk, resolved

@@ -12,7 +12,8 @@ from gary import formats
 from gary.core.advertisements import PROTOCOL
 from gary.core.certificate_requests import YEARS
 from gary.core.commands.command import Command
-from gary.core.commands.diagnosis import (
+from gary.core.commands.doctor.checks import examine
+from gary.core.commands.doctor.facts import (
     ClockFacts,
     DialFacts,
     HealthFacts,
@@ -26,7 +27,6 @@ from gary.core.commands.diagnosis import (
     TrustFacts,
     TunnelFacts,
     UpgradeFacts,
-    examine,
 )
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.upgrade import readers

@@ -1,0 +1,45 @@
+"""The list of all ``gary doctor`` checks. No IO.
+
+A check turns facts into findings. It reports nothing about a fact that is unknown, so the CLI can run the same checks
+on a host without an agent. To add a check, add a field to ``HostFacts``, fill it in ``examination.py``, and list a
+function in ``CHECKS``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from gary.core.commands.doctor import certificates, deployments, host, networks, peers, versions
+from gary.core.commands.doctor.facts import HostFacts
+from gary.core.commands.doctor.findings import Finding
+
+Check = Callable[[HostFacts], Iterable[Finding]]
+
+CHECKS: tuple[Check, ...] = (
+    host.agent,
+    host.settings,
+    host.engines,
+    host.disk,
+    host.privacy,
+    peers.clock,
+    versions.versions,
+    versions.upgrade,
+    certificates.certificate,
+    certificates.roots,
+    certificates.expulsions,
+    peers.address,
+    peers.members,
+    deployments.data,
+    peers.names,
+    peers.health,
+    networks.network,
+    networks.tunnel,
+    networks.ranges,
+    deployments.transfers,
+    deployments.content,
+)
+
+
+def examine(facts: HostFacts) -> list[Finding]:
+    """Run all checks and return their findings, in the order of ``CHECKS``."""
+    return [finding for check in CHECKS for finding in check(facts)]
