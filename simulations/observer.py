@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from gary.core.deployments.assignment import wanted_slots
 from gary.core.deployments.state import PromiseState, State
 from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import ContainerState
 from gary.storage.base import Table
+from simulations.checkers.expected import expected_slots
 from simulations.checkers.membership import staying
 from simulations.cluster import Cluster
 from simulations.host import Host
 from simulations.result import Promise, Recovery, Sample
-from simulations.visibility import Edition, Sight
+from simulations.visibility import Sight
 
 RATE_S = 1.0
 """Traffic is measured over so long at least: agents say most once in a second."""
@@ -32,7 +32,7 @@ class Observer:
         self._sight = Sight()
         self._hosts: dict[NodeId, str] = {}
         self._promises = _Promises()
-        self._wanted: dict[DeploymentId, tuple[State, Edition, Sequence[Slot]]] = {}
+        self._wanted: dict[DeploymentId, Sequence[Slot]] = {}
         self._names: dict[DeploymentId, str] = {}
         self._kept: set[tuple[DeploymentId, Slot]] = set()
         self._lost: dict[tuple[DeploymentId, Slot], float] = {}
@@ -61,7 +61,7 @@ class Observer:
 
     def _compare(self) -> None:
         running = self._engines.running
-        wanted = {(id, slot) for id, (_, _, slots) in self._wanted.items() for slot in slots}
+        wanted = {(id, slot) for id, slots in self._wanted.items() for slot in slots}
         for key in [key for key in self._kept if key not in running and key in wanted]:
             self._lost.setdefault(key, self.now)
         for key in [key for key in self._lost if key in running or key not in wanted]:
@@ -75,14 +75,16 @@ class Observer:
         states = self._states()
         live = self._cluster.live()
         self._hosts.update({host.node: host.name for host in live})
-        for id, (state, host) in states.items():
-            self._remember(id, state, host)
+        members = staying(self._cluster)
+        for id, state in states.items():
+            assert state.spec is not None
+            self._wanted[id], self._names[id] = expected_slots(state.spec, members), state.name
             self._promises.see(state, self._hosts, self.now)
         for id in [id for id in self._wanted if id not in states and self._is_removed(id)]:
             del self._wanted[id]
         self._engines.look()
         self._compare()
-        wanted = [(id, slot) for id, (_, _, slots) in self._wanted.items() for slot in slots]
+        wanted = [(id, slot) for id, slots in self._wanted.items() for slot in slots]
         sizes = [
             deployment.document.replica.size_bytes
             for host in live
@@ -94,7 +96,7 @@ class Observer:
         sample = Sample(
             at_s=self.now,
             up=len(live),
-            converged=self._converged(),
+            converged=self._converged(members),
             wanted=len(wanted),
             kept=sum(key in running for key in wanted),
             doubled=sum(running.get(key, 0) > 1 for key in wanted),
@@ -116,30 +118,22 @@ class Observer:
 
     # Inside
 
-    def _states(self) -> dict[DeploymentId, tuple[State, Host]]:
+    def _states(self) -> dict[DeploymentId, State]:
         """Of each deployment what the first live member says."""
-        found: dict[DeploymentId, tuple[State, Host]] = {}
+        found: dict[DeploymentId, State] = {}
         for host in self._cluster.live():
             assert host.agent is not None
             for id, deployment in host.agent.deployments.items():
                 if id not in found and deployment.state.spec is not None:
-                    found[id] = deployment.state, host
+                    found[id] = deployment.state
         return found
-
-    def _remember(self, id: DeploymentId, state: State, host: Host) -> None:
-        assert host.agent is not None
-        known, alive = self._wanted.get(id), Edition.of(host.agent.alive)
-        if known is None or known[0] is not state or known[1] != alive:
-            self._wanted[id] = state, alive, wanted_slots(state, host.agent.view(state))
-            self._names[id] = state.name
 
     def _is_removed(self, id: DeploymentId) -> bool:
         """Otherwise all its members are down, and its slots are wanted all the same."""
         return any(host.storage.record(Table.TOMBSTONE, id) is not None for host in self._cluster.hosts)
 
-    def _converged(self) -> float:
+    def _converged(self, members: Sequence[Host]) -> float:
         """The share of the members that see the truth; the expelled see nobody, and nobody sees them."""
-        members = staying(self._cluster)
         return (len(members) - len(self._sight.mistaken(members))) / len(members) if members else 1.0
 
     def _measure(self, live: Sequence[Host]) -> None:

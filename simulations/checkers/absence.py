@@ -7,15 +7,15 @@ from collections.abc import Sequence
 from crdt import Limits
 from crdt.changes import author_of
 from crdt.chunks import open_change
-from gary.core.deployments.home_nodes import companions
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.effects import Effect, StopContainer
-from gary.identity import DeploymentId, Generation, Slot, index_of
+from gary.identity import DeploymentId, Generation, Slot
 from gary.runtime.base import ContainerState
-from gary.spec import Mode
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker
 from simulations.checkers.disk_records import DiskRecords
+from simulations.checkers.documents import active_promises, move_target
+from simulations.checkers.expected import colocated_slots, is_expected
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -47,12 +47,12 @@ class Absence(Checker):
         on_disks = [state for other in cluster.hosts if (state := self._books.on_disk(other, id)) is not None]
         own = None if host.agent is None else host.agent.deployments.get(id)
         known = on_disks if own is None else [*on_disks, own.state]
-        if not known or not all(_wants(state, slot) for state in known):
+        if not known or not all(is_expected(state.spec, slot) for state in known):
             return
         instance = Generation.parse(found.labels.generation).instance
         if all(state.effective is not None and state.effective.instance != instance for state in known):
             return  # It is of an application of that name that was removed.
-        if any(slot in state.turns and state.turns[slot].to not in ("", host.node) for state in known):
+        if any(move_target(state, slot) not in ("", host.node) for state in known):
             return
         if all(p.state is PromiseState.WITHDRAWN for state in on_disks for p in state.by_slot.get(slot, ())):
             self.found(cluster, f"{host.name} stops {slot}, and nobody has promised it")
@@ -74,12 +74,12 @@ class Absence(Checker):
     def _judge(self, host: Host, id: DeploymentId, state: State, promise: Promise) -> None:
         key = host.name, id, promise.slot
         # What is not wanted may be withdrawn, and on a slow disk that is written with a generation that wants it again.
-        is_wanted = _wants(state, promise.slot)
+        is_wanted = is_expected(state.spec, promise.slot)
         was, self._said[key] = self._said.get(key), promise.state if is_wanted else None
         if promise.state is not PromiseState.WITHDRAWN:
             self._groundless.discard(key)
         elif was not in (None, PromiseState.WITHDRAWN) and is_wanted:
-            others = [other for other in state.standing.get(promise.slot, ()) if other.node != host.node]
+            others = [other for other in active_promises(state, promise.slot) if other.node != host.node]
             is_misplaced = was is PromiseState.STARTING and _belongs_elsewhere(state, host, promise.slot)
             is_kept = any(other.state is not PromiseState.FAILING or _relieves(other, host, was) for other in others)
             if not is_kept and not is_misplaced:
@@ -88,7 +88,8 @@ class Absence(Checker):
 
 def _belongs_elsewhere(state: State, host: Host, slot: Slot) -> bool:
     """Whether what ``slot`` shares its data with is kept by others alone."""
-    keepers = {promise.node for one in companions(state, slot) for promise in state.standing.get(one, ())}
+    others = [] if state.spec is None else colocated_slots(state.spec, slot)
+    keepers = {promise.node for other in others for promise in active_promises(state, other)}
     return bool(keepers) and host.node not in keepers
 
 
@@ -107,10 +108,3 @@ def _stated_in(host: Host, write: Write) -> DeploymentId | None:
         case PutSnapshot(id, _):
             return id
     return None
-
-
-def _wants(state: State, slot: Slot) -> bool:
-    service = state.service(slot)
-    if service is None or service.mode is Mode.GLOBAL:
-        return service is not None
-    return int(index_of(slot)) <= service.replicas

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from gary.core.deployments.assignment import wanted_slots
-from gary.core.deployments.state import PromiseState, Role, State
-from gary.identity import DeploymentId, Slot
+from gary.core.deployments.state import Promise, PromiseState, Role, State
+from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import Container, ContainerState
 from gary.spec.external import PREFIX, external_files
 from simulations.checkers.base import Checker
 from simulations.checkers.disk_records import DiskRecords
+from simulations.checkers.documents import active_promises, is_former_member
+from simulations.checkers.expected import expected_slots, version_of
 from simulations.checkers.membership import expelled, staying
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -68,7 +69,7 @@ class Wholeness(Checker):
                 where.append(host.name)
         of = held(cluster)
         for id, states in of.items():
-            yield from _wrong_slots(_wanted(cluster, states), running.get(id, {}))
+            yield from _wrong_slots(_expected(cluster, next(iter(states.values()))), running.get(id, {}))
         for id in sorted(known - set(of)):
             yield f"containers of {id[:6]} run, and nobody holds its document"
 
@@ -90,12 +91,14 @@ class Promises(Checker):
         live = {host.node for host in staying(cluster)}
         for states in held(cluster).values():
             state = next(iter(states.values()))
-            for slot in _wanted(cluster, states):
-                standing = [p for p in state.standing.get(slot, ()) if p.node in live and not state.is_gone(p.node)]
+            for slot in _expected(cluster, state):
+                standing = [
+                    p for p in active_promises(state, slot) if p.node in live and not is_former_member(state, p.node)
+                ]
                 said = [promise.state.value for promise in standing]
                 if said != [PromiseState.HEALTHY]:
                     yield f"of {slot} the document says: {', '.join(said) or 'nothing'}"
-                elif not state.is_current(standing[0]):
+                elif not state.is_current(standing[0]) or not _has_latest_version(state, standing[0]):
                     yield f"{slot} is not updated yet"
 
 
@@ -110,7 +113,7 @@ class Members(Checker):
             if state.spec is None:
                 continue
             promisers = {p.node for p in state.promises if p.state is not PromiseState.WITHDRAWN}
-            runners = {node for node in promisers if not state.is_gone(node)}
+            runners = {node for node in promisers if not is_former_member(state, node)}
             if state.spec.value is not None:
                 runners = {host.node for host in staying(cluster) if host.name in states and _uses(host, state.name)}
             guards = max(len(runners & set(live)), min(state.spec.resilience, len(live)))
@@ -136,11 +139,16 @@ def _containers(cluster: Cluster) -> Iterator[tuple[Host, Container]]:
                 yield host, container
 
 
-def _wanted(cluster: Cluster, states: Mapping[str, State]) -> Sequence[Slot]:
-    name, state = next(iter(states.items()))
-    agent = next(host.agent for host in cluster.hosts if host.name == name)
-    assert agent is not None
-    return wanted_slots(state, agent.view(state)) if state.spec is not None else ()
+def _expected(cluster: Cluster, state: State) -> Sequence[Slot]:
+    """Return the slots of the latest spec. ``Acknowledged`` checks that this is the spec that operators asked for."""
+    return () if state.spec is None else expected_slots(state.spec, staying(cluster))
+
+
+def _has_latest_version(state: State, promise: Promise) -> bool:
+    """Whether the promised service has the latest image and files. This does not rely on the product's fingerprints."""
+    name = service_of(promise.slot)
+    promised, latest = (spec and spec.service(name) for spec in (state.specs.get(promise.generation), state.spec))
+    return promised is not None and latest is not None and version_of(promised) == version_of(latest)
 
 
 def _wrong_slots(wanted: Sequence[Slot], running: Mapping[Slot, Sequence[str]]) -> Iterator[str]:

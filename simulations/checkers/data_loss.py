@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from gary.core.deployments.home_nodes import HEARSAY
 from gary.core.effects import Effect, StartContainer
 from gary.identity import DeploymentId, NodeId, Slot, service_of
 from gary.runtime.base import StartRequest, volume_name
 from gary.spec import Mode, Mount, MountType, Partition
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker
+from simulations.checkers.expected import is_expected
 from simulations.checkers.membership import expelled
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -156,7 +156,7 @@ class Histories(Checker):
         beside = {service_of(promise.slot) for promise in kept} | self._writers.get(place, set())
         if not beside.isdisjoint(map(service_of, others)) or self._was_moved(host, others):
             return
-        wanted = set() if deployment is None else others.keys() & set(deployment.state.replicas)
+        wanted = {slot for slot in others if deployment is not None and is_expected(deployment.state.spec, slot)}
         for slot, home in others.items():
             if slot not in wanted and service_of(slot) in map(service_of, wanted):
                 continue  # Scaled away: readers belong with the replicas that are left.
@@ -239,7 +239,7 @@ def _was_done_before(order: Order, at_s: float) -> bool:
 def _has_heard_of_moves(host: Host, id: DeploymentId, slots: set[Slot]) -> bool:
     """Whether the document there has an operator's word on the home of one of ``slots``."""
     deployment = None if host.agent is None else host.agent.deployments.get(id)
-    return deployment is not None and any(m.slot in slots and m.turn != HEARSAY for m in deployment.state.moves)
+    return deployment is not None and any(m.slot in slots and m.turn > 0 for m in deployment.state.moves)
 
 
 def _gives_up(order: Order, home: Home, sharing: set[Slot]) -> bool:

@@ -12,7 +12,6 @@ from crdt import CorruptReplica, Replica
 from gary.core.deployments.document import Document
 from gary.core.deployments.facts import MAPS
 from gary.core.deployments.state import State
-from gary.core.deployments.write_permissions import permit
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import AppendChanges, PutRecord, PutSnapshot, StoredDocument, Table, Write
 from simulations.checkers.base import Checker
@@ -82,7 +81,7 @@ class DiskRecords(Checker):
                 return None
             read = _Read(stored, Document(replica, ""))
         else:
-            read.document.replica.apply(stored.changes[len(read.stored.changes) :], permit)
+            read.document.replica.apply(stored.changes[len(read.stored.changes) :], lambda *write: None)
             read.stored = stored
         self._disks[host.name, id] = read
         return read.document.state

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.identity import DeploymentId, Generation, NodeId
-from gary.spec import FailureAction, Service, Spec, from_json
+from gary.spec import FailureAction, Spec, from_json
 from gary.storage.base import Table
 from simulations.checkers.disk_records import DiskRecords, buried_on
+from simulations.checkers.expected import version_of
 from simulations.checkers.membership import expelled
 from simulations.cluster import Cluster
 from simulations.host import Host
@@ -129,11 +130,7 @@ def says(order: Order, spec: Spec, gone_back: Collection[str] = ()) -> bool:
     may_go_back = {name for name, one in wanted.items() if one.update.failure_action is FailureAction.ROLLBACK}
     excused = may_go_back.intersection(gone_back)
     return services.keys() == wanted.keys() and all(
-        services[name].replicas == service.replicas and (_runs(services[name]) == _runs(service) or name in excused)
+        services[name].replicas == service.replicas
+        and (version_of(services[name]) == version_of(service) or name in excused)
         for name, service in wanted.items()
     )
-
-
-def _runs(service: Service) -> tuple[object, ...]:
-    """What operators change by an update."""
-    return service.image, *(file.payload for file in service.files if not file.external)

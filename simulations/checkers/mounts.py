@@ -21,7 +21,7 @@ class Mounts(Checker):
     """
 
     name = "mounts"
-    about = "no container starts without what it mounts, or with another generation's"
+    about = "no container starts without what it mounts, or with another generation's, or loses it while it runs"
     watches = (StartContainer,)
 
     def __init__(self, cluster: Cluster) -> None:
@@ -29,6 +29,7 @@ class Mounts(Checker):
         self._cluster = cluster
         self._asked: dict[Labels, Service] = {}
         cluster.driver.watch_starts(self._started)
+        cluster.couriers.watch_removals(self._removed)
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         if isinstance(effect, StartContainer):
@@ -49,6 +50,14 @@ class Mounts(Checker):
         (id,) = (one.id for one in host.engine.present(self._cluster.clock.now) if one.name == request.name)
         for what in self._flaws(host, service, host.files.mounted.get(id, ())):
             self.found(self._cluster, f"{host.name} starts {request.labels.slot} {what}")
+
+    def _removed(self, host: Host, paths: set[str]) -> None:
+        now = self._cluster.clock.now
+        living = host.engine.living(now)
+        for container in host.engine.present(now):
+            for mount in host.files.mounted.get(container.id, ()) if container.id in living else ():
+                if mount.source in paths:
+                    self.found(self._cluster, f"{host.name} removes {mount.target} while {container.labels.slot} runs")
 
     def _flaws(self, host: Host, service: Service, mounts: tuple[Mount, ...]) -> Iterator[str]:
         sources = {mount.target: mount.source for mount in mounts}

@@ -12,6 +12,7 @@ from gary.spec import FailureAction, Service
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 from simulations.checkers.base import Checker
 from simulations.checkers.disk_records import DiskRecords
+from simulations.checkers.documents import active_promises, is_former_member
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -108,7 +109,10 @@ def _put_up_with(state: State, service: Service, down: Sequence[Slot]) -> int:
     failed = len({trial.slot for trial in state.trials if trial.stage is Stage.FAILED}.intersection(down))
     if update is None:
         return 0
-    slots = max(service.replicas, sum(service_of(slot) == service.name for slot in state.standing))
+    slots = max(
+        service.replicas,
+        sum(service_of(slot) == service.name for slot in state.by_slot if active_promises(state, slot)),
+    )
     return (
         failed if update.failure_action is FailureAction.CONTINUE or failed / slots <= update.failure_ratio_max else 0
     )
@@ -129,7 +133,7 @@ def _is_of(container: Container, id: DeploymentId, slot: Slot, fingerprint: str)
 
 def _knows(host: Host, own: State, slot: Slot, stopper: Host) -> bool:
     """Whether ``host`` sees ``stopper`` alive, as one that keeps something, and has heard that it moved ``slot``."""
-    is_there = stopper.agent is not None and not own.is_gone(stopper.node)
+    is_there = stopper.agent is not None and not is_former_member(own, stopper.node)
     moved = own.promise(stopper.node, slot) if is_there else None
     return moved is not None and own.is_current(moved) and host.agent is not None and stopper.node in host.agent.alive
 

@@ -11,6 +11,7 @@ from gary.core.effects import Effect, Persist
 from gary.identity import Claim, DeploymentId, NodeId, Slot
 from gary.storage.base import AppendChanges, PutSnapshot
 from simulations.checkers.base import Checker
+from simulations.checkers.documents import active_promises, is_former_member
 from simulations.cluster import Cluster
 from simulations.host import AnyAgent, Host
 
@@ -52,9 +53,9 @@ def _known_keepers(agent: AnyAgent, document: Document, mine: Promise) -> Iterat
     it gets to the disk, unless it is at a newer generation.
     """
     state, place = document.state, (PROMISES, f"{mine.node}/{mine.slot}")
-    for other in state.standing[mine.slot]:
+    for other in active_promises(state, mine.slot):
         is_rival = other.node != mine.node and other.generation == mine.generation and not other.yielding
         is_well = other.state is PromiseState.HEALTHY and agent.alive.get(other.node) == other.boot_epoch
-        is_there = is_rival and is_well and not state.is_gone(other.node)
+        is_there = is_rival and is_well and not is_former_member(state, other.node)
         if is_there and document.knew(place, (PROMISES, f"{other.node}/{other.slot}")):
             yield other.node

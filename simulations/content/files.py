@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from gary.core.content.io_requests import PrepareMounts
 from gary.identity import DeploymentId
+from gary.mounts.retention import retained_fingerprints
 from gary.runtime.base import Labels
 from gary.spec import FileKind, Mount, MountType, Payload
 from gary.spec.data import EMPTY, UNKNOWN, is_seeded, lies_in
@@ -78,16 +79,17 @@ class Files:
             raise ContentFailed(f"{mount.source} is missing on this host")
         return True
 
-    def keep(self, needed: Mapping[DeploymentId, Collection[str] | None], containers: Collection[Labels]) -> None:
-        """Remove what was laid down for other fingerprints, but for those of ``containers``."""
-        used = {(labels.deployment, labels.fingerprint) for labels in containers}
-        self.laid = {
-            path: one
-            for path, one in self.laid.items()
-            if (fingerprints := needed.get(one.deployment, ())) is None
-            or one.fingerprint in fingerprints
-            or (one.deployment, one.fingerprint) in used
+    def keep(self, needed: Mapping[DeploymentId, Collection[str] | None], containers: Collection[Labels]) -> set[str]:
+        """Remove the prepared files that the daemon would remove, and return their paths."""
+        deployments = {file.deployment for file in self.laid.values()}
+        retained = {id: retained_fingerprints(id, needed, containers) for id in deployments}
+        removed = {
+            path
+            for path, file in self.laid.items()
+            if (fingerprints := retained[file.deployment]) is not None and file.fingerprint not in fingerprints
         }
+        self.laid = {path: file for path, file in self.laid.items() if path not in removed}
+        return removed
 
     def lose(self, root: str) -> None:
         """``IN_MEMORY`` goes with the power, ``ON_DISK`` with the state directory."""

@@ -63,6 +63,7 @@ class TransferWorkers:
         self._clock = clock
         self._network = network
         self._counters = counters
+        self._watching_removals: list[Callable[[Host, set[str]], None]] = []
         self._issuers: dict[str, Host] = {}
         self._tags: set[str] = set()
         self._readers: Counter[Host] = Counter()
@@ -90,6 +91,10 @@ class TransferWorkers:
     def holders(self, hosts: Sequence[Host], id: str) -> list[Host]:
         """Those of ``hosts`` that have anything of it, in their engines or stores."""
         return [h for h in hosts if id in h.holdings.loaded or any(id == other for _, other in h.holdings.stored)]
+
+    def watch_removals(self, see: Callable[[Host, set[str]], None]) -> None:
+        """Call ``see(host, paths)`` each time a host has removed prepared files."""
+        self._watching_removals.append(see)
 
     def watch(self, see: Callable[[Host, Host, DeploymentId, Blob], None]) -> None:
         """``see`` sender, receiver and content, at each step of a transfer between nodes."""
@@ -232,7 +237,10 @@ class TransferWorkers:
 
     def _keep_files(self, host: Host, question: KeepFiles) -> Steps[None]:
         yield ANSWER_S
-        host.files.keep(question.needed, [container.labels for container in host.engine.present(self._clock.now)])
+        containers = [container.labels for container in host.engine.present(self._clock.now)]
+        if removed := host.files.keep(question.needed, containers):
+            for see in self._watching_removals:
+                see(host, removed)
 
     def _search(self, host: Host, question: Search) -> Steps[tuple[str, ...]]:
         yield ANSWER_S

@@ -6,7 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
+from gary.core.content.io_requests import KeepFiles
 from gary.core.effects import Reply, StartContainer
+from gary.core.io_requests import RequestIo
 from gary.spec import to_json
 from simulations.checkers.mounts import Uptake
 from simulations.content.files import IN_MEMORY, ON_DISK, Files
@@ -71,6 +73,16 @@ def test_a_start_without_what_belongs_to_it_is_found(spoil: Callable[[Files], No
     assert f"n0 starts web/1 {what}" in said(run)
 
 
+@pytest.mark.parametrize("lists_containers", [True, False])
+def test_a_clean_up_that_removes_the_files_of_a_running_container_is_found(lists_containers, monkeypatch) -> None:
+    run, host = running()
+    if not lists_containers:
+        monkeypatch.setattr("simulations.content.files.retained_fingerprints", lambda *arguments: frozenset())
+    run.cluster.act(host, lambda agent, now: [RequestIo(0, KeepFiles({}))])
+    run.cluster.run(1.0)
+    assert ("n0 removes /site while web/1 runs" in said(run)) is not lists_containers
+
+
 def test_a_value_in_an_answer_is_found_at_a_member_too() -> None:
     run, host = running()
     run.cluster.act(host, lambda agent, now: [Reply(0, to_json(external("token")))])
@@ -79,7 +91,7 @@ def test_a_value_in_an_answer_is_found_at_a_member_too() -> None:
 
 def test_a_changed_secret_that_is_not_taken_up_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     run, host = running()
-    monkeypatch.setattr("gary.core.deployments.secret_propagation.SecretUptake.consider", lambda *arguments: None)
+    monkeypatch.setattr("gary.core.deployments.secret_propagation.SecretPropagation.consider", lambda *arguments: None)
     run.cluster.deploy(host, external("token", "next"))
     run.cluster.run(5.0)
     assert list(Uptake().judge(run.cluster)) == ["app has another value of token than was set"]

@@ -1,0 +1,22 @@
+"""Queries on the stored facts of a document, so that checkers need none of the product's derived properties."""
+
+from __future__ import annotations
+
+from gary.core.deployments.state import Promise, PromiseState, Role, State
+from gary.identity import NodeId, Slot
+
+
+def active_promises(state: State, slot: Slot) -> list[Promise]:
+    """Return the promises for ``slot`` that have not been withdrawn."""
+    return [promise for promise in state.by_slot.get(slot, ()) if promise.state is not PromiseState.WITHDRAWN]
+
+
+def is_former_member(state: State, node: NodeId) -> bool:
+    """Whether ``node`` has left the deployment or was removed from it."""
+    member = state.members.get(node)
+    return member is not None and member.role in (Role.LEFT, Role.FORGOTTEN)
+
+
+def move_target(state: State, slot: Slot) -> NodeId:
+    """Return the node to which an operator last moved ``slot``, or an empty string."""
+    return max(((move.turn, move.to) for move in state.moves if move.slot == slot), default=(0, ""))[1]

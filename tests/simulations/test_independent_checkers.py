@@ -1,0 +1,120 @@
+"""Checkers take their expectations from the scenario and the virtual hosts, not from the product's decisions."""
+
+from __future__ import annotations
+
+import ast
+import importlib
+from dataclasses import fields
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import simulations
+from gary.core.deployments.home_nodes import companions
+from gary.core.deployments.state import State
+from gary.identity import Generation
+from gary.spec import Constraint, Mode, Mount, MountType, Partition, Service, Spec
+from simulations.checkers.expected import colocated_slots, expected_slots, replica_slots
+from simulations.run import Run
+from simulations.scenarios.library import Source
+from tests.simulations.support import app, cluster_of, settled
+
+SIMULATIONS = Path(simulations.__file__).parent
+SOURCES = [*sorted((SIMULATIONS / "checkers").glob("*.py")), SIMULATIONS / "observer.py"]
+COMPARES_DECISIONS = "decisions.py"
+"""This checker runs the product's decisions for two members and only expects equal results."""
+
+DATA_MODULES = {f"gary.core.deployments.{name}" for name in ("document", "facts", "state")}
+DECODERS = {
+    *("author_of", "open_change", "decode", "decode_message", "encode", "from_json", "external_files"),
+    *("service_of", "node_id_of", "volume_name", "default_host_name"),
+}
+"""The only functions of the product that checkers may import. They convert data or build names."""
+LOOKUPS = {"spec", "effective", "name", "value", "service", "promise", "promises_of", "by_slot"}
+IDENTITY_OF_VERSIONS = {"fingerprints", "is_current", "gone_back"}
+"""Checkers follow updates by these. ``Promises`` and ``Acknowledged`` check the outcome against images and commands."""
+DECIDED_BY_STATE = {name for name in vars(State) if not name.startswith("_")} - {
+    *(field.name for field in fields(State)),
+    *LOOKUPS,
+    *IDENTITY_OF_VERSIONS,
+}
+
+
+def decision_code_in(source):
+    """Return the names of the product's decision code that ``source`` uses."""
+    found = []
+    for node in ast.walk(ast.parse(source)):
+        if isinstance(node, ast.Import):
+            found += [alias.name for alias in node.names if alias.name.startswith(("gary", "gossip", "crdt"))]
+        elif isinstance(node, ast.ImportFrom) and node.module.startswith(("gary", "gossip", "crdt")):
+            decides = node.module.startswith("gary.core.deployments") and node.module not in DATA_MODULES
+            for alias in node.names:
+                kind = type(getattr(importlib.import_module(node.module), alias.name, ast)).__name__
+                if decides or (kind.endswith(("function", "module", "wrapper")) and alias.name not in DECODERS):
+                    found.append(alias.name)
+        elif isinstance(node, ast.Attribute) and node.attr in {*DECIDED_BY_STATE, "situation", "view"}:
+            owner = ast.unparse(node.value).rpartition(".")[2]
+            if owner in ("state", "own") or node.attr in ("situation", "view"):
+                found.append(node.attr)
+    return found
+
+
+@pytest.mark.parametrize("file", [file for file in SOURCES if file.name != COMPARES_DECISIONS], ids=lambda f: f.stem)
+def test_a_checker_uses_no_decision_code_of_the_product(file):
+    assert decision_code_in(file.read_text()) == []
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "from gary.core.deployments.assignment import wanted_slots",
+        "from gary.core.deployments import assignment",
+        "import gary.core.deployments.assignment",
+        "from gary.spec import has_home",
+        "deployment.state.replicas",
+        "deployment.situation()",
+    ],
+)
+def test_decision_code_in_a_checker_is_noticed(source):
+    assert len(decision_code_in(source)) == 1
+
+
+def test_a_product_that_wants_one_replica_too_few_fails_the_run(monkeypatch):
+    monkeypatch.setattr(
+        State, "replicas", property(lambda state: tuple(replica_slots(state.spec)[:-1]) if state.spec else ())
+    )
+    scenario = (
+        'for = "5s"\nhosts = [{ count = 3 }]\ndeployments = [{ replicas = 4 }]\nexpect = { whole-within = "5s" }\n'
+    )
+    result = Run(Source("four.toml", scenario).read()).to_the_end()
+    assert [finding.said.startswith("web/4 runs 0 times") for finding in result.findings] == [True]
+
+
+def test_a_global_service_is_expected_on_the_hosts_that_meet_its_constraints():
+    cluster = cluster_of(3, 1)
+    spec = app(1, mode=Mode.GLOBAL, constraints=(Constraint("node.hostname", False, "n1"),))
+    settled(cluster, spec)
+    expected = [f"web/{cluster.hosts[index].node}" for index in (0, 2)]
+    assert expected_slots(spec, cluster.hosts) == expected
+    assert sorted(cluster.running()) == sorted(expected)
+
+
+@st.composite
+def specs_with_shared_volumes(draw):
+    volumes = st.dictionaries(st.sampled_from("xyz"), st.booleans(), max_size=2)
+    services = []
+    for name in "abcd":
+        mounts = (Mount(MountType.VOLUME, source, f"/{source}", read_only=ro) for source, ro in draw(volumes).items())
+        services.append(
+            Service(name, image="img", replicas=draw(st.integers(0, 3)), mounts=tuple(mounts), partition=Partition.HOLD)
+        )
+    return Spec("shop", tuple(services))
+
+
+@given(specs_with_shared_volumes())
+def test_the_checkers_and_the_product_agree_on_which_slots_share_a_host(spec):
+    state = State(specs={Generation("a" * 32, 1, "b" * 32): spec})
+    for slot in replica_slots(spec):
+        assert sorted(colocated_slots(spec, slot)) == sorted(companions(state, slot))
