@@ -1,1 +1,1 @@
-"""Private networks: containers of one application reach each other by name, on whatever host they run."""
+"""Private overlay networks, in which an application's containers reach each other by name across hosts."""

@@ -1,11 +1,10 @@
-"""What Gary asks of a host's network: that containers of one application reach each other, on whatever host they run.
+"""The interface that a network driver implements to connect an application's containers across hosts.
 
-It is level-triggered: ``apply`` is given all that ought to be, and repairs what differs. What it has made goes on
-without it, whatever becomes of the agent. The core decides who has which addresses (``gary.core.deployments``); nothing
-here decides anything.
+The interface is level-triggered: ``apply`` takes the complete desired state and repairs any difference. The configured
+network keeps working while the agent is down. A driver does not allocate addresses; ``gary.core.deployments`` does.
 
-An implementation is found by name through the entry point group ``gary.networks``. ``gary.network.testing`` holds the
-contract suite that every implementation passes.
+Gary finds an implementation by name in the entry point group ``gary.networks``. Every implementation must pass the
+contract tests in ``gary.network.testing``.
 """
 
 from __future__ import annotations
@@ -21,28 +20,28 @@ from typing import Final, Protocol
 ENTRY_POINT_GROUP = "gary.networks"
 KEY_SIZE_BYTES = 32
 LABEL_LENGTH_MAX: Final = 63
-"""The longest part of a DNS name between two dots."""
+"""Maximum length of a DNS label, the part of a name between two dots."""
 MTU_MIN = 1280
 SEARCH_DOMAIN: Final = "gary.internal"
-"""Containers are given it to search in: with some settings the engine passes on only names that have a dot."""
+"""The DNS search domain of containers. With some settings, the engine forwards only names that contain a dot."""
 
 
 def bridge(network: str) -> str:
-    """What the host's bridge and the engine's network are called for the network with that id."""
+    """Return the name of the Linux bridge, and of the Docker network, for the private network with this id."""
     return f"gary-{network}"
 
 
 def network_at(device: str) -> str:
-    """The id of the network of which a host's device is the bridge; empty: of none."""
+    """Return the private network id in the name of a bridge device. Empty if it is not one of Gary's bridges."""
     found = re.fullmatch(r"gary-([0-9a-f]{8})", device)
     return found[1] if found else ""
 
 
 def default_host_name(container: str) -> str:
-    """The hostname of the container with that name, if it is in a private network and its service sets none.
+    """Return the default hostname of a container in a private network, for a service that sets no ``hostname``.
 
-    It is the container's name where that is a valid hostname. Underscores become hyphens, and a name that is too long
-    ends with a hash.
+    It is the container's name with underscores replaced by hyphens. A name that is too long is cut and ends with a
+    hash.
     """
     name = container.replace("_", "-")
     if len(name) <= LABEL_LENGTH_MAX:
@@ -52,26 +51,27 @@ def default_host_name(container: str) -> str:
 
 
 def gateway_of(subnet: str) -> str:
-    """The engine's own address, in the first of a host's subnets."""
+    """Return the IP address of the Docker bridge gateway, which is the first address of the host's first subnet."""
     return str(IPv4Network(subnet)[0])
 
 
 def router_of(subnet: str) -> str:
-    """The address at which the host's router answers there, for names, too."""
+    """Return the IP address of the host's router and DNS server, which is the second address of the subnet."""
     return str(IPv4Network(subnet)[1])
 
 
 class NetworkFailed(Exception):
-    """The host's network could not be made as it ought to be; the text says what to do about it."""
+    """The host's network could not be configured as requested. The message gives the cause and, if known, a fix."""
 
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """Another host with containers of a network that is here, too.
+    """Another host that has containers in one of this host's private networks.
 
-    ``key``: its public key; ``endpoint``: ``address:port``, where it can be reached; ``subnets``: those of its
-    containers, of all networks, as ``10.130.16.16/28``. ``is_lost``: it is known to be gone, kernel and all, so open
-    connections to it are ended.
+    - ``key``: the peer's public key.
+    - ``endpoint``: the peer's ``address:port``.
+    - ``subnets``: the subnets of its containers in all networks, such as ``10.130.16.16/28``.
+    - ``is_lost``: the host itself, not only its agent, is known to be down. Open connections to it are reset.
     """
 
     key: bytes
@@ -82,7 +82,7 @@ class Peer:
 
 @dataclass(frozen=True, slots=True)
 class VirtualAddress:
-    """An address that stands for ``replicas``, whichever they are. Without any it refuses connections at once."""
+    """A virtual IP that load-balances over the addresses in ``replicas``. With no replicas it refuses connections."""
 
     address: str
     replicas: tuple[str, ...]
@@ -90,12 +90,13 @@ class VirtualAddress:
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """A container of this host, with the DNS answers that are for it alone.
+    """A container on this host, with the DNS settings that apply only to it.
 
-    ``address``: its own in that network. ``names``: they come before those of its networks, also if they have no
-    address. If the first address of a name is one of the container's own, it stays first in the answer. ``networks``:
-    the ids of its other networks, whose names it resolves too. ``resolvers``: its name servers for all other names;
-    none: those of the host.
+    - ``address``: the container's IP address in this network.
+    - ``names``: DNS records that override those of its networks, even if they have no address. If the first address of
+      a name is one of the container's own, it stays first in the response.
+    - ``networks``: the ids of the container's other networks, whose names it can also resolve.
+    - ``resolvers``: the upstream DNS servers for all other names. If empty, the host's servers are used.
     """
 
     address: str
@@ -106,8 +107,9 @@ class Client:
 
 @dataclass(frozen=True, slots=True)
 class Ingress:
-    """A port of this host that answers for ``replicas``, wherever they run; ``port`` is theirs. Without any replica it
-    refuses at once.
+    """A published host port that load-balances to ``port`` on ``replicas``, which may run on any host.
+
+    With no replicas it refuses connections immediately.
     """
 
     host_port: int
@@ -118,15 +120,17 @@ class Ingress:
 
 @dataclass(frozen=True, slots=True)
 class PrivateNetwork:
-    """One network of one application, as this host is to have it.
+    """The desired state of one application network on this host.
 
-    ``id``: eight hexadecimal digits that name its devices and the engine's network, and say nothing else.
-    ``addresses``: the range of the whole network, as ``10.130.16.0/20``. ``subnets``: this host's parts of it. The
-    first address of the first one is the engine's gateway, the second one this host's router, which answers for names,
-    too. ``names``: what each name stands for, in lower case, sorted. ``is_internal``: nothing of it reaches the world
-    outside. ``clients``: the containers of this host. ``ingress``: the host's ports that lead
-    into this network. ``hosts``: the address of each container in the network with its canonical name, for reverse
-    lookups; that name is among ``names``.
+    - ``id``: eight opaque hexadecimal digits, used in the names of devices and of the Docker network.
+    - ``addresses``: the IP range of the whole network, such as ``10.130.16.0/20``.
+    - ``subnets``: this host's parts of that range. In the first subnet, the first address is the engine's gateway and
+      the second is this host's router, which also serves DNS.
+    - ``names``: DNS names in lower case with their addresses, sorted.
+    - ``is_internal``: the network has no external connectivity.
+    - ``clients``: the containers on this host.
+    - ``ingress``: the host ports that are forwarded into this network.
+    - ``hosts``: each container's address and canonical name, for reverse DNS. That name is also in ``names``.
     """
 
     id: str
@@ -142,10 +146,10 @@ class PrivateNetwork:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """All that this host's network ought to be.
+    """The complete desired network state of this host: its private networks and its tunnel peers.
 
-    ``unheard``: the subnets of hosts whose agents have not been heard of since this one's start. They stay with the
-    peers that have them now.
+    ``unheard`` has the subnets of hosts whose agents have not been in contact since this agent started. These subnets
+    stay routed to their current peers.
     """
 
     networks: tuple[PrivateNetwork, ...] = ()
@@ -153,16 +157,18 @@ class Wanted:
     unheard: tuple[str, ...] = ()
 
     def keeping(self, present: Iterable[Peer]) -> Wanted:
-        """The same with a peer for each of the unheard that is among those ``present``."""
+        """Return this state plus the currently configured peers, from ``present``, that route an ``unheard`` subnet."""
         keys = {peer.key for peer in self.peers}
-        kept = (replace(peer, subnets=tuple(one for one in peer.subnets if one in self.unheard)) for peer in present)
+        kept = (replace(peer, subnets=tuple(net for net in peer.subnets if net in self.unheard)) for peer in present)
         return Wanted(self.networks, (*self.peers, *(peer for peer in kept if peer.subnets and peer.key not in keys)))
 
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """Addresses that mean something on this host. ``network``: the id of the private network that has them, which may
-    be another agent's; empty: something else has.
+    """An IP range that is already routed on this host.
+
+    ``network`` is the id of the private network that uses the range, possibly another agent's. It is empty if the range
+    is not Gary's.
     """
 
     addresses: IPv4Network
@@ -171,8 +177,12 @@ class Taken:
 
 @dataclass(frozen=True, slots=True)
 class NetworkSettings:
-    """``key``: this host's private key. ``port``: UDP, where peers reach it. ``mtu``: the largest packet that goes to a
-    peer, before it is encrypted. ``namespace``: tells several agents on one host apart; up to 14 characters.
+    """The settings of a network driver on one host.
+
+    - ``key``: this host's private key.
+    - ``port``: the UDP port on which peers reach this host.
+    - ``mtu``: the size of the largest packet to a peer, before encryption.
+    - ``namespace``: a name of up to 14 characters that distinguishes several agents on one host.
     """
 
     key: bytes
@@ -182,48 +192,55 @@ class NetworkSettings:
 
 
 class HostNetwork(Protocol):
-    """One host's private networks."""
+    """A network driver, which manages the private networks of one host."""
 
     @property
     def questions(self) -> Mapping[str, int]:
-        """How many questions for names there were since this object was made, by what became of them."""
+        """The number of DNS queries since this object was created, by outcome, such as ``answered``."""
 
     async def obstacles(self) -> Sequence[str]:
-        """What this host lacks to have any, each with what to do about it; none: it can."""
+        """List the missing prerequisites for private networks on this host, each with a suggested fix."""
 
     async def taken(self) -> Sequence[Taken]:
-        """The addresses to which this host has routes, as those of its own networks and of all that its engine has.
+        """List the IP ranges that this host has routes to, including its own networks and all Docker networks.
 
-        Routes to half of all private addresses or more are left out: they give way to any other. It is cheap enough to
-        be asked once a minute. Raises ``NetworkFailed``.
+        Routes that cover half or more of the private address space are omitted, because more specific routes override
+        them. Must be cheap enough to call once a minute. Raises ``NetworkFailed``.
         """
 
     async def apply(self, wanted: Wanted) -> None:
-        """Make it so, whatever is there now. Raises ``NetworkFailed``; what could be done is done then."""
+        """Bring the host's network from any current state into the state ``wanted``.
+
+        If a part fails, applies the other parts and then raises ``NetworkFailed``.
+        """
 
     async def answer_names(self, networks: Sequence[PrivateNetwork]) -> None:
-        """Answer for their names, and leave all else as an earlier agent has made it. Where nothing is left of that,
-        as after the host's start, make them without peers. Raises ``NetworkFailed``.
+        """Serve DNS for ``networks``, and leave the rest of the previous agent's network configuration unchanged.
+
+        If no configuration exists, as after a reboot, create the networks without peers. Raises ``NetworkFailed``.
         """
 
     async def carried(self, wanted: Wanted) -> Mapping[bytes, int]:
-        """Try the way to these peers, which have been applied, for less than four seconds.
+        """Probe the path MTU to the peers in ``wanted``, which must already be applied. Takes less than four seconds.
 
-        By their keys: the size of the largest packet that got there and back, up to the MTU; 0: none did. Peers that
-        are not behind the tunnel are left out. Raises ``NetworkFailed``.
+        Return, by peer key, the size of the largest packet that made a round trip, up to the configured MTU, or 0 if
+        none did. Peers that are not reached through the tunnel are omitted. Raises ``NetworkFailed``.
         """
 
     async def close(self) -> None:
-        """Let go of sockets and helpers. Containers go on reaching each other."""
+        """Close the driver's sockets and background tasks. Containers can still reach each other."""
 
 
 NetworkFactory = Callable[[NetworkSettings], HostNetwork]
 
 
 def load_network(name: str) -> NetworkFactory:
-    """Find the installed network called ``name``; raises ``NetworkFailed`` naming those that are installed."""
+    """Return the factory of the installed network driver ``name``.
+
+    Raises ``NetworkFailed``, which lists the installed drivers.
+    """
     found = {point.name: point for point in entry_points(group=ENTRY_POINT_GROUP)}
     if name not in found:
-        raise NetworkFailed(f"there is no network {name!r}; installed: {', '.join(sorted(found)) or 'none'}")
+        raise NetworkFailed(f"unknown network driver {name!r}; installed: {', '.join(sorted(found)) or 'none'}")
     factory: NetworkFactory = found[name].load()
     return factory

@@ -1,6 +1,6 @@
-"""Keeping other machines from routing packets into the bridges of private networks.
+"""Firewall rules that stop other machines from routing packets into the bridges of private networks.
 
-Docker before 28 leaves that to the host's policy for forwarding, which it sets only where forwarding was off.
+Docker before 28 relies on the host's ``FORWARD`` policy for this, and sets that policy only if IP forwarding was off.
 """
 
 from __future__ import annotations
@@ -8,13 +8,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
-from gary.network.commands import run
+from gary.network.commands import run, table_removal
 
-_REMOVAL: Final = """\
-table ip {table} {{
-}}
-delete table ip {table}
-"""
 _RULES: Final = """\
 table ip {table} {{
     chain passing {{
@@ -28,10 +23,11 @@ table ip {table} {{
 
 
 async def guard(namespace: str, bridges: Collection[str]) -> None:
-    """Let only answers into these bridges, and what is sent to published ports. Without any, leave nothing behind.
+    """Drop traffic that is routed into these bridges, except replies and traffic to published ports.
 
-    ``namespace``: the name of this agent's router. Raises ``NetworkFailed``.
+    With no bridges, remove the rules. ``namespace`` is the name of this agent's router. Raises ``NetworkFailed``.
     """
     drops = "; ".join(f'oifname "{name}" iifname != "{name}" drop' for name in sorted(bridges))
-    text = _REMOVAL + _RULES if bridges else _REMOVAL
-    await run("nft", "-f", "-", stdin=text.format(table=f"{namespace}-guard", drops=drops))
+    table = f"{namespace}-guard"
+    rules = _RULES.format(table=table, drops=drops) if bridges else ""
+    await run("nft", "-f", "-", stdin=table_removal("ip", table) + rules)

@@ -1,4 +1,4 @@
-"""Noticing that the engine makes a bridge: it does so with a network's first container, and anew when it restarts."""
+"""Watches netlink for new Docker bridges. The engine creates one with a network's first container and on restart."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ _SIZE_BYTES: Final = 65536
 
 
 class BridgeWatch:
-    """Calls ``appeared`` with those of the bridges watched that were not there before, or have been made anew.
+    """A watcher that calls ``appeared`` with the watched bridge devices that were just created or recreated.
 
-    It costs nothing while no device of the host changes. ``changes`` grows whenever one does.
+    It does no work while the host's network devices are unchanged. ``changes`` increases on every device change.
     """
 
     def __init__(self, appeared: Callable[[Mapping[str, str]], None]) -> None:
@@ -26,16 +26,16 @@ class BridgeWatch:
         self._socket: socket.socket | None = None
 
     def watch(self, ports: Mapping[str, str]) -> Mapping[str, str]:
-        """Watch for these bridges from now on, and give those that are there, each with its port as it was given."""
+        """Set the bridges to watch. ``ports`` maps each to its veth port. Return the entries whose bridges exist."""
         if self._socket is None:
             self._socket = socket.socket(
                 socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE
             )
-            self.changes += 1  # nobody has watched until now
+            self.changes += 1  # Devices may have changed before the watch started.
             self._socket.bind((0, _LINKS))
-            asyncio.get_running_loop().add_reader(self._socket, self._look)
+            asyncio.get_running_loop().add_reader(self._socket, self._on_link_event)
         self._ports = ports
-        self._seen = _present(ports)
+        self._seen = _device_indexes(ports)
         return {name: ports[name] for name in self._seen}
 
     def close(self) -> None:
@@ -44,12 +44,12 @@ class BridgeWatch:
             self._socket.close()
             self._socket = None
 
-    def _look(self) -> None:
-        """Something has changed. What it was does not matter: messages may be lost, and devices are quickly asked."""
+    def _on_link_event(self) -> None:
+        """Recheck the watched bridges after a netlink event. The event is not parsed, because events can be lost."""
         assert self._socket is not None
         _drain(self._socket)
         self.changes += 1
-        seen, self._seen = self._seen, _present(self._ports)
+        seen, self._seen = self._seen, _device_indexes(self._ports)
         new = {name: self._ports[name] for name, index in self._seen.items() if seen.get(name) != index}
         if new:
             self._appeared(new)
@@ -62,16 +62,16 @@ def _drain(messages: socket.socket) -> None:
         except BlockingIOError:
             return
         except OSError as error:
-            if error.errno != errno.ENOBUFS:  # some were lost
+            if error.errno != errno.ENOBUFS:  # ENOBUFS only means that messages were lost.
                 raise
 
 
-def _present(names: Iterable[str]) -> dict[str, int]:
-    """Those of the host's devices that are there, with the kernel's numbers for them, which are never used again."""
+def _device_indexes(names: Iterable[str]) -> dict[str, int]:
+    """Return the interface index of each named device that exists. A recreated device gets a new index."""
     found = {}
     for name in sorted(names):
         try:
             found[name] = socket.if_nametoindex(name)
         except OSError:
-            continue  # not there
+            continue  # The device does not exist.
     return found

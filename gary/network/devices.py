@@ -1,4 +1,4 @@
-"""The devices, addresses and routes of a host's router: what they are called, which there ought to be, what differs."""
+"""Computes the router's network devices, addresses and routes, and the ``ip`` commands that set them up. No IO."""
 
 from __future__ import annotations
 
@@ -12,44 +12,54 @@ from gary.network.base import NetworkSettings, PrivateNetwork, Taken, network_at
 
 _LEG_PREFIX: Final = "n-"
 HOST_LEG: Final = f"{_LEG_PREFIX}host"
-"""The router's end of the cable to the host itself."""
+"""The name of the router's end of the veth pair to the host, which carries traffic from published ports."""
 _INGRESS_SOURCES: Final = IPv4Network("240.0.0.0/16")
-"""Reserved (RFC 1112), and seen only on the cable."""
+"""Source addresses that encode a published port. They are reserved (RFC 1112) and used only between host and router."""
 _ETHERNET_MTU: Final = 1500
 _PREFIX_MIN: Final = 9
-"""10.0.0.0/8 is as good as a default route: where it leads, nobody has all of it."""
+"""Routes with a shorter prefix are ignored. A route such as 10.0.0.0/8 is a catch-all, not a range in use."""
 
 
 def port(network_id: str, tunnel_port: int) -> str:
-    """The end of the router's leg that is plugged into the bridge, where other agents of this host have theirs, too."""
+    """Return the name of the bridge's end of the veth pair between the router and a network's bridge.
+
+    The name includes the tunnel port, because other agents on this host attach their routers to the same bridge.
+    """
     return f"r{tunnel_port:04x}-{network_id}"
 
 
-def hardware(tunnel_port: int) -> str:
-    """The address of a router's legs. It never changes: containers remember it, and would not hear of another one for
-    20 s.
+def mac_address(tunnel_port: int) -> str:
+    """Return the MAC address of the router's veth devices.
+
+    It never changes, because containers would keep the old address in their ARP caches for 20 s.
     """
     return f"02:67:61:72:{tunnel_port >> 8:02x}:{tunnel_port & 0xFF:02x}"
 
 
 def leg(network_id: str) -> str:
-    """The end of it that is the router's own."""
+    """Return the name of the router's end of the veth pair between the router and a network's bridge."""
     return f"{_LEG_PREFIX}{network_id}"
 
 
 def ingress_source(host_port: int) -> IPv4Address:
-    """The address from which the router gets what was sent to this port of the host."""
+    """Return the source address that encodes a published host port on traffic from the host to the router."""
     return _INGRESS_SOURCES[host_port]
 
 
-def leg_mtu(tunnel_mtu: int) -> int:
-    """A bridge drops without a word what a port does not take; the router says that it is too large, or divides it."""
+def _veth_mtu(tunnel_mtu: int) -> int:
+    """Return the MTU of the router's veth devices, which is at least 1500.
+
+    A bridge silently drops packets that exceed a port's MTU. The router instead fragments them or sends an ICMP error.
+    """
     return max(_ETHERNET_MTU, tunnel_mtu)
 
 
 @dataclass(frozen=True, slots=True)
 class Devices:
-    """What a router has, in the words of ``ip``. ``links``: names; ``running``: the settings of those that are up."""
+    """The router's devices, addresses and routes, in the syntax of the ``ip`` command.
+
+    ``links`` has the device names. ``running`` has the settings of the devices that are up.
+    """
 
     links: frozenset[str] = frozenset()
     running: frozenset[str] = frozenset()
@@ -62,16 +72,16 @@ class Devices:
 
 
 def wanted_devices(networks: Sequence[PrivateNetwork], tunnel: str, mtu: int, to_host: IPv4Interface) -> Devices:
-    """What there ought to be. Whatever is on no leg is behind the tunnel, which knows each peer's addresses.
+    """Return the devices, addresses and routes that the router should have. The default route is the tunnel.
 
-    ``to_host``: the router's address on the cable to the host, if that is needed. A leg takes larger packets than
-    containers do, so the routes to them have the tunnel's MTU, which is theirs.
+    ``to_host`` is the router's address on the veth pair to the host, which exists only if ports are published. The veth
+    devices accept larger packets than containers do, so routes to containers are limited to the tunnel's MTU.
     """
     has_ingress = any(network.ingress for network in networks)
-    mtus = {tunnel: mtu, **{leg(network.id): leg_mtu(mtu) for network in networks}}
-    mtus |= {HOST_LEG: leg_mtu(mtu)} if has_ingress else {}
+    mtus = {tunnel: mtu, **{leg(network.id): _veth_mtu(mtu) for network in networks}}
+    mtus |= {HOST_LEG: _veth_mtu(mtu)} if has_ingress else {}
     own = [(network, subnet) for network in networks for subnet in network.subnets]
-    over_cable = [
+    host_routes = [
         f"{to_host.network} dev {HOST_LEG} src {to_host.ip}",
         f"{_INGRESS_SOURCES} dev {HOST_LEG} via {to_host.network[0]}",
     ]
@@ -87,7 +97,7 @@ def wanted_devices(networks: Sequence[PrivateNetwork], tunnel: str, mtu: int, to
         routes=frozenset(
             [
                 f"default dev {tunnel}",
-                *(over_cable if has_ingress else []),
+                *(host_routes if has_ingress else []),
                 *(
                     f"{subnet} dev {leg(network.id)} src {router_of(network.subnets[0])} mtu lock {mtu}"
                     for network, subnet in own
@@ -98,7 +108,7 @@ def wanted_devices(networks: Sequence[PrivateNetwork], tunnel: str, mtu: int, to
 
 
 def present_devices(listed_addresses: str, listed_routes: str) -> Devices:
-    """Read what ``ip -json address`` and ``ip -json route`` print."""
+    """Parse the router's current state from the output of ``ip -json address`` and ``ip -json route``."""
     links = [link for link in json.loads(listed_addresses) if link["ifname"] != "lo"]
     routes = json.loads(listed_routes)
     return Devices(
@@ -115,52 +125,56 @@ def present_devices(listed_addresses: str, listed_routes: str) -> Devices:
 
 
 def _route(listed: Mapping[str, Any]) -> str:
-    """Older kernels forward by a route's MTU only if it is locked. The listing does not say whether it is."""
+    """Convert a route from ``ip -json route`` to the argument syntax of ``ip route``.
+
+    An MTU is assumed to be locked, which the JSON does not show. Older kernels use only a locked MTU when forwarding.
+    """
     found = {**listed, **next(iter(listed.get("metrics", ())), {})}
-    words = {"dev": "dev", "gateway": "via", "prefsrc": "src", "mtu": "mtu lock"}
-    return " ".join([found["dst"], *(f"{word} {found[key]}" for key, word in words.items() if key in found)])
+    keywords = {"dev": "dev", "gateway": "via", "prefsrc": "src", "mtu": "mtu lock"}
+    return " ".join([found["dst"], *(f"{word} {found[key]}" for key, word in keywords.items() if key in found)])
 
 
 def taken(listed_routes: str) -> list[Taken]:
-    """The addresses that a host has routes to, from what ``ip -json route`` prints, without very wide ones."""
+    """Parse the IPv4 ranges that a host has routes to from ``ip -json route``, omitting /8 and wider routes."""
     routes = [route for route in json.loads(listed_routes) if route["dst"] != "default" and ":" not in route["dst"]]
     found = [Taken(IPv4Network(route["dst"]), network_at(route.get("dev", ""))) for route in routes]
-    return [one for one in found if one.addresses.prefixlen >= _PREFIX_MIN]
+    return [entry for entry in found if entry.addresses.prefixlen >= _PREFIX_MIN]
 
 
 def new_leg(network_id: str, settings: NetworkSettings) -> str:
-    """The line that makes a leg, for ``ip -batch`` in the host's own namespace."""
-    mtu = leg_mtu(settings.mtu)
+    """Return the ``ip -batch`` line, run on the host, that creates the veth pair between the router and a bridge."""
+    mtu = _veth_mtu(settings.mtu)
     return (
         f"link add name {port(network_id, settings.port)} mtu {mtu} type veth "
-        f"peer name {leg(network_id)} address {hardware(settings.port)} mtu {mtu} netns {settings.namespace}"
+        f"peer name {leg(network_id)} address {mac_address(settings.port)} mtu {mtu} netns {settings.namespace}"
     )
 
 
 def new_cable(device: str, settings: NetworkSettings) -> str:
-    """The line that makes the cable between the host, where it is ``device``, and the router."""
-    mtu = leg_mtu(settings.mtu)
+    """Return the ``ip -batch`` line that creates the veth pair between the host (named ``device``) and the router."""
+    mtu = _veth_mtu(settings.mtu)
     return f"link add name {device} mtu {mtu} type veth peer name {HOST_LEG} mtu {mtu} netns {settings.namespace}"
 
 
 def changes(present: Devices, wanted: Devices) -> list[str]:
-    """The lines that make one of the other, for ``ip -batch`` in the router. All links that are wanted are there.
+    """Return the ``ip -batch`` lines that change the router from the ``present`` to the ``wanted`` state.
 
-    Routes go before the addresses that they start from, and come after them and after the links. A link that is up has
-    all its settings. One of them: to answer for others at once, without the delay that is meant for busy routers.
+    All wanted links must already exist. Routes are deleted before their source addresses, and added after addresses and
+    links. A link is set up only after its settings are applied. One of them disables the proxy ARP delay, which is
+    meant for busy routers.
     """
-    idle = sorted(wanted.running - present.running)
+    down = sorted(wanted.running - present.running)
     superfluous = present.legs - wanted.links
     replaced = {route.split()[0] for route in wanted.routes - present.routes}
     unwanted = [route for route in present.routes - wanted.routes if route.split()[0] not in replaced]
     staying = [route for route in unwanted if route.split()[2] not in superfluous]
-    strange = [address for address in present.addresses - wanted.addresses if address.split()[2] not in superfluous]
+    stale = [address for address in present.addresses - wanted.addresses if address.split()[2] not in superfluous]
     return [
         *(f"link delete dev {name}" for name in sorted(superfluous)),
         *(f"route delete {route}" for route in sorted(staying)),
-        *(f"address delete {address}" for address in sorted(strange)),
+        *(f"address delete {address}" for address in sorted(stale)),
         *(f"address add {address}" for address in sorted(wanted.addresses - present.addresses)),
-        *(f"ntable change name arp_cache dev {link.split()[1]} proxy_delay 0" for link in idle),
-        *(f"link set {link} up" for link in idle),
+        *(f"ntable change name arp_cache dev {link.split()[1]} proxy_delay 0" for link in down),
+        *(f"link set {link} up" for link in down),
         *(f"route replace {route}" for route in sorted(wanted.routes - present.routes)),
     ]

@@ -15,31 +15,31 @@ from typing import Final
 _log = logging.getLogger(__name__)
 
 _FIRST: Final = 3
-"""The number of the first file that systemd hands over."""
+"""The number of the first file descriptor that systemd passes to a service."""
 _NAMESPACE_OF: Final = 0x894C  # SIOCGSKNS
 
 
 def take_stored_sockets(name: str, namespace: int) -> list[socket.socket]:
-    """The UDP and the TCP socket stored under ``name``, if both are in this network namespace; otherwise none.
+    """Return the UDP and TCP socket that systemd stored under ``name``, if both are in this network namespace.
 
-    They are removed from the store, and later calls return none.
+    Otherwise return an empty list. The sockets are removed from systemd's store, so later calls return an empty list.
     """
     if os.environ.get("LISTEN_PID") != str(os.getpid()):
         return []
     names = os.environ.pop("LISTEN_FDNAMES", "").split(":")
-    found = [socket.socket(fileno=_FIRST + place) for place, each in enumerate(names) if each == name]
+    found = [socket.socket(fileno=_FIRST + place) for place, entry in enumerate(names) if entry == name]
     if found:
         _remove_from_store(name)
-    found.sort(key=lambda each: each.type is socket.SOCK_STREAM)
-    if [each.type for each in found if _namespace_of(each) == namespace] == [socket.SOCK_DGRAM, socket.SOCK_STREAM]:
+    found.sort(key=lambda entry: entry.type is socket.SOCK_STREAM)
+    if [entry.type for entry in found if _namespace_of(entry) == namespace] == [socket.SOCK_DGRAM, socket.SOCK_STREAM]:
         return found
-    for each in found:
-        each.close()
+    for entry in found:
+        entry.close()
     return []
 
 
 def _namespace_of(inside: socket.socket) -> int:
-    """The identity of a socket's network namespace."""
+    """Return the inode number of a socket's network namespace."""
     namespace = fcntl.ioctl(inside, _NAMESPACE_OF)
     try:
         return os.fstat(namespace).st_ino
@@ -54,4 +54,6 @@ def _remove_from_store(name: str) -> None:
             manager.connect(address.replace("@", "\0", 1) if address.startswith("@") else address)
             manager.send(f"FDSTOREREMOVE=1\nFDNAME={name}".encode())
     except OSError as error:
-        _log.warning("cannot remove the DNS sockets of an earlier Gary from systemd's store: %s", error)
+        _log.warning(
+            "cannot remove the DNS sockets of an older Gary version from systemd's file descriptor store: %s", error
+        )

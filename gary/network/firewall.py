@@ -1,6 +1,6 @@
-"""What a host's router lets pass, and where it sends what is meant for a virtual address: the text that ``nft`` reads.
+"""Generates the router's nftables rules: network isolation, load balancing of virtual IPs, and NAT. No IO.
 
-All of it is replaced in one step, so no packet ever meets half of it. Connections that are open stay where they are.
+The rules are replaced atomically, so no packet sees a partial rule set. Open connections keep their replica.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from typing import Final
 from gary.network.base import Ingress, PrivateNetwork, Wanted, router_of
 from gary.network.devices import HOST_LEG, ingress_source
 
-NAME_SERVICE_PORT: Final = 53
+DNS_PORT: Final = 53
 
-_FRAME: Final = """\
+_TEMPLATE: Final = """\
 table ip gary {{
     map replicas {{ type ipv4_addr : mark; }}
 }}
@@ -56,34 +56,41 @@ table ip gary {{
 
 
 def ruleset(wanted: Wanted) -> str:
-    """The whole firewall, to be read by ``nft -f``."""
+    """Return the router's complete firewall rules as input for ``nft -f``."""
     virtual = [address for network in wanted.networks for address in network.virtual]
     ingress = [port for network in wanted.networks for port in network.ingress]
-    return _FRAME.format(
+    return _TEMPLATE.format(
         marks=_marks(marked(wanted)),
         arriving=_rules(
             [
-                *(f"ip daddr {one.address} {_choice(one.replicas)}" for one in virtual if one.replicas),
-                *(f"{_asked(port)} {_choice(port.replicas)}:{port.port}" for port in ingress if port.replicas),
-                *([f"iifname {HOST_LEG} redirect"] if ingress else []),  # to be refused
+                *(f"ip daddr {vip.address} {_dnat_rule(vip.replicas)}" for vip in virtual if vip.replicas),
+                *(
+                    f"{_ingress_match(port)} {_dnat_rule(port.replicas)}:{port.port}"
+                    for port in ingress
+                    if port.replicas
+                ),
+                *([f"iifname {HOST_LEG} redirect"] if ingress else []),  # so that the input chain rejects it
             ]
         ),
-        passing=_rules(_passing(wanted, [address.address for address in virtual if not address.replicas])),
-        leaving=_rules(_leaving(wanted.networks)),
-        port=NAME_SERVICE_PORT,
+        passing=_rules(_forward_rules(wanted, [address.address for address in virtual if not address.replicas])),
+        leaving=_rules(_postrouting_rules(wanted.networks)),
+        port=DNS_PORT,
         host=HOST_LEG,
     )
 
 
 def marked(wanted: Wanted) -> frozenset[int]:
-    """What the kernel notes at UDP flows to replicas that it has chosen, to find them again: the address itself."""
-    chosen = [one.replicas for network in wanted.networks for one in network.virtual]
+    """Return the conntrack marks of all load-balanced replicas. A mark is the replica's IPv4 address as a number.
+
+    The kernel puts it on UDP flows, so that the flows to a removed replica can be found and deleted.
+    """
+    chosen = [vip.replicas for network in wanted.networks for vip in network.virtual]
     chosen += [port.replicas for network in wanted.networks for port in network.ingress]
     return frozenset(int(IPv4Address(replica)) for replicas in chosen for replica in replicas)
 
 
 def marks(listed: str) -> frozenset[int]:
-    """The marks of the replicas that a firewall knows, from what ``nft -j list maps`` prints."""
+    """Parse the replicas' conntrack marks from the output of ``nft -j list maps``."""
     maps = (entry["map"] for entry in json.loads(listed)["nftables"] if "map" in entry)
     return frozenset(int(number) for found in maps for _, number in found.get("elem", ()))
 
@@ -101,12 +108,12 @@ def _marks(numbers: Iterable[int]) -> str:
     return f"elements = {_set(elements)}" if elements else ""
 
 
-def _asked(port: Ingress) -> str:
+def _ingress_match(port: Ingress) -> str:
     return f"iifname {HOST_LEG} ip saddr {ingress_source(port.host_port)} meta l4proto {port.protocol}"
 
 
-def _choice(replicas: Sequence[str]) -> str:
-    """Each new connection goes to one of the replicas, by chance."""
+def _dnat_rule(replicas: Sequence[str]) -> str:
+    """Return the DNAT statement that sends each new connection to a random replica."""
     first, *others = replicas
     if not others:
         return f"dnat to {first}"
@@ -114,29 +121,31 @@ def _choice(replicas: Sequence[str]) -> str:
     return f"dnat to numgen random mod {len(replicas)} map {choices}"
 
 
-def _passing(wanted: Wanted, idle: Sequence[str]) -> list[str]:
-    """Addresses of one network reach each other, and the host those that its ports lead to.
+def _forward_rules(wanted: Wanted, idle: Sequence[str]) -> list[str]:
+    """Return the forwarding rules, which allow traffic within one network and from the host's published ports.
 
-    Who asks for one that is lost or that nobody has hears so at once.
+    Traffic to a host that is down, to an unassigned address or to a virtual IP without replicas (``idle``) is rejected
+    immediately.
     """
     if not wanted.networks:
         return []
     pairs = _set(f"{network.addresses} . {network.addresses}" for network in wanted.networks)
     lost = [subnet for peer in wanted.peers if peer.is_lost for subnet in peer.subnets]
-    held = [subnet for network in wanted.networks for subnet in network.subnets]
-    held += [subnet for peer in wanted.peers for subnet in peer.subnets]
+    assigned = [subnet for network in wanted.networks for subnet in network.subnets]
+    assigned += [subnet for peer in wanted.peers for subnet in peer.subnets]
     gone = _set(_merged([*lost, *idle]))
     refusals = [f"ip daddr {gone} reject with tcp reset", f"ip daddr {gone} reject"] if lost or idle else []
-    nobody = f"ip daddr != {_set(_merged(held))} reject with icmp type host-unreachable"
-    answers = f"oifname {HOST_LEG} ct state established,related accept"
-    strangers = f"iifname != {HOST_LEG} ip saddr . ip daddr != {pairs} drop"
-    return [answers, strangers, *refusals, nobody, "accept"]
+    unassigned = f"ip daddr != {_set(_merged(assigned))} reject with icmp type host-unreachable"
+    replies = f"oifname {HOST_LEG} ct state established,related accept"
+    cross_network = f"iifname != {HOST_LEG} ip saddr . ip daddr != {pairs} drop"
+    return [replies, cross_network, *refusals, unassigned, "accept"]
 
 
-def _leaving(networks: Sequence[PrivateNetwork]) -> list[str]:
-    """A replica on the host of whoever asks would answer past the router, from an address that nobody has asked.
+def _postrouting_rules(networks: Sequence[PrivateNetwork]) -> list[str]:
+    """Return the source NAT rules, which make replies pass through the router.
 
-    Who comes from outside the network, by a port of the host, gets the router's address in it.
+    Without them, a replica on the client's host would reply directly, from an address that the client did not connect
+    to. Traffic from a published host port gets the router's address in the network as its source.
     """
     rules = ["ct status dnat meta l4proto udp ct mark set ip daddr map @replicas"]
     rules += [
@@ -144,10 +153,10 @@ def _leaving(networks: Sequence[PrivateNetwork]) -> list[str]:
         for network in networks
         if network.ingress
     ]
-    own = [f"{one} . {other}" for network in networks for one, other in product(_merged(network.subnets), repeat=2)]
+    own = [f"{src} . {dst}" for network in networks for src, dst in product(_merged(network.subnets), repeat=2)]
     return [*rules, f"ip saddr . ip daddr {_set(own)} masquerade"] if own else rules
 
 
 def _merged(addresses: Iterable[str]) -> list[str]:
-    """``nft`` refuses a set where one part is within another, and hosts may claim what they like."""
+    """Merge overlapping subnets, because ``nft`` rejects overlaps in a set and peers may claim any subnet."""
     return [str(subnet) for subnet in collapse_addresses(IPv4Network(address) for address in addresses)]

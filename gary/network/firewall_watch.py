@@ -1,7 +1,7 @@
-"""Noticing that the host's firewall has changed, as it does when firewalld or ufw reloads.
+"""Detects changes to the host's firewall, such as a reload of firewalld or ufw.
 
-nftables, and so iptables-nft, announces each change over netlink. iptables-legacy announces nothing: on a host that
-uses it, the size of its filter table is read every two seconds, which is one system call.
+nftables, and therefore iptables-nft, announces each change over netlink. iptables-legacy does not. On a host that uses
+it, the size of its filter table is polled every two seconds, which costs one system call.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _NETLINK_NETFILTER: Final = 12
 _NFTABLES_GROUP: Final = 1 << 6
 _HEADER: Final = struct.Struct("=IH")
 _IGNORED: Final = frozenset({0x0A0C, 0x0A0E, 0x0A0F})
-"""Set elements that are added or deleted, as ban lists do all day, and the end of a transaction."""
+"""The nftables events to ignore: added or deleted set elements (frequent with ban lists) and transaction ends."""
 
 # linux/netfilter_ipv4/ip_tables.h
 _GET_INFO: Final = 64
@@ -32,7 +32,7 @@ _FILTER_INFO: Final = b"filter".ljust(84, b"\0")
 
 
 class FirewallWatch:
-    """Sees all changes from its creation until ``close``. Raises ``OSError``."""
+    """A watcher for changes to the host's firewall rules, active until ``close``. Raises ``OSError``."""
 
     def __init__(self) -> None:
         self._changed = asyncio.Event()
@@ -42,13 +42,13 @@ class FirewallWatch:
         self._legacy = b""
 
     def note_legacy_table(self) -> None:
-        """Take the legacy table as it is now for the one to compare with, and poll it from now on if there is one."""
+        """Snapshot the iptables-legacy filter table as the baseline for changes, and poll the table if it exists."""
         was_polled, self._legacy = bool(self._legacy), _legacy_layout() if has_legacy_filter() else b""
         if self._legacy and not was_polled:
             self._changed.set()  # ``changed`` may be waiting without a timeout
 
     async def changed(self) -> None:
-        """Return when the firewall has changed since the last return."""
+        """Wait until the firewall has changed since this method last returned."""
         while not self._changed.is_set():
             with suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_S if self._legacy else None):
@@ -82,6 +82,6 @@ def _has_rule_changes(messages: bytes) -> bool:
 
 
 def _legacy_layout() -> bytes:
-    """Where the built-in chains of the legacy filter table begin and end, and how many rules it has."""
+    """Return the chain offsets and rule count of the iptables-legacy filter table, as a cheap way to detect changes."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as kernel:
         return getsockopt(kernel.fileno(), socket.IPPROTO_IP, _GET_INFO, _FILTER_INFO)

@@ -1,8 +1,8 @@
-"""The iptables rules that let ingress traffic through the host's ``FORWARD`` chain.
+"""Manages the iptables rules that let ingress traffic through the host's ``FORWARD`` chain.
 
-Docker sets that chain's policy to DROP, and no nftables table can overrule a drop. So the rules are iptables rules, in
-a chain of their own. The jump to it comes right after Docker's jumps: ``DOCKER-USER`` decides first, and whatever the
-operator or ufw has appended does not, as for Docker's published ports. Docker only ever moves its jumps to the top.
+Docker sets that chain's policy to DROP, and no nftables table can override a drop. Gary therefore uses iptables rules
+in a separate chain. The jump to that chain comes right after Docker's jumps. As for Docker's published ports, rules in
+``DOCKER-USER`` apply, and rules that the operator or ufw appends do not. Docker only moves its jumps to the top.
 """
 
 from __future__ import annotations
@@ -24,9 +24,10 @@ _LEGACY_TABLES: Final = Path("/proc/net/ip_tables_names")
 
 @dataclass(frozen=True, slots=True)
 class Forwarding:
-    """``chain``: the name of this agent's chain. ``matches``: what it accepts, as ``iptables -S`` prints it.
+    """The desired iptables forwarding rules of one agent.
 
-    ``router``: the address for which Gary 0.2 and 0.3 put a rule at the top of ``FORWARD``. That rule is removed.
+    ``chain`` is the name of the agent's chain. ``matches`` are the packets to accept, in the syntax of ``iptables -S``.
+    ``router`` is the address for which Gary 0.2 and 0.3 put a rule at the top of ``FORWARD``. That old rule is removed.
     """
 
     chain: str
@@ -35,7 +36,7 @@ class Forwarding:
 
 
 async def forward(wanted: Forwarding) -> None:
-    """Make the host's rules so, and write nothing if they are. Raises ``NetworkFailed``."""
+    """Update the host's iptables rules to match ``wanted``. Writes nothing if they match. Raises ``NetworkFailed``."""
     if shutil.which("iptables") is None:
         if wanted.matches:
             raise NetworkFailed(f"cannot open ingress ports: {missing('iptables')}")
@@ -48,14 +49,14 @@ async def forward(wanted: Forwarding) -> None:
 
 
 def has_legacy_filter() -> bool:
-    """Whether anything has used the filter table of iptables-legacy on this host."""
+    """Whether the iptables-legacy filter table has been loaded on this host."""
     return _LEGACY_TABLES.exists() and "filter" in _LEGACY_TABLES.read_text().split()
 
 
 async def _other_backend() -> str:
-    """The iptables that is not the default, if Docker may use it; else empty. A packet has to pass both.
+    """Return the non-default iptables program (legacy or nft) if Docker may use it, or else an empty string.
 
-    Listing the legacy table would create it, so that is done only if it exists.
+    A packet must pass the rules of both. The legacy table is listed only if it exists, because listing would create it.
     """
     if not has_legacy_filter():
         return ""
@@ -73,7 +74,7 @@ async def _update(program: str, wanted: Forwarding, listed: Sequence[str]) -> No
 
 
 def changes(listed: Sequence[str], wanted: Forwarding) -> list[str]:
-    """The lines for ``iptables-restore --noflush`` that turn what ``iptables -S`` has listed into what is wanted."""
+    """Return the ``iptables-restore --noflush`` lines that turn the rules listed by ``iptables -S`` into ``wanted``."""
     jump, forward = f"-j {wanted.chain}", _rules_of("FORWARD", listed)
     outdated = re.compile(rf"-m conntrack --ctreplsrc {re.escape(wanted.router)}(/32)? -j ACCEPT")
     ours = [rule for rule in forward if rule == jump or outdated.fullmatch(rule)]
@@ -82,7 +83,7 @@ def changes(listed: Sequence[str], wanted: Forwarding) -> list[str]:
     reset = f":{wanted.chain} - [0:0]"
     if not wanted.matches:
         return [reset, *removals, f"-X {wanted.chain}"] if f"-N {wanted.chain}" in listed else removals
-    # The operator's rules may be there before Docker has started, or after somebody has flushed FORWARD.
+    # DOCKER-USER may exist without Docker's jump to it: before Docker starts, or after a flush of FORWARD.
     is_skipped = f"-N {_USER_CHAIN}" in listed and f"-j {_USER_CHAIN}" not in forward
     targets = (_USER_CHAIN, "ACCEPT") if is_skipped else ("ACCEPT",)
     rules = [f"{match} -j {target}" for match in wanted.matches for target in targets]

@@ -1,9 +1,9 @@
-"""Letting the host fragment UDP datagrams that fit its own links but not a private network.
+"""Lets the host fragment incoming UDP datagrams that exceed a private network's MTU.
 
 Linux sets "don't fragment" on each datagram that fits the sender's link. The host would drop such a datagram on its way
-to a container and tell the sender to send less, but UDP does not send it again. So the flag is cleared on large
-datagrams that arrive for the host's own addresses. That is done in the ingress hook of each device, because recent
-kernels let nftables change the flag in no later hook.
+to a container and send an ICMP error, but UDP does not retransmit. These rules therefore clear the flag on large
+datagrams for the host's own addresses. They use the ingress hook of each device, because recent kernels do not let
+nftables change the flag in a later hook.
 """
 
 from __future__ import annotations
@@ -12,15 +12,10 @@ import json
 import re
 from typing import Final
 
-from gary.network.commands import ip, run
+from gary.network.commands import ip, run, table_removal
 
 _DEVICE: Final = re.compile(r"[\w.@+-]+", re.ASCII)
-"""Names that are safe between quotes."""
-_REMOVAL: Final = """\
-table netdev {table} {{
-}}
-delete table netdev {table}
-"""
+"""Matches device names that are safe to put between quotes in an nftables rule."""
 _RULES: Final = """\
 table netdev {table} {{
     chain large {{
@@ -39,17 +34,20 @@ _CHAIN: Final = """\
 
 
 async def allow_fragments(namespace: str, mtu: int) -> None:
-    """``namespace``: the name of this agent's router. ``mtu``: that of containers. Raises ``NetworkFailed``."""
+    """Install rules that clear "don't fragment" on incoming UDP datagrams larger than the containers' ``mtu``.
+
+    ``namespace`` is the name of this agent's router. Raises ``NetworkFailed``.
+    """
     await run("nft", "-f", "-", stdin=rules(namespace, mtu, await ip(["address"])))
 
 
 async def remove_fragment_rules(namespace: str) -> None:
-    """Raises ``NetworkFailed``."""
-    await run("nft", "-f", "-", stdin=_REMOVAL.format(table=namespace))
+    """Remove the nftables rules that ``allow_fragments`` installed. Raises ``NetworkFailed``."""
+    await run("nft", "-f", "-", stdin=table_removal("netdev", namespace))
 
 
 def rules(table: str, mtu: int, listed_addresses: str) -> str:
-    """What ``nft -f`` reads, from what ``ip -json address`` prints."""
+    """Return the nftables rules that allow fragmenting large UDP datagrams, given ``ip -json address`` output."""
     links = [
         (link, [address["local"] for address in link["addr_info"] if address["family"] == "inet"])
         for link in json.loads(listed_addresses)
@@ -60,4 +58,4 @@ def rules(table: str, mtu: int, listed_addresses: str) -> str:
         _CHAIN.format(number=number, device=device, mtu=mtu, addresses=addresses)
         for number, device in enumerate(filter(_DEVICE.fullmatch, devices))
     )
-    return (_REMOVAL + _RULES).format(table=table, chains="\n".join(chains))
+    return table_removal("netdev", table) + _RULES.format(table=table, chains="\n".join(chains))

@@ -1,12 +1,12 @@
-"""The host's part of ingress ports: it passes their traffic to its router, which chooses a replica.
+"""Publishes ingress ports: the host forwards their traffic to its router, which load-balances over the replicas.
 
-The traffic goes over a veth cable between the two, because Docker refuses it on its bridges. The host translates it
+The traffic uses a veth pair between host and router, because Docker blocks it on its bridges. The host applies NAT
 twice:
 
-1. Before the ``FORWARD`` chain, the destination becomes a private address and the container's port. That is what rules
-   in ``DOCKER-USER`` see of Docker's published ports, and ufw-docker's rules block only private addresses.
-2. After it, the source becomes an address that encodes the published port. The router tells by it which service is
-   meant, since several may have the same container port.
+1. Before the ``FORWARD`` chain, the destination becomes a private address and the container's port. Rules in
+   ``DOCKER-USER`` see the same for Docker's published ports, and ufw-docker's rules block only private addresses.
+2. After that chain, the source becomes an address that encodes the published port. The router identifies the service by
+   it, because several services may have the same container port.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Final
 
 from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork, bridge
-from gary.network.commands import ip, run
+from gary.network.commands import ip, run, table_removal
 from gary.network.conntrack import forget_misdirected
 from gary.network.devices import ingress_source
 from gary.network.firewall_watch import FirewallWatch
@@ -31,20 +31,16 @@ from gary.network.ipv6 import HostPort, Ipv6Proxies
 
 _log = logging.getLogger(__name__)
 
-_CABLES: Final = IPv4Network("198.18.0.0/15")
-"""Set aside for measuring networks (RFC 2544), so no host has routes there. Each tunnel's port has two addresses."""
+_VETH_ADDRESSES: Final = IPv4Network("198.18.0.0/15")
+"""Addresses for the veth pair between host and router, two per tunnel port. RFC 2544 reserves them, so they are unused.
+"""
 _DESTINATIONS: Final = IPv4Network("10.127.0.0/16")
-"""Just below the default ``network_range``. Each tunnel's port has one address, to which the host gets a route."""
+"""DNAT targets for ingress traffic, one per tunnel port. The range is just below the default ``network_range``."""
 _KINDS: Final = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 _TCP_HEADERS_BYTES: Final = 40
 _SETTLE_S: Final = 0.5
-"""A reload is a burst of changes. They are repaired together, and at most this often."""
+"""Delay before restoring rules after a firewall change, so that a reload's burst of changes causes one repair."""
 
-_REMOVAL: Final = """\
-table ip {table} {{
-}}
-delete table ip {table}
-"""
 _RULES: Final = """\
 table ip {table} {{
     chain arriving {{
@@ -74,87 +70,95 @@ table ip {table} {{
 
 
 class HostIngress:
-    """``device``: the host's end of the cable. ``host`` and ``router``: the addresses at its ends."""
+    """Manages the host's NAT and firewall rules for ingress ports, which are load-balanced published ports.
+
+    ``device`` is the host's end of the veth pair to the router. ``host`` and ``router`` are the addresses of its two
+    ends.
+    """
 
     def __init__(self, settings: NetworkSettings) -> None:
         self.device = f"{settings.namespace}h"
         self.host, self.router = (
-            IPv4Interface(f"{_CABLES[2 * settings.port + end]}/{_CABLES.max_prefixlen - 1}") for end in (0, 1)
+            IPv4Interface(f"{_VETH_ADDRESSES[2 * settings.port + end]}/{_VETH_ADDRESSES.max_prefixlen - 1}")
+            for end in (0, 1)
         )
         self._destination = _DESTINATIONS[settings.port]
         self._mtu = settings.mtu
         self._table = settings.namespace
-        self._held: dict[HostPort, socket.socket] = {}
+        self._reserved: dict[HostPort, socket.socket] = {}
         self._proxies = Ipv6Proxies(str(self.host.ip))
         self._targets: Mapping[HostPort, int] = {}
-        """The container port of each port that is open."""
+        """The container port for each published host port."""
         self._bridges: Sequence[str] = ()
         self._written = "", ""
-        """The table as it was last written, and as ``nft`` listed it then."""
+        """The nftables rules that were last written, and the output of ``nft list`` right after that."""
         self._watching: tuple[FirewallWatch, asyncio.Task[None]] | None = None
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._is_clean = False
-        """Whether there is nothing in the host, not even of an earlier agent."""
+        """Whether the host is known to have no ingress rules or proxies, including those of an earlier agent."""
 
     async def publish(self, networks: Sequence[PrivateNetwork]) -> None:
-        """Open the ingress ports of these networks and no others, and keep them open whatever happens to the firewall.
+        """Publish exactly the ingress ports of these networks, and restore their rules whenever the firewall changes.
 
-        The cable is there. Raises ``NetworkFailed``.
+        The veth pair to the router must already exist. Raises ``NetworkFailed``.
         """
         targets = {(port.protocol, port.host_port): port.port for network in networks for port in network.ingress}
         if not targets:
             await self.take_down()
             return
-        async with self._turn:
+        async with self._lock:
             self._is_clean = False
-            taken = self._hold(targets)
-            self._targets = {port: targets[port] for port in self._held}
+            taken = self._reserve_ports(targets)
+            self._targets = {port: targets[port] for port in self._reserved}
             self._bridges = sorted(bridge(network.id) for network in networks if network.ingress)
-            await self._set_cable()
+            await self._configure_veth()
             if self._watching is None:
                 watch = FirewallWatch()
                 self._watching = watch, asyncio.create_task(self._repair_after_changes(watch))
             await self._set_firewall(self._watching[0])
             await self._proxies.serve(self._targets)
         if taken:
-            raise NetworkFailed("; ".join(f"{name(port)} is taken by something else on this host" for port in taken))
+            raise NetworkFailed("; ".join(f"{name(port)} is already in use on this host" for port in taken))
 
     async def take_down(self) -> None:
-        """Leave nothing in the host but the cable. Raises ``NetworkFailed``."""
-        async with self._turn:
+        """Unpublish all ingress ports, leaving only the veth pair to the router. Raises ``NetworkFailed``."""
+        async with self._lock:
             self.close()
             if not self._is_clean:
                 await self._proxies.serve(())
-                await run("nft", "-f", "-", stdin=_REMOVAL.format(table=self._table))
+                await run("nft", "-f", "-", stdin=table_removal("ip", self._table))
                 await forward(self._forwarding(()))
                 self._is_clean = True
 
     def close(self) -> None:
-        """Let go of sockets and stop repairing. The ports stay open."""
+        """Close the sockets that reserve the ports, and stop watching the firewall. The ports stay published."""
         if self._watching is not None:
             watch, repairing = self._watching
             repairing.cancel()
             watch.close()
             self._watching = None
-        for holding in self._held.values():
-            holding.close()
-        self._held = {}
+        for reservation in self._reserved.values():
+            reservation.close()
+        self._reserved = {}
 
-    def _hold(self, ports: Collection[HostPort]) -> list[HostPort]:
-        """Keep others from using them, and give those that others have. What arrives never gets to these sockets."""
-        for port in self._held.keys() - set(ports):
-            self._held.pop(port).close()
+    def _reserve_ports(self, ports: Collection[HostPort]) -> list[HostPort]:
+        """Bind the host ports so that no other program can use them. Return the ports that are already in use.
+
+        These sockets never receive traffic, because NAT redirects it first.
+        """
+        for port in self._reserved.keys() - set(ports):
+            self._reserved.pop(port).close()
         taken = []
-        for port in sorted(set(ports) - self._held.keys()):
+        for port in sorted(set(ports) - self._reserved.keys()):
             try:
-                self._held[port] = _bound(port)
+                self._reserved[port] = _reserve_port(port)
             except OSError as error:
                 if error.errno != errno.EADDRINUSE:
-                    raise NetworkFailed(f"{name(port)}: {error}") from error
+                    raise NetworkFailed(f"cannot bind {name(port)}: {error}") from error
                 taken.append(port)
         return taken
 
-    async def _set_cable(self) -> None:
+    async def _configure_veth(self) -> None:
         await ip(
             [
                 f"address replace {self.host} dev {self.device}",
@@ -162,25 +166,25 @@ class HostIngress:
                 f"route replace {self._destination} via {self.router.ip} dev {self.device} mtu lock {self._mtu}",
             ]
         )
-        _let_loopback_out(self.device)
+        _enable_route_localnet(self.device)
 
     async def _repair_after_changes(self, watch: FirewallWatch) -> None:
         while True:
             await watch.changed()
             await asyncio.sleep(_SETTLE_S)
             try:
-                async with self._turn:
+                async with self._lock:
                     await self._set_firewall(watch)
             except NetworkFailed as failure:
-                _log.warning("cannot restore ingress ports after a change of the firewall: %s", failure)
+                _log.warning("cannot restore the rules for ingress ports after a firewall change: %s", failure)
 
     async def _set_firewall(self, watch: FirewallWatch) -> None:
-        """Write only what differs, because each write is a change that the watch reports."""
+        """Update the host's ingress rules. Write only differences, because each write triggers the firewall watcher."""
         watch.note_legacy_table()
         await self._set_table()
-        cable = [f"{side} {self.device} -m conntrack --ctstate DNAT" for side in ("-o", "-i")]
-        # Docker has a rule for each bridge, too, but does not restore it after a flush.
-        await forward(self._forwarding([*cable, *(f"-i {name} -o {name}" for name in self._bridges)]))
+        veth_matches = [f"{side} {self.device} -m conntrack --ctstate DNAT" for side in ("-o", "-i")]
+        # Docker has its own rule for each bridge, but does not restore it after a flush.
+        await forward(self._forwarding([*veth_matches, *(f"-i {name} -o {name}" for name in self._bridges)]))
 
     def _forwarding(self, matches: Sequence[str]) -> Forwarding:
         return Forwarding(f"{self._table.upper()}-INGRESS", str(self.router.ip), tuple(matches))
@@ -188,7 +192,7 @@ class HostIngress:
     async def _set_table(self) -> None:
         text = rules(self._table, self.device, self._destination, self._mtu, self._targets)
         listing = "nft", "list", "table", "ip", self._table
-        with suppress(NetworkFailed):  # there is no such table
+        with suppress(NetworkFailed):  # The table does not exist.
             if text == self._written[0] and await run(*listing) == self._written[1]:
                 return
         await run("nft", "-f", "-", stdin=text)
@@ -200,8 +204,8 @@ class HostIngress:
         self._written = text, await run(*listing)
 
 
-def _let_loopback_out(device: str) -> None:
-    """What the host sends to itself comes from 127.0.0.1, which the kernel keeps from leaving by any other device."""
+def _enable_route_localnet(device: str) -> None:
+    """Allow packets from 127.0.0.1 to leave through ``device``, so that published ports work on localhost."""
     Path("/proc/sys/net/ipv4/conf", device, "route_localnet").write_text("1")
 
 
@@ -210,7 +214,7 @@ def name(port: HostPort) -> str:
 
 
 def rules(table: str, device: str, destination: IPv4Address, mtu: int, targets: Mapping[HostPort, int]) -> str:
-    """What ``nft -f`` reads in the host's own namespace. ``targets``: the container port of each published port."""
+    """Return the host's nftables rules for ingress ports. ``targets`` maps each host port to its container port."""
     destinations, sources = [], []
     for protocol in _KINDS:
         if numbers := sorted(number for kind, number in targets if kind == protocol):
@@ -219,22 +223,22 @@ def rules(table: str, device: str, destination: IPv4Address, mtu: int, targets: 
             match = f"meta l4proto {protocol}"
             destinations.append(f"{match} fib daddr type local dnat to {destination} : th dport map {{ {ports} }}")
             sources.append(f'{match} oifname "{device}" snat to ct original proto-dst map {{ {addresses} }}')
-    text, mss = _REMOVAL + _RULES, mtu - _TCP_HEADERS_BYTES
-    return text.format(
+    mss = mtu - _TCP_HEADERS_BYTES
+    return table_removal("ip", table) + _RULES.format(
         table=table, device=device, mss=mss, destinations="; ".join(destinations), sources="; ".join(sources)
     )
 
 
-def _bound(port: HostPort) -> socket.socket:
-    """A socket that has the port. Raises ``OSError``."""
+def _reserve_port(port: HostPort) -> socket.socket:
+    """Return a socket that is bound to the host port, to reserve it. Raises ``OSError``."""
     protocol, number = port
-    holding = socket.socket(socket.AF_INET, _KINDS[protocol])
+    reservation = socket.socket(socket.AF_INET, _KINDS[protocol])
     try:
-        # Connections that somebody has just closed are not in the way, but nobody may have the port in addition.
-        holding.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(protocol == "tcp"))
-        holding.bind(("0.0.0.0", number))
-        holding.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
+        # Set SO_REUSEADDR to ignore connections in TIME_WAIT, then clear it so that the port cannot be shared.
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, int(protocol == "tcp"))
+        reservation.bind(("0.0.0.0", number))
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
     except OSError:
-        holding.close()
+        reservation.close()
         raise
-    return holding
+    return reservation

@@ -1,8 +1,8 @@
-"""IPv6 clients of ingress ports.
+"""Makes ingress ports reachable over IPv6 by running one ``docker-proxy`` process per port.
 
-Private networks have only IPv4, and the kernel does not translate between the two. Docker solves that with one
-``docker-proxy`` process for each port, and Gary runs the same program. It connects to the host's own ingress port over
-IPv4. The processes outlive the agent, and the next agent finds them by their arguments.
+Private networks have only IPv4, and the kernel does not translate between the two. Docker solves this with the same
+program. Each proxy connects to the host's own ingress port over IPv4. The proxies outlive the agent, and the next agent
+finds them by their command lines.
 """
 
 from __future__ import annotations
@@ -23,26 +23,32 @@ from gary.network.commands import run
 _log = logging.getLogger(__name__)
 
 HostPort: TypeAlias = tuple[str, int]
-"""Protocol and number."""
+"""A host port as its protocol (``tcp`` or ``udp``) and its number."""
 
 _PROGRAM: Final = "docker-proxy"
 _DIRECTORIES: Final = ("/usr/local/libexec/docker", "/usr/libexec/docker", "/usr/local/libexec", "/usr/libexec")
-"""Where dockerd looks for it besides ``PATH``."""
+"""The directories in which dockerd looks for ``docker-proxy``, in addition to ``PATH``."""
 _DETACHED: Final = 'exec "$@" 3>&1 </dev/null >/dev/null 2>&1'
-"""The program writes to descriptor 3 whether it listens, and closes it: ``0``, or ``1`` and the cause."""
+"""A shell line that runs ``docker-proxy`` detached and passes its startup status to stdout.
+
+The proxy writes ``0``, or ``1`` and an error message, to descriptor 3 and then closes it.
+"""
 
 
 class Ipv6Proxies:
-    """``target``: an IPv4 address of this host that no other agent uses."""
+    """Manages the ``docker-proxy`` processes that forward IPv6 clients to ``target``.
+
+    ``target`` is an IPv4 address of this host that no other agent uses.
+    """
 
     def __init__(self, target: str) -> None:
         self._target = target
         self._pids: dict[HostPort, int] | None = None
-        """None: there may be processes of an earlier agent."""
+        """The pid of each port's proxy. None if ``/proc`` must be scanned, such as for an earlier agent's proxies."""
         self._failures: set[str] = set()
 
     async def serve(self, ports: Collection[HostPort]) -> None:
-        """Answer at these ports and no others. A port that fails is logged once, and still answers over IPv4."""
+        """Run IPv6 proxies for exactly these ports. If a proxy fails, that is logged once and IPv4 still works."""
         wanted = set(ports) if ports and _has_ipv6() else set()
         running = self._running()
         for port in running.keys() - wanted:
@@ -65,13 +71,13 @@ class Ipv6Proxies:
         return self._pids
 
     def _port_of(self, pid: int) -> HostPort | None:
-        """The port that this process serves for this agent; None: it is some other process, or has ended."""
+        """Return the port that process ``pid`` proxies for this agent. None if it is another process or has exited."""
         process = Path("/proc", str(pid))
         with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
             match (process / "cmdline").read_bytes().decode(errors="replace").split("\0")[1:-1]:
-                case ["-proto", protocol, "-host-port", number, *_] as given if number.isdecimal():
+                case ["-proto", protocol, "-host-port", number, *_] as arguments if number.isdecimal():
                     port = protocol, int(number)
-                    is_ours = given == self._arguments(port) and process.stat().st_uid == os.geteuid()
+                    is_ours = arguments == self._arguments(port) and process.stat().st_uid == os.geteuid()
                     return port if is_ours and (process / "ns/net").samefile("/proc/self/ns/net") else None
         return None
 
@@ -84,17 +90,17 @@ class Ipv6Proxies:
         program = shutil.which(_PROGRAM, path=os.pathsep.join([*os.get_exec_path(), *_DIRECTORIES]))
         if program is None:
             raise NetworkFailed(f"{_PROGRAM}, which comes with Docker, is not on the agent's PATH")
-        said = await run("setsid", "--fork", "sh", "-c", _DETACHED, "sh", program, *self._arguments(port))
-        status, _, cause = said.partition("\n")
+        output = await run("setsid", "--fork", "sh", "-c", _DETACHED, "sh", program, *self._arguments(port))
+        status, _, cause = output.partition("\n")
         if status != "0":
-            raise NetworkFailed(cause or f"{program} has ended at once")
+            raise NetworkFailed(cause or f"{program} exited immediately")
 
 
 def _has_ipv6() -> bool:
-    """Whether the host has the address ``::1``, which is how Docker decides, too."""
+    """Whether the host supports IPv6. Like Docker, this checks for the address ``::1``."""
     try:
-        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as trial:
-            trial.bind(("::1", 0))
+        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as probe:
+            probe.bind(("::1", 0))
     except OSError:
         return False
     return True

@@ -1,8 +1,8 @@
-"""The real thing, on Linux: a router in a network namespace of the host, with one leg in each private network's bridge.
+"""The Linux network driver: a router in a network namespace, with a veth pair to each private network's bridge.
 
-It answers there for the containers of other hosts and passes packets on through a WireGuard tunnel. To the host's own
-firewall that is traffic within one bridge. All of it is the kernel's, and DNS has a process of its own, so it goes on
-when the agent ends; whatever an agent finds that ought to be there stays as it is.
+The router answers ARP for containers on other hosts and forwards their packets through a WireGuard tunnel. The host's
+firewall sees only traffic within one bridge. Forwarding runs in the kernel and DNS in a separate process, so both keep
+working while the agent is down. A new agent leaves correct configuration untouched.
 """
 
 from __future__ import annotations
@@ -48,31 +48,34 @@ from gary.network.validation import checked
 
 _log = logging.getLogger(__name__)
 
-_NETWORK_RIGHTS: Final = 1 << 12 | 1 << 21  # CAP_NET_ADMIN, and CAP_SYS_ADMIN to enter a namespace
+_REQUIRED_CAPABILITIES: Final = 1 << 12 | 1 << 21  # CAP_NET_ADMIN, and CAP_SYS_ADMIN to enter a namespace
 _BURST_S: Final = 10.0
-"""A deploy brings a dozen changes. So long after a repair, each takes only the steps that it concerns."""
+"""For this long after a full repair, a change runs only the affected setup steps. A deploy causes many changes."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Plan:
-    """What follows from what was ``asked``. Repairs ask for the same again and again, so it is worked out once."""
+    """The validated network state, firewall rules and DNS table that are derived from the ``requested`` state.
 
-    asked: Wanted
-    sound: Wanted
-    faults: Sequence[str]
+    Periodic repairs apply the same state repeatedly, so the plan is cached.
+    """
+
+    requested: Wanted
+    valid: Wanted
+    errors: Sequence[str]
     firewall: str
     names: Table
 
 
-def _plan(asked: Wanted) -> _Plan:
-    sound, faults = checked(asked)
-    neighbours = [peer for peer in sound.peers if is_here(peer)]
-    sound = with_neighbours(sound, neighbours)
-    return _Plan(asked, sound, faults, ruleset(sound) + rules(sound, neighbours), table(sound.networks))
+def _plan(requested: Wanted) -> _Plan:
+    valid, errors = checked(requested)
+    neighbours = [peer for peer in valid.peers if is_here(peer)]
+    valid = with_neighbours(valid, neighbours)
+    return _Plan(requested, valid, errors, ruleset(valid) + rules(valid, neighbours), table(valid.networks))
 
 
 class LinuxNetwork:
-    """A ``HostNetwork``. At any time one object, in one process, has a namespace."""
+    """The ``HostNetwork`` driver for Linux. Only one instance, in one process, may manage a namespace at a time."""
 
     def __init__(self, settings: NetworkSettings) -> None:
         self._settings = settings
@@ -81,47 +84,54 @@ class LinuxNetwork:
         self._bridges = BridgeWatch(self._plug_in_soon)
         self._ingress = HostIngress(settings)
         self._dns = DnsSupervisor(self._namespace)
-        self._entered = 0
-        """The identity of the namespace that was last set up."""
+        self._namespace_id = 0
+        """The inode number of the network namespace that was last set up."""
         self._marks: frozenset[int] | None = None
-        """Those of all replicas that the firewall knows; None: it may know some of an earlier agent."""
+        """The conntrack marks of the replicas in the router's firewall. None until an earlier agent's marks are read.
+        """
         self._lost: frozenset[str] = frozenset()
-        """The subnets to which no connection is open any more, since their hosts are lost."""
+        """The subnets of hosts that are down and whose open connections have already been reset."""
         self._plan = _plan(Wanted())
         self._done: dict[int, object] = {}
-        """What each step of the set-up was last given, since all of them were taken, at ``_repaired_at``."""
+        """The input that each setup step last applied, since the full repair at ``_repaired_at``."""
         self._repaired_at = 0.0
         self._plugged: tuple[Mapping[str, str], int] = {}, 0
-        """What was last plugged in, and how often the host's devices had changed before."""
-        self._turn = asyncio.Lock()
+        """The bridges and veth ports that were last connected, and the device change counter at that time."""
+        self._lock = asyncio.Lock()
         self._plugging: set[asyncio.Task[None]] = set()
 
     @property
     def questions(self) -> Mapping[str, int]:
-        """What the DNS server has counted."""
+        """The DNS server's query counters, by outcome."""
         return self._dns.counts
 
     async def obstacles(self) -> Sequence[str]:
         found = [missing(program) for program in PACKAGES if shutil.which(program) is None]
         if not _may_change_networks():
-            return [*found, "the agent may not change this host's network: run it as root, with the same --state-dir"]
+            return [
+                *found,
+                (
+                    "the agent has no permission to configure this host's network: run it as root, with the same "
+                    "--state-dir"
+                ),
+            ]
         return found if found else await self._tunnel.obstacles()
 
     async def taken(self) -> Sequence[Taken]:
-        return taken(await ip(["route show table all type unicast"]))  # VPNs have tables of their own
+        return taken(await ip(["route show table all type unicast"]))  # VPNs use their own routing tables.
 
     async def apply(self, wanted: Wanted) -> None:
-        async with self._turn:
-            if wanted.unheard and self._namespace.identity and self._tunnel.name in (await self._present()).links:
+        async with self._lock:
+            if wanted.unheard and self._namespace.identity and self._tunnel.name in (await self._list_devices()).links:
                 wanted = wanted.keeping(await self._tunnel.peers())
-            if wanted == self._plan.asked or time.monotonic() > self._repaired_at + _BURST_S:
+            if wanted == self._plan.requested or time.monotonic() > self._repaired_at + _BURST_S:
                 self._done.clear()
                 self._repaired_at = time.monotonic()
-            if wanted != self._plan.asked:
+            if wanted != self._plan.requested:
                 self._plan = _plan(wanted)
-            failures = [*self._plan.faults]
-            if self._plan.sound.networks:
-                await self._enter()
+            failures = [*self._plan.errors]
+            if self._plan.valid.networks:
+                await self._ensure_namespace()
                 failures += await self._set_up()
             else:
                 await self._take_down()
@@ -133,15 +143,15 @@ class LinuxNetwork:
         if not self._namespace.identity:
             await self.apply(wanted)
             return
-        async with self._turn:
+        async with self._lock:
             self._plan = _plan(wanted)
-            await self._enter()
-            await self._serve_names()
+            await self._ensure_namespace()
+            await self._update_dns()
 
     async def carried(self, wanted: Wanted) -> Mapping[bytes, int]:
-        sound = _plan(wanted).sound
-        trials = (largest_echo(self._namespace, sound.networks, peer, self._settings.mtu) for peer in sound.peers)
-        return dict(zip((peer.key for peer in sound.peers), await asyncio.gather(*trials), strict=True))
+        valid = _plan(wanted).valid
+        probes = (largest_echo(self._namespace, valid.networks, peer, self._settings.mtu) for peer in valid.peers)
+        return dict(zip((peer.key for peer in valid.peers), await asyncio.gather(*probes), strict=True))
 
     async def close(self) -> None:
         self._bridges.close()
@@ -150,45 +160,48 @@ class LinuxNetwork:
         await self._dns.close()
 
     async def _set_up(self) -> list[str]:
-        """Do all that can be done, and give what has failed. Nothing passes unfiltered: the firewall comes first."""
+        """Run every setup step whose input changed, and return the error messages of those that failed.
+
+        The firewall comes first, so that no packet is forwarded unfiltered.
+        """
         plan, failures = self._plan, []
-        layout = [(network.id, network.subnets, bool(network.ingress)) for network in plan.sound.networks]
-        ports = [(one.id, to.protocol, to.host_port, to.port) for one in plan.sound.networks for to in one.ingress]
+        layout = [(network.id, network.subnets, bool(network.ingress)) for network in plan.valid.networks]
+        ports = [(net.id, to.protocol, to.host_port, to.port) for net in plan.valid.networks for to in net.ingress]
         steps: Sequence[tuple[Callable[[], Awaitable[None]], object]] = (
             (self._set_firewall, plan.firewall),
             (self._guard_bridges, layout),
             (partial(allow_fragments, self._namespace.name, self._settings.mtu), True),
-            (self._serve_names, plan.names),
+            (self._update_dns, plan.names),
             (self._set_devices, layout),
-            (self._tell_peers, (layout, plan.sound.peers)),
+            (self._set_peers, (layout, plan.valid.peers)),
             (self._plug_in_all, plan),
-            (partial(self._ingress.publish, plan.sound.networks), ports),
+            (partial(self._ingress.publish, plan.valid.networks), ports),
         )
-        for number, (step, given) in enumerate(steps):
-            if self._done.get(number) != given:
+        for number, (step, step_input) in enumerate(steps):
+            if self._done.get(number) != step_input:
                 try:
                     await step()
-                    self._done[number] = given
+                    self._done[number] = step_input
                 except NetworkFailed as failure:
                     failures.append(str(failure))
         if failures:
             self._done.clear()
         return failures
 
-    async def _enter(self) -> None:
-        """Have the namespace. Somebody may have removed the one that was there."""
-        if not self._entered or self._entered != self._namespace.identity:
-            if self._entered:
+    async def _ensure_namespace(self) -> None:
+        """Create and configure the router's network namespace if it is missing or was removed externally."""
+        if not self._namespace_id or self._namespace_id != self._namespace.identity:
+            if self._namespace_id:
                 await self._dns.stop()
             self._done.clear()
             await self._namespace.make()
-            self._entered = self._namespace.identity
+            self._namespace_id = self._namespace.identity
 
-    async def _serve_names(self) -> None:
+    async def _update_dns(self) -> None:
         await self._dns.serve(self._plan.names)
 
     async def _set_firewall(self) -> None:
-        wanted = self._plan.sound
+        wanted = self._plan.valid
         if self._marks is None:
             self._marks = marks(await self._namespace.run("nft", "-j", "list", "maps"))
         await self._namespace.run("nft", "-f", "-", stdin=self._plan.firewall)
@@ -202,32 +215,32 @@ class LinuxNetwork:
         self._lost = lost
 
     async def _guard_bridges(self) -> None:
-        await guard(self._namespace.name, [bridge(network.id) for network in self._plan.sound.networks])
+        await guard(self._namespace.name, [bridge(network.id) for network in self._plan.valid.networks])
 
     async def _set_devices(self) -> None:
-        wanted = self._plan.sound
-        present = await self._present()
-        ought = wanted_devices(wanted.networks, self._tunnel.name, self._settings.mtu, self._ingress.router)
+        wanted = self._plan.valid
+        present = await self._list_devices()
+        desired = wanted_devices(wanted.networks, self._tunnel.name, self._settings.mtu, self._ingress.router)
         if self._tunnel.name not in present.links:
             await self._tunnel.make()
         new = [network.id for network in wanted.networks if leg(network.id) not in present.links]
-        made = {port(id, self._settings.port): new_leg(id, self._settings) for id in new}
-        if HOST_LEG in ought.links - present.links:
-            made[self._ingress.device] = new_cable(self._ingress.device, self._settings)
-        if made:
-            left = host_links() & made.keys()  # of a namespace that somebody removed
-            await ip([*(f"link delete dev {name}" for name in sorted(left)), *made.values()])
-        if lines := changes(present, ought):
+        creations = {port(id, self._settings.port): new_leg(id, self._settings) for id in new}
+        if HOST_LEG in desired.links - present.links:
+            creations[self._ingress.device] = new_cable(self._ingress.device, self._settings)
+        if creations:
+            left = host_links() & creations.keys()  # left over from a namespace that was removed externally
+            await ip([*(f"link delete dev {name}" for name in sorted(left)), *creations.values()])
+        if lines := changes(present, desired):
             await self._namespace.ip(lines)
 
-    async def _tell_peers(self) -> None:
-        await self._tunnel.tell(self._plan.sound.peers)
+    async def _set_peers(self) -> None:
+        await self._tunnel.tell(self._plan.valid.peers)
 
-    async def _present(self) -> Devices:
+    async def _list_devices(self) -> Devices:
         return present_devices(*(await self._namespace.ip(["address", "route"])).splitlines())
 
     async def _plug_in_all(self) -> None:
-        wanted = self._plan.sound
+        wanted = self._plan.valid
         ports = {bridge(network.id): port(network.id, self._settings.port) for network in wanted.networks}
         present = self._bridges.watch(ports)
         situation = present, self._bridges.changes
@@ -236,35 +249,38 @@ class LinuxNetwork:
             self._plugged = situation
 
     def _plug_in_soon(self, ports: Mapping[str, str]) -> None:
-        task = asyncio.create_task(self._plug_in_or_say(ports))
+        task = asyncio.create_task(self._plug_in_or_log(ports))
         self._plugging.add(task)
         task.add_done_callback(self._plugging.discard)
 
-    async def _plug_in_or_say(self, ports: Mapping[str, str]) -> None:
+    async def _plug_in_or_log(self, ports: Mapping[str, str]) -> None:
         try:
             await self._plug_in(ports)
         except NetworkFailed as failure:
-            _log.warning("a private network is not connected to its containers yet: %s", failure)
+            _log.warning("cannot connect the router to a private network's bridge yet: %s", failure)
 
     async def _plug_in(self, ports: Mapping[str, str]) -> None:
-        """Plug the router's legs into bridges; nothing happens where they are."""
+        """Attach the router's veth ports to their bridges. Ports that are already attached are unaffected."""
         if ports:
             lines = [f"link set dev {port} master {bridge} up" for bridge, port in sorted(ports.items())]
             await ip(lines)
 
     async def _take_down(self) -> None:
-        """Leave nothing behind. The device goes first: open sockets of others would keep it alive in there."""
+        """Remove all of Gary's network configuration from the host.
+
+        Devices are deleted before the namespace, because open sockets in the namespace would keep them alive.
+        """
         self._bridges.close()
         await self._dns.stop()
         await self._ingress.take_down()
         await guard(self._namespace.name, ())
         await remove_fragment_rules(self._namespace.name)
         if self._namespace.identity:
-            await self._namespace.ip([f"link delete dev {name}" for name in sorted((await self._present()).links)])
+            await self._namespace.ip([f"link delete dev {name}" for name in sorted((await self._list_devices()).links)])
             await self._namespace.remove()
 
 
 def _may_change_networks() -> bool:
     status = Path("/proc/self/status").read_text()
-    rights = next(int(line.split()[1], 16) for line in status.splitlines() if line.startswith("CapEff"))
-    return rights & _NETWORK_RIGHTS == _NETWORK_RIGHTS
+    capabilities = next(int(line.split()[1], 16) for line in status.splitlines() if line.startswith("CapEff"))
+    return capabilities & _REQUIRED_CAPABILITIES == _REQUIRED_CAPABILITIES

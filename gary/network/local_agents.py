@@ -1,7 +1,7 @@
-"""Other agents on this host, as somebody has who tries out Gary. They share its engine, and so the engine's bridges.
+"""Supports several agents on one host, as in a local test cluster. They share a Docker engine and its bridges.
 
-Their containers are on the same bridges as those of this agent, and not behind the tunnel. But each container has the
-router of its own agent: to peers it would be a stranger if another one passed on what it says.
+Their containers reach each other directly over the bridges, not through the tunnel. Each container must still use its
+own agent's router, because remote peers reject its packets if they come from another agent's tunnel.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ table arp gary {{
 
 
 def is_here(peer: Peer) -> bool:
-    """Whether it is reached at an address of this host: to those the kernel speaks from the same address."""
+    """Whether the peer's endpoint is an address of this host. The kernel uses such an address as its own source."""
     address = peer.endpoint.rpartition(":")[0].strip("[]")
-    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as asking:
+    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
-            asking.connect((address, 1))  # which sends nothing
+            probe.connect((address, 1))  # A UDP connect sends nothing.
         except OSError:
-            return False  # no way there
-        own: str = asking.getsockname()[0]
-        return own == address or ip_address(address).is_loopback  # Debian gives a host's own name 127.0.1.1
+            return False  # There is no route to the address.
+        own: str = probe.getsockname()[0]
+        return own == address or ip_address(address).is_loopback  # Debian maps the hostname to 127.0.1.1.
 
 
 def with_neighbours(wanted: Wanted, neighbours: Sequence[Peer]) -> Wanted:
-    """The same with what these peers have of each network among this host's own subnets."""
+    """Return ``wanted`` with the subnets of peers on this same host treated as local, and without those peers."""
     subnets = [IPv4Network(subnet) for peer in neighbours for subnet in peer.subnets]
     networks = []
     for network in wanted.networks:
@@ -50,7 +50,10 @@ def with_neighbours(wanted: Wanted, neighbours: Sequence[Peer]) -> Wanted:
 
 
 def rules(wanted: Wanted, neighbours: Sequence[Peer]) -> str:
-    """What ``nft -f`` reads in the router, so that it answers their containers only for itself."""
+    """Return nftables rules that stop this router from answering proxy ARP for the containers of other local agents.
+
+    The router still answers their ARP requests for its own addresses.
+    """
     theirs = (IPv4Network(subnet) for peer in neighbours for subnet in peer.subnets)
     subnets = ", ".join(str(subnet) for subnet in collapse_addresses(theirs))
     own = ", ".join(router_of(network.subnets[0]) for network in wanted.networks)

@@ -1,4 +1,4 @@
-"""The network namespace that is a host's router between its private networks and those of its peers."""
+"""Manages the Linux network namespace that routes between a host's private networks and its peers."""
 
 from __future__ import annotations
 
@@ -15,25 +15,25 @@ from gary.syscalls import setns
 T = TypeVar("T")
 
 _DIRECTORY: Final = Path("/run/netns")
-"""Where ``ip netns`` keeps them."""
+"""The directory in which ``ip netns`` mounts named network namespaces."""
 _NEW_NETWORK: Final = 0x40000000  # CLONE_NEWNET
 
 _SETTINGS: Final = {
     "ipv4/ip_forward": "1",
-    # A packet comes in where an answer to it would go out: no container speaks for another network's.
+    # Reverse path filtering stops a container from spoofing an address of another network.
     "ipv4/conf/all/rp_filter": "1",
     "ipv4/conf/default/rp_filter": "1",
-    # Containers of one host reach each other through it, too, by virtual addresses; they need not be told a better way.
+    # Local traffic to a virtual IP must keep passing through the router, so send no ICMP redirects.
     "ipv4/conf/all/send_redirects": "0",
     "ipv4/conf/default/send_redirects": "0",
-    # It answers for the containers that are on other hosts.
+    # The router answers ARP requests for containers on other hosts.
     "ipv4/conf/default/proxy_arp": "1",
 }
-"""Devices take over what is the default when they come in."""
+"""The sysctls of the router's namespace. Devices inherit the ``default`` values when they are moved into it."""
 
 
 class Namespace:
-    """``name``: as ``ip netns`` shows it."""
+    """A named Linux network namespace. ``name`` is the name that ``ip netns`` shows."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -41,15 +41,15 @@ class Namespace:
 
     @property
     def identity(self) -> int:
-        """Another number for each that ever had this name; 0: there is none."""
+        """The namespace's inode number, which changes if it is recreated. 0 if the namespace does not exist."""
         try:
             found = self.path.stat()
         except FileNotFoundError:
             return 0
-        return found.st_ino if found.st_dev != _DIRECTORY.stat().st_dev else 0  # a file remains where one was unmounted
+        return found.st_ino if found.st_dev != _DIRECTORY.stat().st_dev else 0  # Unmounting leaves a plain file.
 
     async def make(self) -> None:
-        """Make it if it is not there, and set it up. Raises ``NetworkFailed``."""
+        """Create the namespace if it does not exist, and set its sysctls. Raises ``NetworkFailed``."""
         if not self.identity:
             self.path.unlink(missing_ok=True)
             await run("ip", "netns", "add", self.name)
@@ -59,28 +59,29 @@ class Namespace:
         await run("ip", "netns", "delete", self.name)
 
     async def run(self, *command: str, stdin: str = "") -> str:
-        """Run a command in it. Raises ``NetworkFailed``."""
+        """Run a command inside the network namespace and return its stdout. Raises ``NetworkFailed``."""
         return await run("nsenter", f"--net={self.path}", *command, stdin=stdin)
 
     async def ip(self, lines: Iterable[str]) -> str:
-        """``commands.ip`` in it."""
+        """Run a batch of ``ip`` commands inside the network namespace and return their JSON output."""
         return await ip(lines, self.name)
 
     async def inside(self, function: Callable[[], T]) -> T:
-        """Call it in a thread of its own that has entered the namespace: the sockets that it makes stay in there.
+        """Call ``function`` in a new thread that has entered the namespace. Sockets that it creates stay in the
+        namespace.
 
-        Raises ``NetworkFailed`` for an ``OSError``.
+        An ``OSError`` is raised as ``NetworkFailed``.
         """
 
         def enter_and_call() -> T:
             enter(self.path)
             return function()
 
-        with ThreadPoolExecutor(1) as thread:  # no other work may ever come to it
+        with ThreadPoolExecutor(1) as thread:  # This thread must never be reused for other work.
             try:
                 return await asyncio.get_running_loop().run_in_executor(thread, enter_and_call)
             except OSError as error:
-                raise NetworkFailed(f"in the network namespace {self.name}: {error}") from error
+                raise NetworkFailed(f"an operation in the network namespace {self.name} failed: {error}") from error
 
 
 def _set_up() -> None:
@@ -89,6 +90,6 @@ def _set_up() -> None:
 
 
 def enter(path: Path) -> None:
-    """Have the calling thread, and no other, work in the network namespace at ``path`` from now on."""
+    """Move the calling thread, and no other thread, into the network namespace at ``path``."""
     with path.open("rb") as namespace:
         setns(namespace.fileno(), _NEW_NETWORK)

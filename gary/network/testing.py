@@ -1,7 +1,7 @@
-"""The contract of ``gary.network.base`` as tests that the author of another implementation runs against their own.
+"""Contract tests that check an implementation of ``gary.network.base``, for the authors of network drivers.
 
-Subclass ``NetworkContract`` and give it a fixture ``bench``: two hosts with numbers 1 and 2, and nothing on them. The
-tests are asynchronous, for pytest-asyncio in its automatic mode.
+Subclass ``NetworkContract`` and define a ``bench`` fixture with two unconfigured hosts, numbered 1 and 2. The tests are
+asynchronous and need pytest-asyncio in auto mode.
 """
 
 from __future__ import annotations
@@ -22,49 +22,49 @@ _VIRTUAL: Final = "10.130.31.250"
 
 
 class Bench(Protocol):
-    """Two hosts and the containers on them."""
+    """The fixture for the network contract tests: two hosts, their network drivers and their containers."""
 
     async def apply(self, host: int, wanted: Wanted) -> None:
-        """Have the host's network do so."""
+        """Call ``apply`` on the host's network driver."""
 
     async def answer_names(self, host: int, networks: Sequence[PrivateNetwork]) -> None:
-        """Have the host's network do so."""
+        """Call ``answer_names`` on the host's network driver, so that it serves DNS for ``networks``."""
 
     async def carried(self, host: int, wanted: Wanted) -> Mapping[bytes, int]:
-        """What the host's network says of that. Its MTU is 1420."""
+        """Call ``carried``, the path MTU probe, on the host's network driver. The driver's MTU must be 1420."""
 
     async def restart(self, host: int) -> None:
-        """Put a new ``HostNetwork`` in the place of the host's, as a new agent does."""
+        """Replace the host's ``HostNetwork`` object with a new one, as an agent restart does."""
 
     async def run_container(self, host: int, network: PrivateNetwork, address: str) -> None:
-        """One that answers with its address whoever asks. Its network has been applied."""
+        """Start a container that replies to every connection with its own IP address. ``network`` is applied."""
 
     def peer(self, host: int, subnets: tuple[str, ...]) -> Peer:
-        """The host as the other one has to know it."""
+        """Return the ``Peer`` entry with which the other host can reach ``host``."""
 
     async def reaches(self, source: str, target: str) -> str:
-        """Which container answers when the one at ``source`` asks ``target``; empty: none does."""
+        """Connect from the container at ``source`` to ``target``. Return the responder's address, or empty if none."""
 
     async def occupy(self, host: int, addresses: str) -> None:
-        """Have something else on the host use them."""
+        """Add a route to the IP range ``addresses`` on the host, as software other than Gary would."""
 
     async def taken(self, host: int) -> Sequence[Taken]:
-        """What the host's network says of that."""
+        """Call ``taken`` on the host's network driver, which lists the IP ranges in use."""
 
     async def enters(self, host: int, port: int) -> str:
-        """Which container answers who connects from outside to that TCP port of the host; empty: none does."""
+        """Connect to a TCP port of the host from outside. Return the responder's address, or empty if none."""
 
     async def lookup(self, asker: str, name: str) -> tuple[str, ...]:
-        """The addresses that the container at ``asker`` is told; none: there is no such name."""
+        """Resolve ``name`` by DNS in the container at the address ``asker``. Empty if the name does not exist."""
 
 
 def part(addresses: str, host: int) -> str:
-    """What the host has of a network."""
+    """Return the host's subnet of the test network with the IP range ``addresses``."""
     return f"{_STARTS[addresses]}.{16 * host}/28"
 
 
 def container(addresses: str, host: int, number: int = 0) -> str:
-    """The address of a container of a network on a host."""
+    """Return the IP address of a test container, given the network's IP range and the host's number."""
     return f"{_STARTS[addresses]}.{16 * host + 2 + number}"
 
 
@@ -73,7 +73,7 @@ def network(addresses: str, host: int) -> PrivateNetwork:
 
 
 class NetworkContract:
-    """What every implementation does."""
+    """Contract tests that every network driver must pass."""
 
     async def test_containers_of_one_network_reach_each_other_on_any_host_by_name(self, bench: Bench) -> None:
         ends = container(SHOP, 1), container(SHOP, 2)
@@ -101,8 +101,8 @@ class NetworkContract:
         await bench.apply(1, Wanted((shop, blog)))
         for address in (here, container(SHOP, 1, 1)):
             await bench.run_container(1, shop, address)
-        heard = [await bench.lookup(here, name) for name in ("db", "api", "web", "blog", "nothing")]
-        assert heard == [(there,), (here,), (here,), (there,), ()]
+        answers = [await bench.lookup(here, name) for name in ("db", "api", "web", "blog", "nothing")]
+        assert answers == [(there,), (here,), (here,), (there,), ()]
         assert await bench.lookup(container(SHOP, 1, 1), "db") == (here,)
         assert await bench.lookup(container(SHOP, 1, 1), "blog") == ()
 
@@ -198,7 +198,7 @@ class NetworkContract:
         assert await bench.reaches(container(SHOP, 1), container(SHOP, 2)) == container(SHOP, 2)
 
     async def _share(self, bench: Bench, addresses: str, names: tuple[tuple[str, tuple[str, ...]], ...] = ()) -> None:
-        """Both hosts have the network, and a container in it."""
+        """Apply the network on both hosts with each other as peers, and start one container on each."""
         for host, other in ((1, 2), (2, 1)):
             ours = replace(network(addresses, host), names=names)
             await bench.apply(host, Wanted((ours,), (bench.peer(other, (part(addresses, other),)),)))

@@ -1,6 +1,6 @@
-"""The encrypted tunnel to all peers: one WireGuard device, made by the kernel or else by ``wireguard-go``.
+"""Manages the WireGuard device that connects this host to all peers, using the kernel or else ``wireguard-go``.
 
-It is made in the host's own namespace, where its UDP socket stays, and then moved into the router.
+The device is created in the host's network namespace, where its UDP socket stays, and then moved to the router's.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from gary.network.commands import run
 from gary.network.namespace import Namespace
 
 _SOCKETS: Final = Path("/var/run/wireguard")
-"""Where ``wireguard-go`` listens for ``wg``."""
-_TUNNELS: Final = "/dev/net/tun"
+"""The directory of the control sockets through which ``wg`` configures ``wireguard-go``."""
+_TUN_DEVICE: Final = "/dev/net/tun"
 _START_S: Final = 5.0
-_LOOK_AGAIN_S: Final = 0.01
+_POLL_S: Final = 0.01
 _SESSION_S: Final = 180.0
-"""For how long WireGuard holds a handshake good."""
+"""How long a WireGuard session stays valid after a handshake."""
 _KEEPALIVE_S: Final = 25
-"""Firewalls and routers between hosts forget a silent UDP flow after 30 s."""
+"""The WireGuard keepalive interval. Firewalls and NAT routers drop an idle UDP flow after 30 s."""
 
 
 class Tunnel:
@@ -35,117 +35,125 @@ class Tunnel:
         self.name = f"{settings.namespace}0"
         self._settings = settings
         self._namespace = namespace
-        self._told: tuple[str, Sequence[Sequence[str]]] = "", ()
-        """The last configuration, and the settings that the device had after it."""
+        self._applied: tuple[str, Sequence[Sequence[str]]] = "", ()
+        """The last applied WireGuard configuration, and the device's settings right after it was applied."""
 
     async def obstacles(self) -> Sequence[str]:
-        """What this host lacks to make the device."""
+        """List the problems that prevent creating the WireGuard device on this host, each with a fix."""
         if self.name in host_links() or self._namespace.identity:
             return ()
         if not _is_free(self._settings.port):
-            return [f"UDP port {self._settings.port} is taken: choose another network_port"]
+            return [f"UDP port {self._settings.port} is already in use: choose another network_port"]
         try:
             await run("ip", "link", "add", "name", self.name, "type", "wireguard")
             await run("ip", "link", "delete", "dev", self.name)
         except NetworkFailed:
             if shutil.which("wireguard-go") is None:
                 return ["the kernel has no WireGuard: install Linux 5.6 or newer, or (Debian) apt install wireguard-go"]
-            if not _has_tunnels():
-                return [f"the kernel has no WireGuard, and wireguard-go needs {_TUNNELS}: modprobe tun"]
+            if not _has_tun_device():
+                return [f"the kernel has no WireGuard, and wireguard-go needs {_TUN_DEVICE}: run 'modprobe tun'"]
         return ()
 
     async def make(self) -> None:
-        """Make the device in the router, where it is not yet. Raises ``NetworkFailed``."""
-        if self.name not in host_links():  # else an agent has ended between the two steps
+        """Create the WireGuard device and move it into the router's namespace. Raises ``NetworkFailed``."""
+        if self.name not in host_links():  # It exists if an agent exited between these two steps.
             try:
                 await run("ip", "link", "add", "name", self.name, "type", "wireguard")
             except NetworkFailed as failure:
-                await self._start_program(failure)
+                await self._start_wireguard_go(failure)
         await run("ip", "link", "set", "dev", self.name, "netns", self._namespace.name)
 
     async def tell(self, peers: Sequence[Peer]) -> None:
-        """Have it know these peers and no others. Sessions that are open stay. Raises ``NetworkFailed``."""
+        """Replace the WireGuard peer list with ``peers``, keeping open sessions. Raises ``NetworkFailed``."""
         rows = await self._dump()
         text = configuration(self._settings, peers, connected(rows[1:], time.time()))
-        if (text, _settings_in(rows)) == self._told:
+        if (text, _settings_in(rows)) == self._applied:
             return
         try:
             await self._namespace.run("wg", "syncconf", self.name, "/dev/stdin", stdin=text)
         except NetworkFailed as failure:
-            raise NetworkFailed(f"{failure}; is UDP port {self._settings.port} taken?") from failure
-        self._told = text, _settings_in(await self._dump())
+            raise NetworkFailed(
+                f"{failure}; check whether UDP port {self._settings.port} is already in use"
+            ) from failure
+        self._applied = text, _settings_in(await self._dump())
 
     async def peers(self) -> list[Peer]:
-        """Those that it knows. Raises ``NetworkFailed``."""
+        """Return the peers that are configured on the WireGuard device. Raises ``NetworkFailed``."""
         _, *rows = await self._dump()
         return [Peer(b64decode(key), endpoint, tuple(subnets.split(","))) for key, _, endpoint, subnets, *_ in rows]
 
     async def _dump(self) -> list[list[str]]:
-        """A row about the device, then one for each peer: key, shared key, endpoint, subnets, time of the last
-        handshake, bytes received, bytes sent, keepalive.
+        """Return the rows of ``wg show dump``: one for the device, then one for each peer.
+
+        A peer's columns are key, preshared key, endpoint, subnets, last handshake, bytes received, bytes sent and
+        keepalive.
         """
         listed = await self._namespace.run("wg", "show", self.name, "dump")
         return [line.split("\t") for line in listed.splitlines()]
 
-    async def _start_program(self, refusal: NetworkFailed) -> None:
-        """For kernels without WireGuard. The program has nobody to write to, because it outlives the agent."""
+    async def _start_wireguard_go(self, refusal: NetworkFailed) -> None:
+        """Start ``wireguard-go`` for a kernel without WireGuard. Its output is discarded, because it outlives the
+        agent.
+        """
         command = f"exec wireguard-go -f {self.name} </dev/null >/dev/null 2>&1"
         try:
             async with asyncio.timeout(_START_S):
-                while self._program_answers():  # noqa: ASYNC110 - one whose device was removed ends, and tells nobody
-                    await asyncio.sleep(_LOOK_AGAIN_S)
+                while self._is_wireguard_go_listening():  # noqa: ASYNC110 - no event signals the old process's exit
+                    await asyncio.sleep(_POLL_S)
                 await run("setsid", "--fork", "sh", "-c", command)
-                while not (self._program_answers() and self.name in host_links()):  # noqa: ASYNC110 - likewise
-                    await asyncio.sleep(_LOOK_AGAIN_S)
+                while not (self._is_wireguard_go_listening() and self.name in host_links()):  # noqa: ASYNC110 - no event signals readiness
+                    await asyncio.sleep(_POLL_S)
         except TimeoutError as error:
             raise NetworkFailed(
-                f"the kernel has no WireGuard ({refusal}) and wireguard-go does not start; "
-                f"`wireguard-go -f {self.name}` says why"
+                f"the kernel has no WireGuard ({refusal}) and wireguard-go failed to start; run 'wireguard-go -f "
+                f"{self.name}' to see why"
             ) from error
 
-    def _program_answers(self) -> bool:
-        with socket.socket(socket.AF_UNIX) as asking:
-            return asking.connect_ex(str(_SOCKETS / f"{self.name}.sock")) == 0
+    def _is_wireguard_go_listening(self) -> bool:
+        with socket.socket(socket.AF_UNIX) as probe:
+            return probe.connect_ex(str(_SOCKETS / f"{self.name}.sock")) == 0
 
 
 def _settings_in(rows: Sequence[Sequence[str]]) -> list[list[str]]:
-    """A dump without what traffic changes."""
+    """Return ``wg show dump`` rows without the columns that traffic changes: handshake time and byte counters."""
     return sorted([*row[:4], *row[7:]] for row in rows)
 
 
 def host_links() -> AbstractSet[str]:
-    """The names of the devices in the host's own namespace."""
+    """Return the names of the network devices in the host's network namespace."""
     return {name for _, name in socket.if_nameindex()}
 
 
 def _is_free(port: int) -> bool:
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as trial:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
-            trial.bind(("", port))
+            probe.bind(("", port))
         except OSError:
             return False
     return True
 
 
-def _has_tunnels() -> bool:
-    return Path(_TUNNELS).exists()
+def _has_tun_device() -> bool:
+    return Path(_TUN_DEVICE).exists()
 
 
-def configuration(settings: NetworkSettings, peers: Sequence[Peer], heard_of: Collection[str]) -> str:
-    """What ``wg syncconf`` reads. Of peers in ``heard_of`` the tunnel itself knows best where they are: a router may
-    stand before them.
+def configuration(settings: NetworkSettings, peers: Sequence[Peer], connected_keys: Collection[str]) -> str:
+    """Return the WireGuard configuration for ``wg syncconf``.
+
+    Peers in ``connected_keys`` get no ``Endpoint``. They may be behind NAT, and WireGuard already knows their real
+    address.
     """
     lines = ["[Interface]", f"PrivateKey = {key_text(settings.key)}", f"ListenPort = {settings.port}"]
     for peer in peers:
         key = key_text(peer.key)
         lines += ["[Peer]", f"PublicKey = {key}", f"AllowedIPs = {', '.join(peer.subnets)}"]
         lines += [f"PersistentKeepalive = {_KEEPALIVE_S}"]
-        lines += [] if key in heard_of else [f"Endpoint = {peer.endpoint}"]
+        lines += [] if key in connected_keys else [f"Endpoint = {peer.endpoint}"]
     return "\n".join([*lines, ""])
 
 
 def connected(rows: Sequence[Sequence[str]], now_s: float) -> frozenset[str]:
-    """The keys of the peers with a session, from their rows of ``wg show … dump``."""
+    """Return the keys of the peers that have a valid WireGuard session, given their ``wg show dump`` rows."""
     return frozenset(key for key, _, _, _, at_s, *_ in rows if now_s - int(at_s) < _SESSION_S)
 
 

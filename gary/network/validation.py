@@ -1,4 +1,4 @@
-"""What other hosts have said about a network is looked at before it goes into anything that reads commands."""
+"""Validates network data from other hosts before it is used in ``ip``, ``nft`` or ``wg`` commands. No IO."""
 
 from __future__ import annotations
 
@@ -15,70 +15,73 @@ _ENDPOINT: Final = re.compile(r"(?:([0-9.]{7,15})|\[([0-9a-f:.]{2,45})\]):([0-9]
 
 
 def checked(wanted: Wanted) -> tuple[Wanted, list[str]]:
-    """What of it makes sense, and what is wrong with the rest."""
-    faults: list[str] = []
+    """Return the valid networks and peers of ``wanted``, and an error message for each part that was dropped."""
+    errors: list[str] = []
     networks: dict[tuple[int, int], PrivateNetwork] = {}
     peers: list[Peer] = []
     for network in wanted.networks:
         try:
             _check_network(network)
-            networks[_place(network, networks)] = network
+            networks[_unique_range(network, networks)] = network
         except ValueError as error:
-            faults.append(f"the network {network.id!r:.20} is left out: {error}")
+            errors.append(f"ignoring the invalid network {network.id!r:.20}: {error}")
     for peer in wanted.peers:
         try:
             _check_peer(peer)
             peers.append(peer)
         except ValueError as error:
-            faults.append(f"the peer at {peer.endpoint!r:.60} is left out: {error}")
-    return Wanted(tuple(_with_ports_apart(networks.values(), faults)), tuple(peers)), faults
+            errors.append(f"ignoring the invalid peer at {peer.endpoint!r:.60}: {error}")
+    return Wanted(tuple(_without_duplicate_ports(networks.values(), errors)), tuple(peers)), errors
 
 
-def _with_ports_apart(networks: Iterable[PrivateNetwork], faults: list[str]) -> Iterator[PrivateNetwork]:
-    """Each port of the host leads to the first one that wants it."""
+def _without_duplicate_ports(networks: Iterable[PrivateNetwork], errors: list[str]) -> Iterator[PrivateNetwork]:
+    """Yield the networks without duplicate ingress ports. The first network that publishes a host port keeps it."""
     used: set[tuple[str, int]] = set()
     for network in networks:
         kept = []
         for port in network.ingress:
             if (port.protocol, port.host_port) in used:
-                faults.append(f"{port.protocol.upper()} port {port.host_port} leads to another service already")
+                errors.append(f"{port.protocol.upper()} port {port.host_port} is already published by another service")
             else:
                 kept.append(port)
             used.add((port.protocol, port.host_port))
         yield replace(network, ingress=tuple(kept))
 
 
-def _place(network: PrivateNetwork, others: Mapping[tuple[int, int], PrivateNetwork]) -> tuple[int, int]:
-    """Its first and last address, as numbers. Raises ``ValueError`` if it is in the way of another one."""
-    whole = IPv4Network(network.addresses)
-    first, last = int(whole[0]), int(whole[-1])
+def _unique_range(network: PrivateNetwork, others: Mapping[tuple[int, int], PrivateNetwork]) -> tuple[int, int]:
+    """Return the network's first and last IP address as numbers.
+
+    Raises ``ValueError`` if its id or its IP range conflicts with one of ``others``.
+    """
+    ip_range = IPv4Network(network.addresses)
+    first, last = int(ip_range[0]), int(ip_range[-1])
     for (start, end), other in others.items():
         if network.id == other.id or (first <= end and start <= last):
-            raise ValueError(f"the network {other.id} has the same id or some of the same addresses")
+            raise ValueError(f"the network {other.id} has the same id or an overlapping IP range")
     return first, last
 
 
 def _check_network(network: PrivateNetwork) -> None:
-    """Raises ``ValueError``."""
+    """Validate a network's id, subnets, addresses and ports. Raises ``ValueError``."""
     if not _ID.fullmatch(network.id):
-        raise ValueError("its id is not eight hexadecimal digits")
-    whole = IPv4Network(network.addresses)
+        raise ValueError("the network id must be eight hexadecimal digits")
+    ip_range = IPv4Network(network.addresses)
     if not network.subnets:
-        raise ValueError("this host has no part of its addresses")
+        raise ValueError("this host has no subnet in the network")
     for subnet in network.subnets:
-        if not IPv4Network(subnet).subnet_of(whole) or IPv4Network(subnet).num_addresses < 4:
-            raise ValueError(f"{subnet} is no usable part of {whole}")
+        if not IPv4Network(subnet).subnet_of(ip_range) or IPv4Network(subnet).num_addresses < 4:
+            raise ValueError(f"invalid subnet {subnet}: expected at least 4 addresses within {ip_range}")
     for address in dict.fromkeys(_addresses(network)):
-        if IPv4Address(address) not in whole:
-            raise ValueError(f"{address} is not in {whole}")
+        if IPv4Address(address) not in ip_range:
+            raise ValueError(f"the address {address} is not in {ip_range}")
     for port in network.ingress:
         if port.protocol not in ("tcp", "udp") or not (0 < port.host_port < 65536 and 0 < port.port < 65536):
-            raise ValueError(f"{port.host_port}/{port.protocol} cannot lead to its port {port.port}")
+            raise ValueError(f"invalid port mapping {port.host_port}:{port.port}/{port.protocol}")
     for client in network.clients:
         for address in client.resolvers:
             ip_address(address)
     answers = dict.fromkeys(addresses for client in network.clients for _, addresses in client.names)
-    for address in dict.fromkeys(address for addresses in answers for address in addresses):  # of any network
+    for address in dict.fromkeys(address for addresses in answers for address in addresses):  # may be in any network
         IPv4Address(address)
 
 
@@ -97,14 +100,16 @@ def _addresses(network: PrivateNetwork) -> Iterator[str]:
 
 
 def _check_peer(peer: Peer) -> None:
-    """Raises ``ValueError``."""
+    """Validate a peer's public key, endpoint and subnets. Raises ``ValueError``."""
     if len(peer.key) != KEY_SIZE_BYTES:
-        raise ValueError(f"its key has {len(peer.key)} bytes, not {KEY_SIZE_BYTES}")
+        raise ValueError(f"the public key has {len(peer.key)} bytes, expected {KEY_SIZE_BYTES}")
     endpoint = _ENDPOINT.fullmatch(peer.endpoint)
     if endpoint is None or not 0 < int(endpoint[3]) < 65536:
-        raise ValueError("an endpoint is an IP address and a port, as 192.0.2.1:51820 or [2001:db8::1]:51820")
+        raise ValueError(
+            "invalid endpoint: expected an IP address and a port, such as 192.0.2.1:51820 or [2001:db8::1]:51820"
+        )
     ip_address(endpoint[1] or endpoint[2])
     if not peer.subnets:
-        raise ValueError("it has no addresses")
+        raise ValueError("the peer has no subnets")
     for subnet in peer.subnets:
         IPv4Network(subnet)

@@ -15,16 +15,16 @@ from gary.network.dns.messages import MESSAGE_SIZE_BYTES_MAX, REFUSED, SERVFAIL,
 
 _RESOLV_CONF = "/etc/resolv.conf"
 _SERVERS_MAX = 3
-"""The limit of both Docker and the C library."""
+"""The maximum number of upstream DNS servers. Docker and the C library have the same limit."""
 _TIMEOUT_S = 3.9
 _HEAD_START = 2 / 3
-"""The part of the remaining time after which the next server is asked too. A late response still counts."""
+"""The fraction of the remaining timeout after which the next DNS server is queried too. Late responses still count."""
 
 _Exchange = Generator[Step, None, bytes]
 
 
 def forward(query: Query, servers: Sequence[str], port: int) -> Generator[Wait, int | None, bytes | None]:
-    """The first usable response, or None. Without ``servers``, those of the host are asked."""
+    """Forward a DNS query to ``servers``, or to the host's if empty. Return the first usable response, or None."""
     untried = list(servers[:_SERVERS_MAX] or nameservers(_read_resolv_conf()))
     running: dict[int, tuple[int, _Exchange]] = {}
     deadline, next_at = monotonic() + _TIMEOUT_S, 0.0
@@ -33,7 +33,7 @@ def forward(query: Query, servers: Sequence[str], port: int) -> Generator[Wait, 
             if untried and now >= next_at:
                 exchange, next_at = _exchange(query, untried.pop(0), port), now + (deadline - now) * _HEAD_START
             else:
-                ready = yield {each: event for each, (event, _) in running.items()}, next_at if untried else deadline
+                ready = yield {fd: event for fd, (event, _) in running.items()}, next_at if untried else deadline
                 if ready is None:
                     continue
                 _, exchange = running.pop(ready)
@@ -53,14 +53,17 @@ def forward(query: Query, servers: Sequence[str], port: int) -> Generator[Wait, 
 
 
 def nameservers(resolv_conf: str) -> list[str]:
-    """The servers that the text names. Without any, it is this host, as in the C library."""
+    """Return the name servers in the contents of ``resolv.conf``. Like the C library, default to 127.0.0.1."""
     lines = [line.split() for line in resolv_conf.splitlines()]
-    named = [words[1] for words in lines if len(words) > 1 and words[0] == "nameserver" and _is_address(words[1])]
+    named = [fields[1] for fields in lines if len(fields) > 1 and fields[0] == "nameserver" and _is_address(fields[1])]
     return named[:_SERVERS_MAX] or ["127.0.0.1"]
 
 
 def _read_resolv_conf() -> str:
-    """It is read for each query, because DHCP and VPN clients change it. The C library also ignores a missing file."""
+    """Return the contents of ``/etc/resolv.conf``, or an empty string if it is missing.
+
+    The file is read for each query, because DHCP and VPN clients change it.
+    """
     try:
         with open(_RESOLV_CONF, "rb") as file:  # noqa: PTH123 - pathlib costs memory
             return file.read().decode(errors="replace")
@@ -77,12 +80,12 @@ def _is_address(text: str) -> bool:
 
 
 def _exchange(query: Query, server: str, port: int) -> _Exchange:
-    """Ask one server from a new socket, which gets a random port. Raises ``OSError``."""
+    """Send the query to one upstream DNS server from a random port, and return its response. Raises ``OSError``."""
     kind = socket.SOCK_STREAM if query.is_tcp else socket.SOCK_DGRAM
-    # This keeps the interface of a link-local address. Bytes, because text would load the IDNA codec.
+    # getaddrinfo keeps the interface of a link-local address. Pass bytes, because a string would load the IDNA codec.
     family, *_, address = socket.getaddrinfo(server.encode(), port, type=kind, flags=socket.AI_NUMERICHOST)[0]
     with socket.socket(family, kind | socket.SOCK_NONBLOCK) as upstream:
-        upstream.connect_ex(address)  # If it fails, so does sending.
+        upstream.connect_ex(address)  # If this fails, sending fails too.
         if query.is_tcp:
             yield from send_message(upstream, query.message)
         else:

@@ -23,7 +23,7 @@ Step = tuple[int, int]
 
 
 class Loop:
-    """Only one task at a time may wait for a descriptor."""
+    """A minimal epoll event loop that runs generators as tasks. Only one task at a time may wait for a descriptor."""
 
     def __init__(self) -> None:
         self._epoll = select.epoll()
@@ -32,16 +32,16 @@ class Loop:
         self._check_at = NEVER
 
     def start(self, task: Task) -> None:
-        """Run the task until it first waits."""
+        """Start a task and run it until it first waits."""
         self._resume(task, None)
 
     def cancel(self, task: Task) -> None:
-        """End the task, unless it has ended."""
+        """Cancel a task. Does nothing if it has already finished."""
         self._forget(task)
         task.close()
 
     def run(self) -> None:
-        """Return when all tasks have ended."""
+        """Run the event loop until all tasks have finished."""
         while self._waits:
             timeout_s = None if self._check_at == NEVER else max(0.0, self._check_at - monotonic())
             for descriptor, _ in self._epoll.poll(timeout_s):
@@ -76,7 +76,7 @@ class Loop:
 
 
 def within(timeout_s: float, steps: Generator[Step, None, bytes]) -> Generator[Wait, int | None, bytes]:
-    """Take the steps as part of a task and return their result. Raises ``TimeoutError``."""
+    """Run a socket operation (``steps``) within a task and return its result. Raises ``TimeoutError`` on timeout."""
     deadline = monotonic() + timeout_s
     while True:
         try:

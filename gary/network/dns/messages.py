@@ -25,7 +25,7 @@ _OPT = _OPT_START + QUERY_SIZE_BYTES_MAX.to_bytes(2) + bytes(6)
 
 
 class BadQuery(Exception):
-    """The query is refused. ``response`` is what the client gets; if it is empty, the client gets nothing."""
+    """A DNS query was rejected. ``response`` is the error response for the client, or empty to send nothing."""
 
     def __init__(self, reason: str, response: bytes = b"") -> None:
         super().__init__(reason)
@@ -33,7 +33,7 @@ class BadQuery(Exception):
 
 
 class Query:
-    """A query with one question. ``name`` is in lower case and has no final dot. Raises ``BadQuery``."""
+    """A parsed DNS query with one question. ``name`` is in lower case and has no final dot. Raises ``BadQuery``."""
 
     __slots__ = ("_has_edns", "_question", "_size_bytes_max", "id", "is_tcp", "message", "name", "type")
 
@@ -48,16 +48,18 @@ class Query:
         self._size_bytes_max = MESSAGE_SIZE_BYTES_MAX if is_tcp else udp_size_bytes
 
     def response(self, code: int, records: Sequence[bytes] = ()) -> bytes:
-        """Has as many of the records as fit. If some do not, it is marked as truncated and the client uses TCP."""
+        """Build a DNS response with as many records as fit. If some do not, it is marked as truncated so the client
+        uses TCP.
+        """
         opt = _OPT if self._has_edns else b""
-        room = self._size_bytes_max - _HEADER_SIZE_BYTES - len(self._question) - len(opt)
+        free_bytes = self._size_bytes_max - _HEADER_SIZE_BYTES - len(self._question) - len(opt)
         fitting = []
-        for one in records:
-            room -= len(one)
-            if room < 0:
+        for encoded in records:
+            free_bytes -= len(encoded)
+            if free_bytes < 0:
                 break
-            fitting.append(one)
-        flags = code | (_AUTHORITATIVE if code in (NOERROR, NXDOMAIN) else 0) | (_TRUNCATED if room < 0 else 0)
+            fitting.append(encoded)
+        flags = code | (_AUTHORITATIVE if code in (NOERROR, NXDOMAIN) else 0) | (_TRUNCATED if free_bytes < 0 else 0)
         header = _header(self.message, flags, (1, len(fitting), 0, self._has_edns))
         return b"".join((header, self._question, *fitting, opt))
 
@@ -71,12 +73,12 @@ def response_code(response: bytes) -> int:
 
 
 def record(type: int, data: bytes) -> bytes:
-    """A record about the name in the question."""
+    """Encode a DNS resource record for the name in the query's question."""
     return b"".join((_NAME_OF_QUESTION, type.to_bytes(2), _CLASS_IN, _TTL_S.to_bytes(4), len(data).to_bytes(2), data))
 
 
 def encode_name(name: str) -> bytes | None:
-    """None if DNS cannot carry the name, such as one with a label that is too long."""
+    """Encode a name in DNS wire format. Return None if it is invalid, such as a name with a label that is too long."""
     labels = name.encode().split(b".")
     if not all(0 < len(label) <= _LABEL_SIZE_BYTES_MAX for label in labels):
         return None
@@ -86,24 +88,24 @@ def encode_name(name: str) -> bytes | None:
 
 def _check_header(message: bytes) -> None:
     if len(message) < _HEADER_SIZE_BYTES:
-        raise BadQuery("the message is shorter than a header")
+        raise BadQuery("the message is shorter than a DNS header")
     if _number(message, 2) & _RESPONSE:
-        raise BadQuery("the message is a response")  # Two servers would answer each other for ever.
+        raise BadQuery("the DNS message is a response, not a query")  # Replying could start an endless loop.
     if len(message) > QUERY_SIZE_BYTES_MAX:
-        raise BadQuery("the query is too large", _header(message, FORMERR))
+        raise BadQuery("the DNS query is too large", _header(message, FORMERR))
     if _number(message, 2) & _OPCODE or _number(message, 4) != 1:
-        raise BadQuery("the message is not a query with one question", _header(message, NOTIMP))
+        raise BadQuery("the DNS message is not a standard query with one question", _header(message, NOTIMP))
 
 
 def _read_name(message: bytes) -> tuple[str, int]:
-    """The name in the question and the offset after it. It is the first name, so it cannot be compressed."""
+    """Return the queried name and the offset after it. As the first name in the message, it cannot be compressed."""
     labels, offset = [], _HEADER_SIZE_BYTES
     while offset < len(message) and 0 < message[offset] <= _LABEL_SIZE_BYTES_MAX:
         start, offset = offset + 1, offset + 1 + message[offset]
         labels.append(message[start:offset])
     end = offset + 1
     if end + 4 > len(message) or message[offset] or end - _HEADER_SIZE_BYTES > _NAME_SIZE_BYTES_MAX:
-        raise BadQuery("the question is malformed", _header(message, FORMERR))
+        raise BadQuery("the question section of the DNS query is malformed", _header(message, FORMERR))
     return b".".join(labels).lower().decode(errors="replace"), end
 
 

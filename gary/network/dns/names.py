@@ -1,7 +1,7 @@
-"""Decides the response to a container's query, or which servers the query is forwarded to. No IO.
+"""Resolves a container's DNS query, or chooses the upstream servers to forward it to. No IO.
 
-A container is known by its address and sees only the names of its own networks. These names have no IPv6 addresses.
-The response that says so is empty and not NXDOMAIN, which some clients take to cover all record types.
+A container is identified by its IP address and can resolve only the names of its own networks. These names have no IPv6
+addresses. An AAAA query gets an empty response rather than NXDOMAIN, which some clients apply to all record types.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from socket import AF_INET, inet_pton
 from gary.network.dns.messages import ANY, NOERROR, NXDOMAIN, PTR, REFUSED, A, BadQuery, Query, encode_name, record
 
 Addresses = Mapping[str, Sequence[str]]
-"""By name."""
+"""Maps DNS names to their IP addresses."""
 ClientRow = tuple[Addresses, Sequence[str], Sequence[str]]
-"""``names``, ``networks`` and ``resolvers`` of a ``Client``."""
+"""The DNS settings of one container: the ``names``, ``networks`` and ``resolvers`` fields of ``Client``."""
 NetworkRow = tuple[str, str, bool, Addresses, Mapping[str, str], Mapping[str, ClientRow]]
-"""``id``, ``addresses``, ``is_internal``, ``names``, ``hosts`` and ``clients`` of a ``PrivateNetwork``."""
+"""The DNS data of one ``PrivateNetwork``: its id, addresses, is_internal, names, hosts and clients fields."""
 Table = tuple[str, list[NetworkRow]]
-"""The search domain and the networks. It has built-in types only, so that ``marshal`` can carry it."""
+"""The DNS server's data: the search domain and the networks. It has only built-in types, so ``marshal`` can send it."""
 
 _REVERSE_DOMAIN = ".in-addr.arpa"
 _PLAIN_CLIENT: ClientRow = {}, (), ()
@@ -33,7 +33,7 @@ class _Network:
 
 
 class Names:
-    """All names of a host's networks."""
+    """A resolver for the DNS names of all private networks on one host."""
 
     def __init__(self, table: Table) -> None:
         domain, rows = table
@@ -43,13 +43,15 @@ class Names:
         self._by_id = {network.id: network for network in self._networks}
 
     def answer(self, query: Query, client: str) -> bytes | list[str]:
-        """The response, or the servers to forward the query to. An empty list stands for the host's servers.
+        """Return the DNS response, or the upstream servers to forward the query to. An empty list means the host's.
 
-        Raises ``BadQuery`` if the address ``client`` is in no network.
+        Raises ``BadQuery`` if the IP address ``client`` is not in any private network.
         """
         own = self._network_of(client)
         if own is None:
-            raise BadQuery(f"{client} is in no network of this host", query.response(REFUSED))
+            raise BadQuery(
+                f"the DNS client {client} is not in any private network of this host", query.response(REFUSED)
+            )
         own_names, other_ids, servers = own.clients.get(client, _PLAIN_CLIENT)
         networks = [own, *(self._by_id[id] for id in other_ids if id in self._by_id)]
         name = query.name.removesuffix(self._suffix)
@@ -65,14 +67,14 @@ class Names:
             return [server for server in servers if self._network_of(server) in networks] or query.response(NXDOMAIN)
         return list(servers)
 
-    def _ordered(self, addresses: Sequence[str], turn: int, client: str, own_names: Addresses) -> Sequence[str]:
-        """Programs use the first address, so the order rotates. A client's own address is first: it may bind to it."""
+    def _ordered(self, addresses: Sequence[str], rotation: int, client: str, own_names: Addresses) -> Sequence[str]:
+        """Rotate the addresses for round-robin DNS. The client's own address comes first, because it may bind to it."""
         if client in addresses:
             first = addresses.index(client)
         elif len(addresses) < 2 or (own_names and self._names_of_client(addresses[0]) == own_names):
             first = 0  # A container has the same names in all its networks, so this is its address in another one.
         else:
-            first = turn % len(addresses)
+            first = rotation % len(addresses)
         return (*addresses[first:], *addresses[:first])
 
     def _names_of_client(self, address: str) -> Addresses:
@@ -98,14 +100,14 @@ def _pointer_response(query: Query, name: str) -> bytes:
 
 
 def _reversed_address(name: str) -> str:
-    """The address that a reverse lookup asks about. Empty for other names."""
+    """Return the IP address in an ``in-addr.arpa`` name of a reverse DNS lookup. Empty for other names."""
     if not name.endswith(_REVERSE_DOMAIN):
         return ""
     return ".".join(reversed(name.removesuffix(_REVERSE_DOMAIN).split(".")))
 
 
 def _number(address: str) -> int:
-    """-1 if the text is not an IPv4 address."""
+    """Convert an IPv4 address to an integer. Return -1 if the string is not an IPv4 address."""
     try:
         return int.from_bytes(inet_pton(AF_INET, address))
     except (OSError, ValueError):

@@ -1,10 +1,12 @@
-"""The DNS server's process: it takes tables from the agent, and serves the last one for as long as no other comes.
+"""The main program of the DNS server process. It serves the latest table of records that the agent has sent.
 
-The agent connects to a Unix socket. Agents and servers of different versions meet there, so two things must not change:
+The agent connects to a Unix socket. Agents and servers of different versions use this protocol, so two things must not
+change:
 
-- The server greets with ``PID BUILD`` and passes its files: the UDP, TCP and control sockets, the counters and stderr.
-- The agent sends frames with a length of four bytes. An empty frame retires the server: it closes the connection,
-  leaves the sockets to its successor, answers the queries in flight and exits.
+- The server greets with ``PID BUILD`` and passes its file descriptors: the UDP, TCP and control sockets, the counters
+  and stderr.
+- The agent sends frames with a four-byte length prefix. An empty frame shuts the server down gracefully: it closes the
+  connection, leaves the sockets to its successor, answers the queries in flight and exits.
 
 Any other frame is a marshalled ``Table``, which the server confirms with one byte. Only an agent of the same build
 sends one. While no agent is connected, the server exits if its network namespace is removed or Gary is uninstalled.
@@ -29,15 +31,15 @@ PROCESS_NAME = "gary-dns"
 LENGTH_SIZE_BYTES = 4
 _CHECK_INTERVAL_S = 1.0
 _UNINSTALLED_AFTER_S = 5.0
-"""An upgrade can move Gary's files. The next agent has this long to connect before their absence ends the server."""
+"""How long the DNS server waits for a new agent before it exits because Gary's files are gone. Upgrades move them."""
 
 
 class _Process:
     def __init__(self, namespace: str, identity: int, build: str, files: list[int]) -> None:
         self._namespace, self._identity, self._build, self._files = namespace, identity, build, files
         self._udp, self._tcp, self._control = (socket.socket(fileno=descriptor) for descriptor in files[:3])
-        for each in (self._udp, self._tcp, self._control):
-            each.setblocking(False)
+        for listener in (self._udp, self._tcp, self._control):
+            listener.setblocking(False)
         self._counters = memoryview(mmap.mmap(files[3], 0)).cast("Q")
         self._loop = Loop()
         self._server: Server | None = None
@@ -50,8 +52,8 @@ class _Process:
         while True:
             with agent:
                 try:
-                    yield from self._take_tables(agent)
-                except OSError:  # The agent has ended.
+                    yield from self._receive_tables(agent)
+                except OSError:  # The agent has exited.
                     if self._server is None:
                         sys.exit()
                 else:
@@ -60,8 +62,8 @@ class _Process:
                     return
             agent = yield from self._await_agent()
 
-    def _take_tables(self, agent: socket.socket) -> Task:
-        """Returns when the agent retires this server. Raises ``OSError``."""
+    def _receive_tables(self, agent: socket.socket) -> Task:
+        """Receive DNS tables from the agent until it tells this server to shut down. Raises ``OSError``."""
         agent.setblocking(False)
         socket.send_fds(agent, [f"{os.getpid()} {self._build}".encode()], self._files)
         while size := int.from_bytes((yield from within(NEVER, receive(agent, LENGTH_SIZE_BYTES, LENGTH_SIZE_BYTES)))):
@@ -81,7 +83,7 @@ class _Process:
             if (yield {self._control.fileno(): READ}, monotonic() + _CHECK_INTERVAL_S) is not None:
                 try:
                     return self._control.accept()[0]
-                except OSError:  # There is no free descriptor until some queries have ended.
+                except OSError:  # No file descriptor is free until some queries finish.
                     yield {}, monotonic() + _CHECK_INTERVAL_S
         sys.exit()
 
@@ -90,7 +92,7 @@ class _Process:
 
 
 def _inode(path: str) -> int:
-    """0 if the file does not exist."""
+    """Return the file's inode number, or 0 if the file does not exist."""
     try:
         return os.stat(path).st_ino  # noqa: PTH116 - pathlib costs memory
     except FileNotFoundError:
@@ -98,8 +100,11 @@ def _inode(path: str) -> int:
 
 
 def main(namespace: str, identity: str, build: str, agent: str, *files: str) -> None:
-    """``namespace`` is the path of the router's network namespace, ``identity`` its inode. ``agent`` and ``files`` are
-    descriptors: the connection to the first agent, and the files of the greeting.
+    """Run the DNS server process.
+
+    ``namespace`` is the path of the router's network namespace, and ``identity`` is its inode number. ``agent`` is the
+    file descriptor of the connection to the first agent. ``files`` are the descriptors that the server passes to each
+    agent.
     """
     with open("/proc/self/comm", "wb") as name:  # noqa: PTH123 - pathlib costs memory
         name.write(PROCESS_NAME.encode())

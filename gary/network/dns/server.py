@@ -12,7 +12,7 @@ from gary.network.dns.names import Names
 
 PORT = 53
 COUNTERS = ("answered", "forwarded", "failed", "refused", "dropped")
-"""Servers of different versions share the counters by position, so a new one goes last."""
+"""The names of the DNS query counters. Servers of different versions share them by position, so add new ones last."""
 CLIENT_LOAD_MAX = 1024
 """How many forwarded queries one client may have in flight. Docker has the same limit."""
 CONNECTION_LOAD = 4
@@ -20,11 +20,14 @@ CONNECTION_LOAD = 4
 _LOAD_MAX = 4 * CLIENT_LOAD_MAX
 _IDLE_TIMEOUT_S = 10.0
 _BATCH_SIZE = 64
-"""How many datagrams are read before other tasks get their turn."""
+"""How many UDP queries are read before the event loop runs other tasks."""
 
 
 class Server:
-    """Answers from ``names``, which can be replaced at any time. ``count`` is called with one of ``COUNTERS``."""
+    """A DNS server for UDP and TCP that answers from ``names``, which can be replaced at any time.
+
+    ``count`` is called with a name from ``COUNTERS`` to increment that counter.
+    """
 
     def __init__(
         self,
@@ -46,7 +49,7 @@ class Server:
             loop.start(task)
 
     def stop_listening(self) -> None:
-        """Leave new queries in the sockets for another server. Those in flight are still answered."""
+        """Stop reading new DNS queries, and leave them for the next server. Queries in flight are still answered."""
         self._is_listening = False
         for task in self._listeners:
             self._loop.cancel(task)
@@ -101,7 +104,7 @@ class Server:
                 return
 
     def _answer(self, message: bytes, client: str, *, is_tcp: bool) -> bytes | tuple[Query, list[str]]:
-        """The response, which is empty if none is due, or else the query and the servers to forward it to."""
+        """Return the DNS response (empty to send none), or else the query and the upstream servers to forward it to."""
         try:
             query = Query(message, is_tcp=is_tcp)
             answer = self.names.answer(query, client)
@@ -118,7 +121,7 @@ class Server:
         return response or query.response(SERVFAIL)
 
     def _start_limited(self, task: Task, client: str, load: int) -> bool:
-        """Start the task unless the client or the server is at its limit."""
+        """Start the task unless the client or the server is at its concurrency limit. Return whether it was started."""
         if self._loads.get(client, 0) + load > CLIENT_LOAD_MAX or self._load + load > _LOAD_MAX:
             self._count("dropped")
             return False

@@ -1,4 +1,4 @@
-"""The agent's side of the DNS server: it starts or adopts the process, sends it tables, and restarts it if it dies.
+"""Supervises the DNS server process: the agent starts or adopts it, sends it records, and restarts it if it dies.
 
 The agent holds the listening sockets too. Queries wait in them while one server replaces another, so none is lost.
 ``process.py`` describes the protocol.
@@ -35,7 +35,7 @@ from gary.syscalls import memfd_create
 _log = logging.getLogger(__name__)
 
 _CONTROL_ADDRESS: Final = "\0gary-dns"
-"""An abstract address belongs to a network namespace. So only root can reach it, and no file is left behind."""
+"""The DNS server's control socket. An abstract address is local to the namespace (so root only) and leaves no file."""
 _PACKAGE: Final = Path(__file__).absolute().parent
 _PROGRAM: Final = (
     "import sys; sys.path.append(sys.argv[1]); from gary.network.dns.process import main; main(*sys.argv[2:])"
@@ -45,18 +45,18 @@ _COUNTERS_SIZE_BYTES: Final = 4096
 _TIMEOUT_S: Final = 10.0
 _RESTART_INTERVAL_S: Final = 1.0
 _BUFFER_SIZE_BYTES: Final = 4 << 20
-"""Room for the largest bursts of several containers. The kernel uses the memory only while messages wait."""
+"""The UDP socket's buffer size, enough for query bursts of several containers. Only queued messages use memory."""
 _SO_SNDBUFFORCE: Final = 32
 _SO_RCVBUFFORCE: Final = 33
 
 
 def table(networks: Sequence[PrivateNetwork]) -> Table:
-    """What the server needs to know of these networks."""
+    """Convert networks into the table of records that the DNS server process answers from."""
     return SEARCH_DOMAIN, [_row(network) for network in networks]
 
 
 def _row(network: PrivateNetwork) -> NetworkRow:
-    clients = {one.address: (dict(one.names), one.networks, one.resolvers) for one in network.clients}
+    clients = {client.address: (dict(client.names), client.networks, client.resolvers) for client in network.clients}
     return network.id, network.addresses, network.is_internal, dict(network.names), dict(network.hosts), clients
 
 
@@ -66,48 +66,48 @@ class DnsSupervisor:
     def __init__(self, namespace: Namespace) -> None:
         self._namespace = namespace
         self._frame = b""
-        """The last table, marshalled."""
+        """The latest table of DNS records, serialized with ``marshal``."""
         self._files: list[int] = []
-        """The descriptors of the server's greeting. They outlast any one server."""
+        """The file descriptors (sockets, counters, stderr) that successive DNS server processes share."""
         self._connection: socket.socket | None = None
         self._pid = 0
         self._counted: Counter[str] = Counter()
-        """Added to the shared counters: plus those of earlier namespaces, minus what earlier agents have reported."""
-        self._turn = asyncio.Lock()
+        """An offset for the shared query counters: the counts of earlier namespaces, minus those of earlier agents."""
+        self._lock = asyncio.Lock()
         self._restart: asyncio.Task[None] | None = None
         self._restart_at = 0.0
 
     @property
     def counts(self) -> Counter[str]:
-        """The server's counters since this object was made."""
+        """The DNS server's query counters since this object was created."""
         return self._counted + self._shared_counts()
 
     async def serve(self, served: Table) -> None:
-        """Return when the server answers from this table. Raises ``NetworkFailed``."""
-        async with self._turn:
+        """Send the DNS server a new table of records, and wait until it is in use. Raises ``NetworkFailed``."""
+        async with self._lock:
             self._frame = marshal.dumps(served)
             try:
                 await self._update()
             except NetworkFailed as failure:
-                _log.warning("%s; trying again", failure)
+                _log.warning("%s; retrying", failure)
                 await self._update()
 
     async def stop(self) -> None:
-        """End the server. One that this agent never met ends by itself when the namespace is removed."""
-        async with self._turn:
+        """Kill the DNS server. A server that this agent never connected to exits when its namespace is removed."""
+        async with self._lock:
             await self._kill()
             self._release()
             for stored in take_stored_sockets(self._namespace.name, self._namespace.identity):
                 stored.close()
 
     async def close(self) -> None:
-        """Leave the server running."""
-        async with self._turn:
+        """Disconnect from the DNS server and leave it running."""
+        async with self._lock:
             self._disconnect()
             self._release()
 
     async def _update(self) -> None:
-        """Send the table, to a new server if need be. A server that fails is ended. Raises ``NetworkFailed``."""
+        """Send the DNS table, starting a server if needed. A server that fails is killed. Raises ``NetworkFailed``."""
         try:
             async with asyncio.timeout(_TIMEOUT_S):
                 if not self._files:
@@ -115,24 +115,27 @@ class DnsSupervisor:
                 if self._connection is None:
                     await self._start()
                 if not await self._request(self._frame):
-                    raise ConnectionResetError("it has exited")
+                    raise ConnectionResetError("the DNS server exited")
         except OSError as error:
             await self._kill()
-            silence = f"no response within {_TIMEOUT_S:g} s; if this repeats, kill the process {PROCESS_NAME}"
-            cause = self._last_error() or str(error) or silence
+            timeout_hint = f"no response within {_TIMEOUT_S:g} s; if this repeats, kill the process {PROCESS_NAME}"
+            cause = self._last_error() or str(error) or timeout_hint
             raise NetworkFailed(f"cannot update the DNS server: {cause}") from error
         assert self._connection is not None
         asyncio.get_running_loop().add_reader(self._connection, self._exited)
 
     async def _adopt(self) -> None:
-        """Get the files from the server of an earlier agent, or else make them. Retire a server of another build."""
+        """Take over the sockets of an earlier agent's DNS server, or create them if no server is running.
+
+        A server from another build of Gary is told to shut down.
+        """
         stored = take_stored_sockets(self._namespace.name, self._namespace.identity)
         self._connection = await self._namespace.inside(_connect)
         if self._connection is None:
             self._files = await self._namespace.inside(lambda: _make_files(stored))
             return
-        for each in stored:
-            each.close()
+        for unused in stored:
+            unused.close()
         build, self._files = await self._read_greeting()
         self._counted.subtract(self._shared_counts())
         if build != _build():
@@ -140,7 +143,7 @@ class DnsSupervisor:
             self._disconnect()
 
     async def _start(self) -> None:
-        """``setsid`` takes the server out of the agent's session, where signals for the agent would reach it."""
+        """Start the DNS server process in a new session, so that signals for the agent do not reach it."""
         self._connection, theirs = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         with theirs:
             files = [theirs.fileno(), *self._files]
@@ -155,7 +158,7 @@ class DnsSupervisor:
             os.close(descriptor)
 
     async def _read_greeting(self) -> tuple[str, list[int]]:
-        """The server's build and files. Raises ``OSError``."""
+        """Receive the DNS server's first message, and return its build id and file descriptors. Raises ``OSError``."""
         assert self._connection is not None
         readable, loop = asyncio.Event(), asyncio.get_running_loop()
         loop.add_reader(self._connection, readable.set)
@@ -165,7 +168,7 @@ class DnsSupervisor:
             loop.remove_reader(self._connection)
         greeting, files, _, _ = socket.recv_fds(self._connection, 1024, _FILE_COUNT)
         if not greeting:
-            raise ConnectionResetError("it has exited")
+            raise ConnectionResetError("the DNS server exited")
         for descriptor in files:
             os.set_inheritable(descriptor, False)
         pid, build = greeting.decode().split()
@@ -173,7 +176,9 @@ class DnsSupervisor:
         return build, files
 
     async def _request(self, frame: bytes) -> bytes:
-        """The server's reply. It is empty if the server has closed the connection. Raises ``OSError``."""
+        """Send a frame to the DNS server. Return its reply, or no bytes if it closed the connection. Raises
+        ``OSError``.
+        """
         assert self._connection is not None
         loop = asyncio.get_running_loop()
         loop.remove_reader(self._connection)
@@ -181,15 +186,15 @@ class DnsSupervisor:
         return await loop.sock_recv(self._connection, 1)
 
     def _exited(self) -> None:
-        _log.warning("the DNS server has exited and is restarted: %s", self._last_error() or "it was killed")
+        _log.warning("restarting the DNS server, which exited: %s", self._last_error() or "it was killed")
         self._disconnect()
         if self._restart is None:
             self._restart = asyncio.create_task(self._restart_soon())
 
     async def _restart_soon(self) -> None:
-        """If it fails, the agent's next repair of the network tries again."""
+        """Restart the DNS server, at most once per second. If that fails, the agent's next network repair retries."""
         await asyncio.sleep(self._restart_at - time.monotonic())
-        async with self._turn:
+        async with self._lock:
             self._restart, self._restart_at = None, time.monotonic() + _RESTART_INTERVAL_S
             try:
                 await self._update()
@@ -197,11 +202,11 @@ class DnsSupervisor:
                 _log.warning("%s", failure)
 
     async def _kill(self) -> None:
-        """The id is still the server's for as long as the server's end of the connection is open."""
+        """Kill the DNS server if its connection is still open, which proves that its pid has not been reused."""
         if self._connection is not None and self._pid:
             loop = asyncio.get_running_loop()
             loop.remove_reader(self._connection)
-            with contextlib.suppress(OSError):  # It has exited, or does so once the kernel lets it.
+            with contextlib.suppress(OSError):  # The server has already exited, or is stuck in the kernel.
                 if _is_open(self._connection):
                     os.kill(self._pid, signal.SIGKILL)
                 async with asyncio.timeout(_TIMEOUT_S):
@@ -229,7 +234,7 @@ class DnsSupervisor:
         return Counter(dict(zip(COUNTERS, values, strict=True)))
 
     def _last_error(self) -> str:
-        """What servers have written to stderr since the last call."""
+        """Return and clear the output that DNS server processes have written to stderr."""
         if not self._files:
             return ""
         stderr = self._files[4]
@@ -241,7 +246,7 @@ class DnsSupervisor:
 
 @cache
 def _build() -> str:
-    """Changes with the server's code, with the place where it is installed, and with Python."""
+    """Return the DNS server's build id: a hash of its source code, its installation path and the Python version."""
     sources = [path.read_bytes() for path in sorted(_PACKAGE.glob("*.py"))]
     return hashlib.sha256(repr((sys.version, _PACKAGE, sources)).encode()).hexdigest()[:16]
 
@@ -254,7 +259,7 @@ def _is_open(connection: socket.socket) -> bool:
 
 
 def _connect() -> socket.socket | None:
-    """A connection to the server of the calling thread's namespace, if there is one."""
+    """Connect to the DNS server in the calling thread's network namespace. Return None if no server is running."""
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     if connection.connect_ex(_CONTROL_ADDRESS) == 0:
         return connection
@@ -263,7 +268,10 @@ def _connect() -> socket.socket | None:
 
 
 def _make_files(stored: Sequence[socket.socket]) -> list[int]:
-    """The files for a server in the calling thread's namespace. ``stored``: its UDP and TCP sockets, if they exist."""
+    """Create the DNS server's sockets, counter file and stderr file in the calling thread's network namespace.
+
+    ``stored`` has existing UDP and TCP sockets to reuse, or is empty.
+    """
     with contextlib.ExitStack() as stack:
         udp, tcp = map(stack.enter_context, stored or (socket.socket(type=socket.SOCK_DGRAM), socket.socket()))
         control = stack.enter_context(socket.socket(socket.AF_UNIX))
@@ -284,5 +292,5 @@ def _enlarge_buffers(udp: socket.socket) -> None:
     for forced, limited in ((_SO_RCVBUFFORCE, socket.SO_RCVBUF), (_SO_SNDBUFFORCE, socket.SO_SNDBUF)):
         try:
             udp.setsockopt(socket.SOL_SOCKET, forced, _BUFFER_SIZE_BYTES)
-        except PermissionError:  # The root of a user namespace gets as much as the host allows everybody.
+        except PermissionError:  # In a user namespace, root is bound by the host's buffer limit.
             udp.setsockopt(socket.SOL_SOCKET, limited, _BUFFER_SIZE_BYTES)

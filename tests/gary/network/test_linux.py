@@ -237,7 +237,7 @@ def test_a_host_port_that_somebody_else_has_is_named_and_stays_theirs(pair: Pair
     here, near = pair.hosts[0], pair.containers[0]
     ports = Ingress(8080, "tcp", 80, (near.address,)), Ingress(8081, "tcp", 80, (near.address,))
     with here.place.listen(8080) as theirs, near.listen() as ours:
-        assert here.agent.apply(pair.published(*ports)) == "TCP port 8080 is taken by something else on this host"
+        assert here.agent.apply(pair.published(*ports)) == "TCP port 8080 is already in use on this host"
         for port, listening in ((8080, theirs), (8081, ours)):
             pair.hosts[1].place.connect(address(1), port).close()
             listening.accept()[0].close()
@@ -393,7 +393,7 @@ def test_a_port_that_is_taken_is_named(pair: Pair) -> None:
     other = Agent(pair.hosts[0].machine, NetworkSettings(bytes([9]) * 32, namespace="gary-b"))
     other.start()
     blog = PrivateNetwork("0000b109", "10.130.32.0/20", ("10.130.32.16/28",))
-    assert "is UDP port 51820 taken?" in other.apply(Wanted((blog,)))
+    assert "check whether UDP port 51820 is already in use" in other.apply(Wanted((blog,)))
     other.stop()
 
 

@@ -160,7 +160,7 @@ def test_an_answer_has_the_records_that_fit_and_says_if_there_are_more(
 
 
 def test_who_is_in_no_network_is_refused() -> None:
-    with pytest.raises(BadQuery, match=r"192\.0\.2\.1 is in no network") as refused:
+    with pytest.raises(BadQuery, match=r"192\.0\.2\.1 is not in any private network") as refused:
         ask("db", asker="192.0.2.1")
     assert DNSRecord.parse(refused.value.response).header.rcode == RCODE.REFUSED
 

@@ -97,12 +97,12 @@ async def test_a_program_that_fails_or_takes_too_long_is_named(monkeypatch: pyte
         await run("cat", "/missing")
     assert await run("cat", stdin="said") == "said"
     monkeypatch.setattr("gary.network.commands.TIMEOUT_S", 0.01)
-    with pytest.raises(NetworkFailed, match=r"sleep 60 took more than 0\.01 s"):
+    with pytest.raises(NetworkFailed, match=r"sleep 60 timed out after 0\.01 s"):
         await run("sleep", "60")
 
 
 def test_a_network_that_is_not_installed_is_named() -> None:
-    with pytest.raises(NetworkFailed, match="there is no network 'no-such'; installed: "):
+    with pytest.raises(NetworkFailed, match="unknown network driver 'no-such'; installed: "):
         load_network("no-such")
 
 
@@ -231,7 +231,7 @@ def test_a_port_of_the_host_leads_to_the_first_that_wants_it() -> None:
     wanted = Wanted((replace(network(SHOP, 1), ingress=(first,)), replace(network(BLOG, 1), ingress=(second,))))
     sound, faults = checked(wanted)
     assert [network.ingress for network in sound.networks] == [(first,), ()]
-    assert faults == ["TCP port 80 leads to another service already"]
+    assert faults == ["TCP port 80 is already published by another service"]
 
 
 TEXT = st.one_of(st.text(max_size=20), st.from_regex(r"10\.130\.16\.[0-9]{1,3}(/[0-9]{2})?\s?"))
@@ -254,4 +254,4 @@ async def test_a_port_that_another_program_has_is_an_obstacle() -> None:
         other.bind(("127.0.0.1", 0))
         settings = NetworkSettings(bytes(32), other.getsockname()[1], namespace="gary-test-port")
         (obstacle,) = await Tunnel(settings, Namespace(settings.namespace)).obstacles()
-    assert obstacle == f"UDP port {settings.port} is taken: choose another network_port"
+    assert obstacle == f"UDP port {settings.port} is already in use: choose another network_port"
