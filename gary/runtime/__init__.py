@@ -1,1 +1,1 @@
-"""Runtimes: what runs the containers of a node. ``base`` is the interface, ``testing`` the contract suite."""
+"""Container runtimes, such as Docker. ``base`` defines the interface and ``testing`` has its contract tests."""

@@ -1,11 +1,11 @@
-"""What Gary asks of something that runs containers.
+"""The interface that a container runtime implements: create, start, list and stop containers, and read their logs.
 
-A runtime starts, lists and stops *containers*: whatever it is that keeps one slot. It is level-triggered:
-``containers`` says what is there, and every operation can be repeated without harm, because a container is known by
-its name and its labels.
+A *container* is whatever runs one slot (one replica of a service): a Docker container or a plain process. The interface
+is level-triggered: ``containers`` returns the current state. Every operation is idempotent, because a container is
+identified by its name and its labels.
 
-An implementation is found by name through the entry point group ``gary.runtimes``. ``gary.runtime.testing`` holds the
-contract suite that every implementation passes. All methods raise only the errors of ``gary.runtime.errors``.
+Gary finds an implementation by name in the entry point group ``gary.runtimes``. Every implementation must pass the
+contract tests in ``gary.runtime.testing``. Methods raise only the errors in ``gary.runtime.errors``.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from gary.runtime.errors import UnknownRuntime
 from gary.spec import Mount, Service
 
 ENTRY_POINT_GROUP = "gary.runtimes"
-NO_FILES = "its engine is on another machine, where secrets and configs cannot be laid down; run the agent there"
+NO_FILES = "cannot mount secrets or configs: the container engine is on another machine; run the agent on that machine"
 
 
 class ContainerState(StrEnum):
@@ -31,7 +31,7 @@ class ContainerState(StrEnum):
 
 
 class Health(StrEnum):
-    """What the container's health check says; ``NONE`` when it has none."""
+    """The result of a container's health check. ``NONE`` if the container has no health check."""
 
     NONE = "none"
     STARTING = "starting"
@@ -41,7 +41,10 @@ class Health(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class VolumeLabels:
-    """The slot and the node that a volume was made for: what all of its containers have in common."""
+    """The owner of a volume: the deployment, slot (replica) and node that the volume was created for.
+
+    These are the labels that all successive containers of a slot share.
+    """
 
     deployment: str
     slot: str
@@ -50,11 +53,15 @@ class VolumeLabels:
 
 @dataclass(frozen=True, slots=True)
 class Labels:
-    """What a container carries to be found and adopted again, in engine labels or on disk.
+    """The metadata by which an agent finds and adopts its containers, stored as engine labels or on disk.
 
-    ``deployment``: opaque id; ``slot``: ``service/index``; ``generation``: text form; ``fingerprint``: of the service's
-    canonical spec, so that a container of an older generation with the same service spec stays; ``node``: NodeId.
-    ``wiring``: a hash of how it is connected to others; a runtime that is no ``NetworkRuntime`` need not keep it.
+    - ``deployment``: the deployment's opaque id.
+    - ``slot``: the replica, as ``service/index``.
+    - ``generation``: the version of the deployment, as a string.
+    - ``fingerprint``: a hash of the service's canonical spec. A container of an older generation is kept if the
+      fingerprint is unchanged.
+    - ``node``: the id of the node.
+    - ``wiring``: a hash of the container's network attachments. Only a ``NetworkRuntime`` has to store it.
     """
 
     deployment: str
@@ -69,17 +76,17 @@ class Labels:
         return VolumeLabels(self.deployment, self.slot, self.node)
 
     def owns(self, other: Labels) -> bool:
-        """Whether ``other`` marks a container of the same deployment, slot and node, at any generation."""
+        """Whether ``other`` labels a container of the same deployment, slot and node, at any generation."""
         return self.of_volumes == other.of_volumes
 
     def satisfied_by(self, other: Labels) -> bool:
-        """Whether a container marked ``other`` is what these labels ask for."""
+        """Whether an existing container labelled ``other`` is up to date, so that it need not be replaced."""
         return self.owns(other) and (self.generation == other.generation or self.fingerprint == other.fingerprint)
 
 
 @dataclass(frozen=True, slots=True)
 class PublishedPort:
-    """A container's port and where the host answers for it. ``host_ip`` may be ``0.0.0.0``."""
+    """A container port and the host address on which it is published. ``host_ip`` may be ``0.0.0.0``."""
 
     container_port: int
     protocol: str
@@ -89,16 +96,17 @@ class PublishedPort:
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """A container as the runtime sees it now.
+    """A snapshot of a container's state, as reported by the runtime.
 
-    ``exit_code`` is None while it runs or when nobody saw it end. ``reason``: why it ended or is unhealthy, where the
-    runtime knows. ``started_at_s`` and ``finished_at_s``: the runtime's clock, seconds since 1970, 0 if never; only
-    differences between two of the same container mean anything. ``id`` and ``started_at_s`` together name one run.
-    ``anonymous_volumes``: names of those that it may write to. ``warning``: what it runs without, though its service
-    asks for it, such as a limit that the kernel cannot keep. ``is_paused``: its processes are frozen, as by ``docker
-    pause``. Its state is still ``RUNNING``, and its ``health`` is what it was before the pause.
-
-    The ``reason`` of an unhealthy container may quote its health check's output. It never enters the document.
+    - ``exit_code``: None while the container runs, or if its exit was not observed.
+    - ``reason``: why the container exited or is unhealthy, if known. For an unhealthy container it may quote the output
+      of the health check. That output is never replicated in the deployment's document.
+    - ``started_at_s``, ``finished_at_s``: Unix time on the runtime's clock, or 0 for never. Compare only times of the
+      same container. ``id`` and ``started_at_s`` together identify one run.
+    - ``anonymous_volumes``: the names of the anonymous volumes that the container can write to.
+    - ``warning``: a requested setting that is not in effect, such as a limit that the kernel cannot enforce.
+    - ``is_paused``: the processes are frozen, as by ``docker pause``. ``state`` stays ``RUNNING``, and ``health`` keeps
+      its value from before the pause.
     """
 
     id: str
@@ -118,13 +126,15 @@ class Container:
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """A volume as the runtime sees it now.
+    """A snapshot of a volume, as reported by the runtime.
 
-    ``labels``: whom it was made for, else the container of Gary's that has it; None: neither is known. Several slots
-    may use one that has a name. ``application``: the name of the deployment; empty if it is not known. Gary 0.1 gave
-    volumes no labels; of them it is what stands before the first underscore of their names. ``target``: where it was
-    first mounted; empty if that is not known. ``in_use``: a container has it, running or not. ``size_bytes``: None if
-    it was not asked for, or if the engine does not know.
+    - ``labels``: the slot (replica) that the volume was created for, or else the slot of a Gary container that mounts
+      it. None if neither is known. Several slots may share a named volume.
+    - ``application``: the deployment's name, or empty if unknown. Gary 0.1 did not label volumes, so for those it is
+      the part of the volume's name before the first underscore.
+    - ``target``: the path at which the volume was first mounted, or empty if unknown.
+    - ``in_use``: a running or stopped container mounts the volume.
+    - ``size_bytes``: None if sizes were not requested, or if the engine does not know the size.
     """
 
     name: str
@@ -137,12 +147,12 @@ class Volume:
 
     @property
     def is_garys(self) -> bool:
-        """Whether it is Gary's, as far as anything tells."""
+        """Whether the volume belongs to Gary, judging by its labels, its name or the containers that mount it."""
         return self.labels is not None or self.application != ""
 
 
 def volume_name(application: str, mount: Mount) -> str:
-    """What a volume is called on its host; empty for an anonymous one, which gets a name when it is made."""
+    """Return the name of a mount's volume on the host. Empty for an anonymous volume, which is named on creation."""
     if mount.external_name or not mount.source:
         return mount.external_name
     return f"{application}_{mount.source}"
@@ -150,13 +160,16 @@ def volume_name(application: str, mount: Mount) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Attachment:
-    """A private network, and a container's place in it.
+    """A container's attachment to a private network: the network's settings and the container's IP address.
 
-    ``network``: eight hexadecimal digits. ``addresses``: the range of the whole network; ``subnet``: this host's part.
-    Its first address is the engine's gateway, and the second one the host's router, which answers questions for
-    names. ``search``: the domain that makes a short name a whole one. ``is_internal``: the network has no way out.
-    ``reserved_names``: the engine must pass this container's queries for these names on to the router, even if another
-    container in this network has one of them as its hostname.
+    - ``network``: the network's id, eight hexadecimal digits.
+    - ``addresses``: the IP range of the whole network.
+    - ``subnet``: this host's part of that range. Its first address is the engine's gateway. The second is the host's
+      router, which also serves DNS.
+    - ``search``: the DNS search domain.
+    - ``is_internal``: the network has no external connectivity.
+    - ``reserved_names``: the engine must forward this container's DNS queries for these names to the router, even if
+      another container in the network has one of them as its hostname.
     """
 
     network: str
@@ -171,11 +184,13 @@ class Attachment:
 
 @dataclass(frozen=True, slots=True)
 class StartRequest:
-    """All that is needed to start one container.
+    """The parameters for creating and starting one container.
 
-    ``name`` is the container's name on this host; ``application`` the deployment's name (volumes are named after it);
-    ``index`` the slot's last part. ``service`` is the spec to honour in full. ``attachments``: one for each private
-    network; a runtime that is no ``NetworkRuntime`` may pass over them.
+    - ``name``: the container's name on this host.
+    - ``application``: the deployment's name, which is the prefix of volume names.
+    - ``service``: the service's spec. The runtime must apply all of it.
+    - ``index``: the replica's index, such as ``1`` for the slot ``web/1``.
+    - ``attachments``: one for each private network. Only a ``NetworkRuntime`` has to apply them.
     """
 
     name: str
@@ -187,17 +202,21 @@ class StartRequest:
 
 
 def unread_reason(service: Service) -> str:
-    """Why a service with ``unread`` entries is refused: a container without them would not be what was asked for."""
+    """Return the error message for a service that has settings which this version of Gary does not know.
+
+    A runtime refuses such a service, because its container would silently lack the settings in ``service.unread``.
+    """
     keys = ", ".join(key[:64] for key, _ in service.unread)
-    return f"this Gary cannot read {keys} of the service, which a later one wrote; install that on this node"
+    return f"the service uses {keys}, which needs a newer version of Gary; upgrade Gary on this node"
 
 
 @dataclass(frozen=True, slots=True)
 class Capacity:
-    """What the host can give: ``cpus`` (logical), ``memory_bytes``, ``architecture`` (``x86_64``, ``aarch64``).
+    """A host's resources and the properties of its container engine.
 
-    What its engine says of itself: ``os`` (``linux``), ``labels``, and ``runtimes`` (such as ``runc``), both sorted.
-    Empty: it is not known. ``is_remote``: the engine is known not to see the agent's files.
+    ``cpus`` counts logical CPUs. ``architecture`` is a name such as ``x86_64`` or ``aarch64``. The engine reports
+    ``os`` (such as ``linux``), ``labels`` and ``runtimes`` (such as ``runc``). The last two are sorted, and each is
+    empty if unknown. ``is_remote`` means that the engine is known to have no access to the agent's files.
     """
 
     cpus: float
@@ -212,105 +231,107 @@ class Capacity:
 
 @dataclass(frozen=True, slots=True)
 class LogChunk:
-    """Some bytes that the container wrote. ``stream`` is ``stdout`` or ``stderr``."""
+    """A piece of a container's log output. ``stream`` is ``stdout`` or ``stderr``."""
 
     stream: str
     data: bytes
 
 
 class ContainerRuntime(Protocol):
-    """One host's engine. Methods may run at the same time; those for one container name should not."""
+    """The container engine of one host. Calls may run concurrently, except for calls about the same container name."""
 
     @property
     def name(self) -> str:
-        """The name by which specs ask for it: ``docker``, ``process``, ``memory``."""
+        """The name by which a service selects this runtime: ``docker``, ``process`` or ``memory``."""
 
     async def capacity(self) -> Capacity:
-        """What this host can give. Raises ``EngineUnavailable``."""
+        """Return the host's CPUs, memory, architecture and used ports. Raises ``EngineUnavailable``."""
 
     async def containers(self, node: str | None) -> Sequence[Container]:
-        """Every container labelled with ``node``, in any state, sorted by name; None: with any node's labels.
+        """List the containers of ``node`` in any state, sorted by name. If ``node`` is None, list those of all nodes.
 
-        Cheap enough to be called on every change. Raises ``EngineUnavailable``; never answers with a part.
+        Must be cheap enough to call after every change. Raises ``EngineUnavailable`` instead of returning a partial
+        list.
         """
 
     async def create(self, request: StartRequest) -> Container:
-        """Make sure that the container ``request.name`` is there, whether it runs or not: all that ``start`` would have
-        to wait for, as an image that is to be pulled, and most of what it would refuse. Its ports may still be taken.
+        """Create the container ``request.name`` unless it exists, and do not start it.
 
-        Raises what ``start`` raises, but for ``PortTaken``.
+        This does the slow part of ``start``, such as pulling the image, and finds most of its errors. The host ports
+        may still be in use. Raises the same errors as ``start``, except ``PortTaken``.
         """
 
     async def start(self, request: StartRequest) -> Container:
-        """Make the container ``request.name`` run, and give it as it then is.
+        """Ensure that the container ``request.name`` runs, and return its state.
 
-        The one of that name is returned when it already runs for the same deployment, slot and node with the same
-        generation or fingerprint, is started when it stands still, and is replaced when it cannot be started or is of
-        another generation and fingerprint.
+        An existing container of the same deployment, slot and node is reused if its generation or its fingerprint
+        matches, and is started if it is stopped. It is replaced if neither matches, or if it cannot be started.
 
-        Raises ``ImageMissing`` (neither here nor to be pulled), ``NameTaken`` (the name belongs to a container that is
-        not of this deployment, slot and node; it is not touched), ``PortTaken``, ``StartRefused`` (the engine says no,
-        with its words) or ``EngineUnavailable``.
+        Raises ``ImageMissing`` (the image is absent and cannot be pulled), ``NameTaken`` (a container of another
+        deployment, slot or node has the name, and is left untouched), ``PortTaken``, ``StartRefused`` (with the
+        engine's error message) or ``EngineUnavailable``.
         """
 
     async def stop(self, container_id: str, grace_s: float) -> None:
-        """Ask it to end, kill it after ``grace_s`` seconds, remove it. Its volumes stay; repeating it is no error.
+        """Send the container its stop signal, kill it after ``grace_s`` seconds, and remove it.
 
-        Raises ``StopFailed`` or ``EngineUnavailable``.
+        Its volumes are kept. Idempotent. Raises ``StopFailed`` or ``EngineUnavailable``.
         """
 
     def logs(
         self, container_id: str, *, follow: bool, tail: int | None, since_s: float = 0.0
     ) -> AsyncGenerator[LogChunk, None]:
-        """What it wrote: the last ``tail`` lines (None: all), and with ``follow`` what it will write until it ends.
-        ``since_s``: the ``started_at_s`` of its last run, to have nothing of those before.
+        """Yield the last ``tail`` lines of the container's log, or all lines if ``tail`` is None.
 
-        Close the generator (``aclose``) when it is not read to its end. Raises ``ContainerMissing``,
+        With ``follow``, continue until the container exits. To skip the output of earlier runs, pass the container's
+        current ``started_at_s`` as ``since_s``.
+
+        A caller that stops reading early must close the generator with ``aclose``. Raises ``ContainerMissing``,
         ``LogUnreadable`` or ``EngineUnavailable``.
         """
 
     def changes(self) -> AsyncGenerator[None, None]:
-        """Yields once when it has begun to listen, and then when something may have changed; repeats are fine.
+        """Yield once after subscribing to container events, and then whenever a container may have changed.
 
-        It never ends by itself: it raises ``EngineUnavailable`` when the engine goes away. Close the generator
-        (``aclose``) when it is not wanted any more.
+        Spurious notifications are allowed. The generator never finishes normally: it raises ``EngineUnavailable`` if
+        the engine goes down. The caller must close it with ``aclose``.
         """
 
     async def close(self) -> None:
-        """Let go of connections. Containers run on."""
+        """Close the connections to the engine. Containers keep running."""
 
 
 @runtime_checkable
 class VolumeRuntime(Protocol):
-    """What a runtime may have in addition, if it has volumes. Ask with ``isinstance``.
+    """Optional interface for a runtime that supports volumes. Test for it with ``isinstance``.
 
-    An anonymous volume belongs to a slot on this host, and to a place in its container. Whatever container keeps that
-    slot here gets it again: from the one that it replaces, or if that is gone, as it was left. Nothing but
-    ``remove_volume`` removes a volume.
+    An anonymous volume belongs to a slot (replica) on this host and a mount path. Every later container of that slot on
+    this host gets the same volume, whether or not the previous container still exists. Only ``remove_volume`` removes a
+    volume.
     """
 
     async def volumes(self, *, with_sizes: bool = False) -> Sequence[Volume]:
-        """Every volume on this host, sorted by name; ``Volume.is_garys`` tells whose it is.
+        """List all volumes on this host, sorted by name. ``Volume.is_garys`` identifies those that belong to Gary.
 
-        With sizes it may take minutes, because the engine counts what is in them. Raises ``EngineUnavailable``.
+        With ``with_sizes`` this may take minutes, because the engine scans the files. Raises ``EngineUnavailable``.
         """
 
     async def remove_volume(self, name: str) -> None:
-        """Delete a volume and what is in it, because an operator says so; repeating it is no error.
+        """Delete a volume and its data. Called only on an operator's request. Idempotent.
 
-        Raises ``VolumeKept`` for one that a container has, or that is not Gary's, and ``EngineUnavailable``.
+        Raises ``VolumeKept`` if the volume is in use or does not belong to Gary, or ``EngineUnavailable``.
         """
 
 
 @runtime_checkable
 class NetworkRuntime(Protocol):
-    """What a runtime may have in addition, if its containers can be on private networks. Ask with ``isinstance``.
+    """Optional interface for a runtime that supports private networks. Test for it with ``isinstance``.
 
-    The network ``ID`` is a bridge of the host called ``gary-ID``. ``start`` and ``create`` make it if it is missing.
+    The network ``ID`` is a bridge named ``gary-ID`` on the host. ``start`` and ``create`` create it if it is missing.
     """
 
     async def keep_networks(self, wanted: Collection[str]) -> None:
-        """Remove Gary's networks on this host but those ``wanted`` and those that containers still use.
+        """Remove Gary's networks from this host, except those in ``wanted`` and those that containers still use.
 
         Raises ``EngineUnavailable``.
         """
@@ -318,31 +339,38 @@ class NetworkRuntime(Protocol):
 
 @runtime_checkable
 class ProgramRuntime(Protocol):
-    """What a runtime may have in addition, if it sees programs live while its engine does not answer. Ask with
-    ``isinstance``.
+    """Optional interface for a runtime that can check container processes while its engine is unresponsive.
+
+    Test for it with ``isinstance``.
     """
 
     async def living(self) -> Collection[str]:
-        """The ids of the containers that were last seen running, and whose programs live now.
+        """Return the ids of the containers that were last seen running and whose main process is still alive.
 
-        It asks no engine, answers at once, and leaves out what it does not know. It raises nothing.
+        Must return immediately, without calling the engine, and never raise. Omits containers that it cannot check.
         """
 
 
 @runtime_checkable
 class PathRuntime(Protocol):
-    """What a runtime may have in addition, if its engine may not see the agent's files. Ask with ``isinstance``."""
+    """Optional interface for a runtime whose engine may not share the agent's file system.
+
+    Test for it with ``isinstance``.
+    """
 
     async def sees(self, path: str) -> bool:
-        """Whether a container could mount this file, which the agent has just made. Raises ``EngineUnavailable``."""
+        """Whether a container could bind-mount ``path``, a file that the agent has just created.
+
+        Raises ``EngineUnavailable``.
+        """
 
 
 RuntimeFactory = Callable[[str], ContainerRuntime]
-"""Makes a runtime from the one string that says where it works: an engine's URL, or a directory."""
+"""Creates a runtime from its location: an engine's URL, or a directory."""
 
 
 def load_runtime(name: str) -> RuntimeFactory:
-    """Find the installed runtime called ``name``; raises ``UnknownRuntime`` naming those that are installed."""
+    """Return the factory of the installed runtime ``name``. Raises ``UnknownRuntime`` if there is none."""
     found = {point.name: point for point in entry_points(group=ENTRY_POINT_GROUP)}
     if name not in found:
         raise UnknownRuntime(name, sorted(found))

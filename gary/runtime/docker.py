@@ -1,14 +1,14 @@
-"""Containers on a Docker engine, or on anything that speaks its API (Podman does).
+"""The Docker runtime: manages containers, volumes and networks through the API of Docker or Podman.
 
-A fresh start costs four requests (look at the image, create, start, inspect), and a few more if the container has
-volumes. A name is looked at only when the engine has said that it is in use. A list costs one request, and one
-inspection for each container that has changed since the last list.
+Starting a new container takes four requests (inspect the image, create, start, inspect), and a few more if it has
+volumes. An existing container is inspected only after the engine reports a name conflict. Listing takes one request,
+plus one inspection for each container that changed since the previous listing.
 
-No volume is ever removed but by ``remove_volume``, not even one that was made for a container which was then refused:
-the next container of the slot gets it.
+Only ``remove_volume`` removes a volume. A volume that was created for a container which then failed to start is kept
+for the replica's next container.
 
-Every request has a time limit, and whatever goes wrong leaves here as one of ``gary.runtime.errors``. Logs and events
-are read from the engine's raw streams: aiodocker's own readers drop which stream a line was written to, and how the
+Every request has a timeout, and every failure is raised as one of ``gary.runtime.errors``. Logs and events are read
+from the engine's raw streams, because aiodocker's readers do not report which stream a line belongs to or how the
 stream ended.
 """
 
@@ -63,24 +63,24 @@ from gary.transfer.base import Image, Login
 from gary.transfer.engine import EngineError, Found
 
 START_S_MAX: Final = 120.0
-"""Creating and starting copies no image, but a busy disk or a slow name server has been seen to take a minute."""
+"""Timeout for creating or starting a container. With a busy disk or slow DNS, either can take a minute."""
 PULL_SILENCE_S_MAX: Final = 300.0
-"""A pull that reports no progress for this long is given up: an unreachable registry must not hold a slot for ever.
+"""A pull is aborted after this long without progress, so that an unreachable registry cannot block a replica.
 
-One that goes on may take as long as it needs, and one that unpacks may be silent for longer; see ``docker_pulls``.
+A pull that makes progress has no time limit. Extracting layers has a longer timeout; see ``docker_pulls``.
 """
 SIZES_S_MAX: Final = 600.0
-"""The engine goes through all files of all volumes."""
+"""Timeout for listing volumes with their sizes, for which the engine scans every file of every volume."""
 REMEMBERED_MAX: Final = 1000
-"""Of so many slots or containers is remembered what the engine forgets."""
-REMOVAL_PAUSE_S: Final = 0.25
-"""Between two looks at a container that is being removed."""
+"""Size limit of each cache for data that the engine does not keep, such as a container's creation warnings."""
+REMOVAL_POLL_S: Final = 0.25
+"""Interval for polling a container that the engine is removing."""
 HEALTH_POLL_S: Final = 1.0
-"""Between two looks at an unpaused container, until the engine's status of its health is right again."""
+"""Interval for polling an unpaused container until the engine reports its health correctly again."""
 LOGS_MAX: Final = 256
-"""So many are read at one time, and others wait. Each takes a connection for as long as it is followed."""
+"""Maximum number of logs that are read concurrently; further readers wait. Each open log uses one connection."""
 START_ATTEMPTS: Final = 5
-"""Creating, and once more after a pull, after a container of the same name has gone or has been replaced."""
+"""Maximum attempts to create a container. A retry follows an image pull or a resolved name conflict."""
 
 _LOOPBACK: Final = ("localhost", "127.0.0.1", "::1")
 
@@ -91,10 +91,11 @@ V = TypeVar("V")
 
 
 class DockerRuntime:
-    """The engine at ``url``: ``unix:///run/docker.sock``, ``tcp://HOST:PORT`` or ``ssh://USER@HOST``.
+    """A ``ContainerRuntime`` for the Docker or Podman engine at ``url``.
 
-    Nothing is connected before the first call; all calls come from one event loop. ``proc``: where the kernel shows the
-    processes of the engine's host, if that is this one.
+    ``url`` is ``unix:///run/docker.sock``, ``tcp://HOST:PORT`` or ``ssh://USER@HOST``. The connection opens on first
+    use, and all calls must come from one event loop. ``proc`` is the procfs in which to look for container processes if
+    the engine runs on this host.
     """
 
     def __init__(
@@ -107,28 +108,28 @@ class DockerRuntime:
     ) -> None:
         self._url = url
         self._proc = proc
-        self._connection = Connection(url, self._learn)
+        self._connection = Connection(url, self._set_version)
         self._details: dict[str, api.Detail] = {}
         self._pulls = Pulls(self._connection, pull_silence_s_max)
-        self._reading = asyncio.Semaphore(LOGS_MAX)
+        self._log_readers = asyncio.Semaphore(LOGS_MAX)
         self._is_podman = False
-        self._images = DockerImages(url, self._ask_of_images, self._pulls.pull_now, registry_s_max)
-        # Where a slot's last container had which anonymous volumes. Those that Gary 0.1 made have no labels to tell it.
-        self._left: dict[VolumeLabels, dict[str, str]] = {}
-        self._removing = asyncio.Lock()
-        self._networking = asyncio.Lock()
-        self._making: list[StartRequest] = []
+        self._images = DockerImages(url, self._image_request, self._pulls.pull_now, registry_s_max)
+        # The anonymous volumes of each slot's previous container, by mount path. Gary 0.1 did not label its volumes.
+        self._previous_volumes: dict[VolumeLabels, dict[str, str]] = {}
+        self._volume_lock = asyncio.Lock()
+        self._network_lock = asyncio.Lock()
+        self._pending_requests: list[StartRequest] = []
         self._warnings: dict[str, str] = {}
         self._poll_is_due = asyncio.Event()
         self._poll: asyncio.TimerHandle | None = None
-        # By the engine's clock: a time between a container's last run and the one before, and the start of the last.
+        # For each container, on the engine's clock: a time between its last two runs, and the start of its last run.
         self._runs: dict[str, tuple[float, float]] = {}
 
     @property
     def name(self) -> str:
         return NAME
 
-    def _learn(self, version: Mapping[str, Any]) -> None:
+    def _set_version(self, version: Mapping[str, Any]) -> None:
         self._is_podman = api.is_podman(version)
         self._images.learn(version)
 
@@ -138,7 +139,7 @@ class DockerRuntime:
                 info = await docker.system.info()
                 running = await docker.containers.list(filters={"status": ["running", "paused"]})
                 published = [port.get("PublicPort", 0) for entry in running for port in entry["Ports"] or ()]
-                # An engine behind a unix socket is on this host, whose other programs hold ports too.
+                # An engine on a Unix socket runs on this host, so the ports of other local programs count too.
                 local = listening_ports() if self._url.startswith("unix:") else frozenset()
                 return Capacity(
                     cpus=float(info["NCPU"]),
@@ -163,7 +164,7 @@ class DockerRuntime:
         try:
             async with self._connection.engine(REQUEST_S_MAX) as docker:
                 if self._is_podman:
-                    return await self._podman_has(docker, path)
+                    return await self._podman_sees(docker, path)
                 await docker._query_json("containers/create", "POST", data=docker_mounts.probe("scratch", path))
         except DockerError as error:
             if error.status >= 500:
@@ -194,7 +195,7 @@ class DockerRuntime:
         self._poll = asyncio.get_running_loop().call_later(HEALTH_POLL_S, self._poll_is_due.set)
 
     async def _container(self, summary: api.Summary) -> Container | None:
-        """The listed container with what only an inspection tells; None when it has gone meanwhile."""
+        """Return a listed container with its details, inspecting it unless they are cached. None if it was removed."""
         detail = self._details.get(summary.id)
         if detail is not None and detail.sign == summary.sign and detail.inferred_health is None:
             return summary.container(detail)
@@ -204,7 +205,7 @@ class DockerRuntime:
             return None
 
     async def _inspect(self, id_or_name: str) -> Container | None:
-        """None: it is not Gary's. Raises ``ContainerMissing``."""
+        """Inspect a container. Return None if Gary does not manage it. Raises ``ContainerMissing``."""
         try:
             async with self._connection.engine(REQUEST_S_MAX) as docker:
                 read = api.inspected(await docker.containers.container(id_or_name).show(), self._details)
@@ -220,24 +221,26 @@ class DockerRuntime:
         return summary.container(detail)
 
     async def create(self, request: StartRequest) -> Container:
-        return await self._make(request, runs=False)
+        return await self._ensure(request, runs=False)
 
     async def start(self, request: StartRequest) -> Container:
-        return await self._make(request, runs=True)
+        return await self._ensure(request, runs=True)
 
-    async def _make(self, request: StartRequest, *, runs: bool) -> Container:
-        self._making.append(request)
+    async def _ensure(self, request: StartRequest, *, runs: bool) -> Container:
+        self._pending_requests.append(request)
         try:
-            return await self._attempt(request, runs=runs)
+            return await self._create_with_retries(request, runs=runs)
         finally:
-            self._making.remove(request)
+            self._pending_requests.remove(request)
 
-    async def _attempt(self, request: StartRequest, *, runs: bool) -> Container:
+    async def _create_with_retries(self, request: StartRequest, *, runs: bool) -> Container:
         service = request.service
-        found = None if service.pin is None else await self._pinned(service, service.pin)
+        found = None if service.pin is None else await self._find_pinned_image(service, service.pin)
         if service.pin is not None and found is None:
-            return await self._without_image(request, runs=runs)
-        pulled = not found and service.pull_policy is PullPolicy.ALWAYS and not await self._has(request.name)
+            return await self._reuse_without_image(request, runs=runs)
+        pulled = (
+            not found and service.pull_policy is PullPolicy.ALWAYS and not await self._container_exists(request.name)
+        )
         if pulled:
             await self._pulls.pull(service.image, service.platform)
         for attempt in range(START_ATTEMPTS):
@@ -245,40 +248,43 @@ class DockerRuntime:
                 container_id = await (self._create_from(found, request) if found else self._create(request))
             except DockerError as error:
                 if api.says_name_taken(error.message):
-                    present = await self._present(request, runs=runs)
+                    present = await self._reuse_existing(request, runs=runs)
                     if present is not None:
                         return present
-                    # The engine holds a name for a while before it shows the container, and after.
-                    await asyncio.sleep(attempt * REMOVAL_PAUSE_S)
+                    # The engine reserves a name shortly before the container appears and after it disappears.
+                    await asyncio.sleep(attempt * REMOVAL_POLL_S)
                 elif not api.says_image_missing(error.message):
                     raise StartRefused(in_short(error.message)) from error
                 elif not found and service.pull_policy is PullPolicy.NEVER:
-                    raise ImageMissing(service.image, "pull_policy is never; load it on this node") from error
+                    raise ImageMissing(service.image, "pull_policy is never; load the image on this node") from error
                 elif found or pulled:
                     raise ImageMissing(request.service.image, in_short(error.message)) from error
                 else:
                     await self._pulls.pull(service.image, service.platform)
                     pulled = True
             else:
-                return await (self._run(container_id, request) if runs else self._look_at(container_id))
-        raise StartRefused(f"the engine is still making or removing another container called {request.name!r}")
+                return await (self._run(container_id, request) if runs else self._inspect_new(container_id))
+        raise StartRefused(f"the engine is still creating or removing another container named {request.name!r}")
 
-    async def _pinned(self, service: Service, pin: Pin) -> Found | None:
+    async def _find_pinned_image(self, service: Service, pin: Pin) -> Found | None:
         await self._connection.greet()
         with self._connection.translated():
             return await self._images.find_for(service, pin)
 
-    async def _without_image(self, request: StartRequest, *, runs: bool) -> Container:
-        """A container that is there needs none. One of another generation is left alone."""
+    async def _reuse_without_image(self, request: StartRequest, *, runs: bool) -> Container:
+        """Reuse an up-to-date existing container when its image is missing, or else raise ``ImageMissing``.
+
+        An outdated container is left untouched.
+        """
         with suppress(ContainerMissing):
             container = await self._inspect(request.name)
             is_wanted = container is not None and request.labels.satisfied_by(container.labels)
-            if is_wanted and (present := await self._present(request, runs=runs)):
+            if is_wanted and (present := await self._reuse_existing(request, runs=runs)):
                 return present
-        raise ImageMissing(request.service.image, "the engine has not got the one that was deployed")
+        raise ImageMissing(request.service.image, "the engine does not have the exact image version that was deployed")
 
     async def _create_from(self, image: Found, request: StartRequest) -> str:
-        """Under a name that people know; by the image's id if somebody moves that name at this very moment."""
+        """Create a container from the image's readable name, or from its id if the tag has just been moved."""
         container_id = await self._create(replace(request, service=replace(request.service, image=image.name)))
         async with self._connection.engine(START_S_MAX) as docker:
             container, id = docker.containers.container(container_id), image.inspected["Id"]
@@ -287,7 +293,7 @@ class DockerRuntime:
             await container.delete()
         return await self._create(replace(request, service=replace(request.service, image=id)))
 
-    async def _has(self, name: str) -> bool:
+    async def _container_exists(self, name: str) -> bool:
         try:
             await self._inspect(name)
         except ContainerMissing:
@@ -297,16 +303,17 @@ class DockerRuntime:
     async def _create(self, request: StartRequest) -> str:
         async with self._connection.engine(START_S_MAX) as docker:
             service, version = request.service, api.version_of(docker.api_version)
-            body = api.configuration(request, version)  # refuses before volumes are made
+            body = api.configuration(request, version)  # Raises before any volume is created.
             if self._is_podman:
                 await self._check_paths(docker, service)
-            mounts = await self._provide(docker, request)
+            mounts = await self._ensure_volumes(docker, request)
             if not self._is_podman:
                 await self._check_binds(docker, service)
             body["HostConfig"] |= docker_mounts.configuration(mounts, request.application)
-            # Podman makes the bridge only with the first container, and gives away the router's address.
+            # Not on Podman: it creates the bridge only with the first container, and assigns the router's address to
+            # containers.
             for attachment in () if self._is_podman else request.attachments[:1]:
-                await self._provide_network(docker, attachment)
+                await self._ensure_network(docker, attachment)
                 docker_networks.attach(body, attachment, search_domains())
                 docker_networks.give_host_name(body, request.name)
             if service.mac_address:
@@ -320,39 +327,44 @@ class DockerRuntime:
                 _remember(self._warnings, container_id, warning)
             return container_id
 
-    async def _join(self, docker: aiodocker.Docker, container_id: str, further: Sequence[Attachment]) -> None:
-        """Put a container on more networks than the one it was created on: engines before API 1.44 take only that one.
+    async def _connect_networks(
+        self, docker: aiodocker.Docker, container_id: str, further: Sequence[Attachment]
+    ) -> None:
+        """Connect a container to its additional networks. Before API 1.44, it can be created with only one.
 
-        It is done before each start, because this agent may have ended since the container was created.
+        This runs before every start, because the agent may have been restarted since it created the container.
         """
         if not further:
             return
         present = docker_networks.joined(await docker.containers.container(container_id).show())
         for attachment in further:
-            await self._provide_network(docker, attachment)
+            await self._ensure_network(docker, attachment)
             if bridge(attachment.network) not in present:
                 endpoint = {"Container": container_id, "EndpointConfig": docker_networks.endpoint(attachment)}
                 await docker._query_json(f"networks/{bridge(attachment.network)}/connect", "POST", data=endpoint)
 
-    async def _provide_network(self, docker: aiodocker.Docker, attachment: Attachment) -> None:
-        async with self._networking:
+    async def _ensure_network(self, docker: aiodocker.Docker, attachment: Attachment) -> None:
+        async with self._network_lock:
             name = bridge(attachment.network)
             present = await docker._query_json("networks", params={"filters": json.dumps({"name": [f"^{name}$"]})})
             if any(docker_networks.is_as_wanted(network, attachment) for network in present):
                 return
-            for network in present:  # It has moved to other addresses. What is still there keeps it.
+            for network in present:  # The settings have changed. Deleting fails while the network is in use.
                 await self._delete_network(docker, network["Id"])
             await docker._query_json("networks/create", "POST", data=docker_networks.creation(attachment))
 
     async def keep_networks(self, wanted: Collection[str]) -> None:
         try:
-            async with self._networking, self._connection.engine(REQUEST_S_MAX) as docker:
+            async with self._network_lock, self._connection.engine(REQUEST_S_MAX) as docker:
                 filters = json.dumps({"label": [docker_networks.LABEL_NETWORK]})
                 listed = await docker._query_json("networks", params={"filters": filters})
-                # What is wanted was asked for a while ago. A network may wait for its first container by now.
-                kept = {*wanted, *(place.network for request in self._making for place in request.attachments)}
+                # ``wanted`` may be out of date, so also keep the networks of containers that are being created.
+                kept = {
+                    *wanted,
+                    *(place.network for request in self._pending_requests for place in request.attachments),
+                }
                 if unwanted := docker_networks.unwanted(listed, kept):
-                    # Even one that has not started yet needs its network: it may be another agent's.
+                    # A container that has not started yet needs its network too. It may belong to another agent.
                     containers = [entry._container for entry in await docker.containers.list(all=True)]
                     used = {name for container in containers for name in docker_networks.joined(container)}
                     for name in sorted(unwanted - used):
@@ -364,8 +376,8 @@ class DockerRuntime:
         async with docker._query(f"networks/{id}", "DELETE"):
             pass
 
-    async def _provide(self, docker: aiodocker.Docker, request: StartRequest) -> Sequence[Mount]:
-        """The container's mounts, once all of its volumes are there."""
+    async def _ensure_volumes(self, docker: aiodocker.Docker, request: StartRequest) -> Sequence[Mount]:
+        """Create the container's missing volumes, and return its mounts with the volume names filled in."""
         image = await docker.images.inspect(quote(request.service.image, safe="/:@"))
         mounts = docker_volumes.mounts_with(request.service.mounts, image)
         if all(mount.type is not MountType.VOLUME for mount in mounts):
@@ -376,7 +388,7 @@ class DockerRuntime:
             mounts,
             await self._listed_volumes(docker),
             [entry._container for entry in await docker.containers.list(all=True, filters=filters)],
-            self._left.get(request.labels.of_volumes, {}),
+            self._previous_volumes.get(request.labels.of_volumes, {}),
             lambda: secrets.token_hex(32),
         )
         for missing in provision.missing:
@@ -387,16 +399,16 @@ class DockerRuntime:
         return (await docker._query_json("volumes"))["Volumes"] or ()
 
     async def _check_paths(self, docker: aiodocker.Docker, service: Service) -> None:
-        """Refuse a path that is missing, as Docker does. Podman would make it, and hide that the data are missing.
+        """Reject a bind mount whose source is missing, as Docker does. Podman would create it and hide missing data.
 
-        The engine itself is asked, because the agent may not see its host's files. It has no question for that, but it
-        makes a volume of a path only if that is there. Nobody mounts this volume, and it goes at once.
+        The engine does the check, because the agent may not share its file system. The API has no such call, but Podman
+        creates a bind-type volume only if the path exists. That volume is never mounted and is deleted immediately.
         """
         for path in sorted({mount.source for mount in service.mounts if docker_mounts.needs_path(mount)}):
-            if not await self._podman_has(docker, path):
+            if not await self._podman_sees(docker, path):
                 raise StartRefused(in_short(f"bind source path does not exist: {path}"))
 
-    async def _podman_has(self, docker: aiodocker.Docker, path: str) -> bool:
+    async def _podman_sees(self, docker: aiodocker.Docker, path: str) -> bool:
         probe = {"Driver": "local", "DriverOpts": {"type": "bind", "device": path}}
         try:
             made = await docker._query_json("volumes/create", "POST", data=probe)
@@ -406,7 +418,7 @@ class DockerRuntime:
         return True
 
     async def _check_binds(self, docker: aiodocker.Docker, service: Service) -> None:
-        """Refuse a path that is missing where Docker, too, would make it."""
+        """Reject a missing bind mount source that Docker would create because the mount is passed in ``Binds``."""
         for mount in service.mounts:
             if docker_mounts.is_in_binds(mount) and docker_mounts.needs_path(mount):
                 probe = docker_mounts.probe(service.image, mount.source)
@@ -420,8 +432,11 @@ class DockerRuntime:
         async with docker._query(f"volumes/{name}", "DELETE"):
             pass
 
-    async def _present(self, request: StartRequest, *, runs: bool) -> Container | None:
-        """The container that has the name, as requested and running if it has to; None when the name is free now."""
+    async def _reuse_existing(self, request: StartRequest, *, runs: bool) -> Container | None:
+        """Resolve a name conflict: return the existing container if it is up to date, and start it if ``runs`` is set.
+
+        Return None if the name is now free, because the container was outdated or unusable and has been removed.
+        """
         try:
             container = await self._inspect(request.name)
         except ContainerMissing:
@@ -433,20 +448,20 @@ class DockerRuntime:
             return None
         if container.state is ContainerState.RUNNING or not runs:
             return container
-        if self._lacks_left(container):
+        if self._has_wrong_volumes(container):
             await self.stop(container.id, 0)
             return None
-        after_s = await self._time_s() if container.started_at_s else 0.0
+        after_s = await self._engine_time_s() if container.started_at_s else 0.0
         try:
             return await self._run(container.id, request, after_s)
         except StartRefused:
-            return None  # it is gone now; a new one gets its chance, and has its say if it is refused too
+            return None  # The container was removed. The caller creates a new one and reports its error, if any.
 
-    async def _time_s(self) -> float:
-        """What the engine's clock says.
+    async def _engine_time_s(self) -> float:
+        """Return the current time on the engine's clock.
 
-        Nothing else parts two runs in a log. On a busy host the last lines of one are dated after its end, and the
-        first lines of the next before its start.
+        A time taken just before a restart is the only reliable boundary between two runs in a log. On a busy host, a
+        run's last lines are dated after its exit, and the next run's first lines before its start.
         """
         try:
             async with self._connection.engine(REQUEST_S_MAX) as docker:
@@ -455,51 +470,54 @@ class DockerRuntime:
             raise EngineUnavailable(self.name, error.message) from error
 
     async def _run(self, container_id: str, request: StartRequest, after_s: float = 0.0) -> Container:
-        """Start a container that stands still. When the engine refuses, nothing of it is left.
+        """Start a created or exited container. If the engine refuses to start it, remove the container.
 
-        ``after_s``: a time after its last run, if it had one.
+        ``after_s`` is a time after the container's previous run, if it had one.
         """
         _remember(self._runs, container_id, (after_s, math.inf))
         try:
             async with self._connection.engine(START_S_MAX) as docker:
                 if not self._is_podman:
-                    await self._join(docker, container_id, request.attachments[1:])
+                    await self._connect_networks(docker, container_id, request.attachments[1:])
                 await docker.containers.container(container_id).start()
         except DockerError as error:
             await self.stop(container_id, 0)
             refusal = PortTaken if api.says_port_taken(error.message) else StartRefused
             raise refusal(in_short(error.message)) from error
         if request.service.post_start:
-            await self._after_start(container_id, request.service)
-        container = await self._look_at(container_id)
+            await self._run_post_start(container_id, request.service)
+        container = await self._inspect_new(container_id)
         _remember(self._runs, container_id, (after_s, container.started_at_s))
         return container
 
-    async def _after_start(self, container_id: str, service: Service) -> None:
+    async def _run_post_start(self, container_id: str, service: Service) -> None:
         hooks = docker_hooks.executions(service.post_start)
         if failure := await self._run_hooks(container_id, hooks, START_S_MAX):
             await self.stop(container_id, 0)
             raise StartRefused(f"post_start failed: {failure}")
 
-    async def _before_stop(self, container: Container, grace: int) -> int:
-        """Run its ``pre_stop``, and give the seconds that are left of ``grace``: at least one, for the signal."""
+    async def _run_pre_stop(self, container: Container, grace: int) -> int:
+        """Run the container's ``pre_stop`` hooks, and return the remaining grace period in seconds.
+
+        After running hooks it returns at least 1, so that the stop signal is still sent.
+        """
         hooks, loop = self._details[container.id].pre_stop, asyncio.get_running_loop()
         if not hooks or not grace or container.state is not ContainerState.RUNNING or container.is_paused:
             return grace
         until_s = loop.time() + grace
         if failure := await self._run_hooks(container.id, hooks, grace):
-            logger.warning("pre_stop of %s failed: %s", container.name, failure)
+            logger.warning("the pre_stop hook of container %s failed: %s", container.name, failure)
         return max(1, math.ceil(until_s - loop.time()))
 
     async def _run_hooks(self, container_id: str, bodies: Sequence[Mapping[str, Any]], limit_s: float) -> str:
-        """Why one failed; empty: none did."""
+        """Run hook commands in the container. Return the first error message, or an empty string if all succeed."""
         try:
             with self._connection.translated():
-                return await docker_hooks.run(self._ask, container_id, bodies, limit_s)
+                return await docker_hooks.run(self._request, container_id, bodies, limit_s)
         except DockerError as error:
             return in_short(error.message)
 
-    async def _ask(self, method: str, path: str, body: object) -> Mapping[str, Any]:
+    async def _request(self, method: str, path: str, body: object) -> Mapping[str, Any]:
         data, headers = None if body is None else json.dumps(body), {"Content-Type": "application/json"}
         async with (
             self._connection.engine(START_S_MAX) as docker,
@@ -507,14 +525,14 @@ class DockerRuntime:
         ):
             return api.object_in(await answer.read())
 
-    async def _look_at(self, container_id: str) -> Container:
-        """The container that was just created or started."""
+    async def _inspect_new(self, container_id: str) -> Container:
+        """Inspect a container that was just created or started."""
         try:
             container = await self._inspect(container_id)
         except ContainerMissing as error:
-            raise StartRefused("somebody else removed the container while it was being started") from error
+            raise StartRefused("another program removed the container while it was starting") from error
         if container is None:
-            raise EngineUnavailable(self.name, "what it started has not the labels that it was created with")
+            raise EngineUnavailable(self.name, "the new container does not have the labels that it was created with")
         return container
 
     @property
@@ -551,8 +569,8 @@ class DockerRuntime:
         with self._connection.translated():
             await self._images.release(needed, holder)
 
-    async def _ask_of_images(self, method: str, target: str, headers: Mapping[str, str]) -> Any:
-        """A target that begins with a slash names its own version of the API."""
+    async def _image_request(self, method: str, target: str, headers: Mapping[str, str]) -> Any:
+        """Send an image request to the engine and return its JSON. A leading slash omits the API version prefix."""
         path, _, query = target.removeprefix("/").partition("?")
         try:
             async with (
@@ -572,9 +590,9 @@ class DockerRuntime:
         except ContainerMissing:
             return
         if container is None:
-            return  # somebody has renamed it since it was listed, to keep it
-        self._note_left(container)
-        grace = await self._before_stop(container, grace)
+            return  # The user has renamed the container since it was listed, so Gary no longer manages it.
+        self._remember_volumes(container)
+        grace = await self._run_pre_stop(container, grace)
         try:
             async with self._connection.engine(grace + START_S_MAX) as docker:
                 handle = docker.containers.container(container_id)
@@ -590,7 +608,7 @@ class DockerRuntime:
             known.pop(container_id, None)
 
     async def _wait_until_removed(self, container_id: str) -> None:
-        """Somebody else has asked for that. Until it is done, the container has its name."""
+        """Wait until another client's removal of the container finishes. Its name stays in use until then."""
         loop = asyncio.get_running_loop()
         until_s = loop.time() + START_S_MAX
         while loop.time() < until_s:
@@ -598,24 +616,26 @@ class DockerRuntime:
                 await self._inspect(container_id)
             except ContainerMissing:
                 return
-            await asyncio.sleep(REMOVAL_PAUSE_S)
-        raise StopFailed(f"the engine has been removing it for {START_S_MAX:g} s; see if its disk is slow")
+            await asyncio.sleep(REMOVAL_POLL_S)
+        raise StopFailed(
+            f"the engine has not finished removing the container after {START_S_MAX:g} s; check for a slow disk"
+        )
 
-    def _note_left(self, container: Container) -> None:
-        """Remember the anonymous volumes of a container that is about to go."""
+    def _remember_volumes(self, container: Container) -> None:
+        """Remember the anonymous volumes of a container before its removal, so that its replacement gets them."""
         mounted = self._details[container.id].anonymous_volumes
         if not mounted or container.state is ContainerState.CREATED:
-            return  # One that never ran has its volumes from another, which may still run.
+            return  # A container that never ran got its volumes from another one, which may still run.
         slot = container.labels.of_volumes
-        _remember(self._left, slot, self._left.get(slot, {}) | dict(mounted))
+        _remember(self._previous_volumes, slot, self._previous_volumes.get(slot, {}) | dict(mounted))
 
-    def _lacks_left(self, container: Container) -> bool:
-        """Whether it was created with other anonymous volumes than those of the slot's last container.
+    def _has_wrong_volumes(self, container: Container) -> bool:
+        """Whether a container that has never run has other anonymous volumes than the replica's previous container.
 
-        Gary 0.1 gives new ones to a container that it creates to replace another.
+        This happens if Gary 0.1 created it, because that version gives a replacement container new volumes.
         """
         mounted = dict(self._details[container.id].anonymous_volumes)
-        left = self._left.get(container.labels.of_volumes, {})
+        left = self._previous_volumes.get(container.labels.of_volumes, {})
         is_new = container.state is ContainerState.CREATED
         return is_new and any(mounted.get(target, name) != name for target, name in left.items())
 
@@ -633,13 +653,13 @@ class DockerRuntime:
             raise EngineUnavailable(self.name, error.message) from error
 
     async def remove_volume(self, name: str) -> None:
-        # One at a time, and only what is there: Podman takes a name that it does not know for the beginning of another.
-        async with self._removing:
+        # Remove one at a time, and only existing volumes: Podman treats an unknown name as a prefix of another name.
+        async with self._volume_lock:
             found = next((volume for volume in await self.volumes() if volume.name == name), None)
             if found is None:
                 return
             if not found.is_garys:
-                raise VolumeKept(name, "it is not Gary's")
+                raise VolumeKept(name, "it does not belong to Gary")
             try:
                 async with self._connection.engine(REQUEST_S_MAX) as docker:
                     await self._delete_volume(docker, name)
@@ -655,7 +675,10 @@ class DockerRuntime:
             parameters["since"] = f"{self._first_line_s(container_id, since_s):.6f}"
         frames = api.LogFrames()
         try:
-            async with self._reading, self._connection.stream(f"containers/{container_id}/logs", parameters) as content:
+            async with (
+                self._log_readers,
+                self._connection.stream(f"containers/{container_id}/logs", parameters) as content,
+            ):
                 while data := await self._connection.read(content):
                     for chunk in frames.feed(data):
                         yield chunk
@@ -671,7 +694,10 @@ class DockerRuntime:
         return api.first_line_s(started_at_s, self._details.get(container_id))
 
     async def changes(self) -> AsyncGenerator[None, None]:
-        """An unpaused container is reported as unhealthy already: no event tells when it really becomes so."""
+        """Yield on every container event, and poll after a container is unpaused.
+
+        Docker keeps reporting an unpaused container as unhealthy, so it sends no event if the check then really fails.
+        """
         async with aclosing(self._events()) as events:
             await anext(events)
             yield None
@@ -701,10 +727,11 @@ class DockerRuntime:
                     if not event.has_our_label and event.container_id not in self._details:
                         continue
                     if event.ended:
-                        # It may run again before the next list, which would then look as if nothing had happened.
+                        # Drop the cached details. If the container restarts before the next listing, they would look
+                        # current.
                         self._details.pop(event.container_id, None)
                     yield None
-                raise EngineUnavailable(self.name, "it closed the stream of events")
+                raise EngineUnavailable(self.name, "the engine closed the event stream")
         except DockerError as error:
             raise EngineUnavailable(self.name, error.message) from error
         except EngineUnavailable:
@@ -717,9 +744,9 @@ class DockerRuntime:
         await self._connection.close()
 
 
-def _remember(known: dict[K, V], key: K, value: V) -> None:
-    """The oldest entry goes if there are too many."""
-    known.pop(key, None)
-    known[key] = value
-    if len(known) > REMEMBERED_MAX:
-        del known[next(iter(known))]
+def _remember(cache: dict[K, V], key: K, value: V) -> None:
+    """Store a value in a bounded cache, and evict the oldest entry if the cache is full."""
+    cache.pop(key, None)
+    cache[key] = value
+    if len(cache) > REMEMBERED_MAX:
+        del cache[next(iter(cache))]

@@ -1,7 +1,7 @@
-"""The words of the Docker engine's HTTP API: a request as the engine takes it, a container as the engine describes it.
+"""Converts a service's spec into Docker API requests, and parses the engine's containers, events and logs.
 
-Pure functions and values, so that every field of a spec can be judged without an engine. ``docker`` does the IO.
-Written against API 1.41 (Docker 20.10) and what newer engines and Podman's Docker API answer.
+No IO, so every field of a spec can be tested without an engine. ``docker.py`` sends the requests. The code targets API
+1.41 (Docker 20.10), newer engines, and Podman's Docker-compatible API.
 """
 
 from __future__ import annotations
@@ -33,40 +33,40 @@ from gary.spec.model import SettingValue
 from gary.spec.settings import SETTINGS, Kind
 
 LABEL_NAME: Final = "gary.name"
-"""The container's own name. An image that was made of it (``docker commit``) hands on its labels, but not its name."""
+"""Label with the container's name. It exposes containers that only inherited Gary's labels via ``docker commit``."""
 LABEL_DEPLOYMENT: Final = "gary.deployment"
 LABEL_SLOT: Final = "gary.slot"
 LABEL_NODE: Final = "gary.node"
 LABEL_WIRING: Final = "gary.wiring"
 LABEL_LIMITS: Final = "gary.limits"
-"""The limits that were asked for. An engine warns only once of those that it discards, and then forgets them."""
+"""Label with the requested resource limits. The engine warns about a discarded limit only once, at creation."""
 LABEL_PORTS: Final = "gary.ports"
-"""On the host's network the engine publishes nothing, so the container carries its ports itself.
+"""Label with the service's ports under ``network_mode: host``, where the engine reports no published ports.
 
-Elsewhere it is empty, because the image may bring that of another container.
+In other modes the label is set to an empty string, to override a value that the image inherited from another container.
 """
 
 EVENTS: Final = {
     "type": ["container"],
     "event": ["start", "die", "died", "oom", "pause", "unpause", "destroy", "remove", "rename", "health_status"],
 }
-"""The filter for events that may change what Gary sees; not those that come with every health check.
+"""Filter for the engine events that can change a container's state. It omits the events of each health check run.
 
-Podman says ``died`` and ``remove`` for Docker's ``die`` and ``destroy``. It finds no label without its value, so labels
-are left to ``event_of``.
+Podman sends ``died`` and ``remove`` instead of ``die`` and ``destroy``. Podman cannot filter by a label's key alone, so
+``event_of`` checks the labels.
 """
 
 MALFORMED: Final = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError)
-"""What reading an answer raises that no engine of ours would give."""
+"""The exceptions that parsing a malformed engine response can raise."""
 START_INTERVAL_API: Final = (1, 44)
 STARTING_S: Final = 0.1
 _ANONYMOUS_VOLUME: Final = re.compile(r"[0-9a-f]{64}")
 _LIMITS: Final = {"memory": "Memory", "pids": "PidsLimit"}
-"""Those that an engine may discard. It refuses one of CPUs that it cannot keep."""
+"""The resource limits that an engine may discard. An unsupported CPU limit causes an error instead."""
 _UNMASKED: Final = frozenset({"systempaths=unconfined", "systempaths:unconfined"})
-"""A security option that clients carry out; engines do not know it."""
+"""A ``security_opt`` value that the Docker CLI implements itself. The engine does not know it."""
 _RESERVATION_BYTES_MIN: Final = 6 << 20
-"""Docker refuses a smaller one."""
+"""The smallest memory reservation that Docker accepts."""
 _STREAMS: Final = {1: "stdout", 2: "stderr"}
 _FRAME_HEADER_BYTES: Final = 8
 _PORT_TAKEN: Final = re.compile(r"port is already allocated|address already in use|proxy already running")
@@ -77,7 +77,7 @@ _STATES: Final = {
     "running": ContainerState.RUNNING,
     "paused": ContainerState.RUNNING,
     "restarting": ContainerState.RUNNING,
-    "stopping": ContainerState.RUNNING,  # Podman, for as long as the grace period lasts
+    "stopping": ContainerState.RUNNING,  # Podman's state during the stop grace period
 }
 
 
@@ -94,22 +94,25 @@ def engine_labels(name: str, labels: Labels) -> dict[str, str]:
 
 
 def labels_of(found: object, names: Iterable[object]) -> Labels | None:
-    """The labels of a container that Gary started; None for anybody else's.
+    """Parse Gary's labels on a container. Return None if Gary does not manage the container.
 
-    ``names``: all that the engine knows it by, which are several when others link to it. Who renames a container has
-    taken it over, so it is not Gary's any more.
+    ``names`` are all of the container's names; it has several if others link to it. A container that the user has
+    renamed no longer counts as managed by Gary.
     """
     if not isinstance(found, Mapping) or found.get(LABEL_NAME) not in [str(name).lstrip("/") for name in names]:
         return None
     values = [found.get(f"gary.{part}") for part in ("deployment", "slot", "generation", "fingerprint", "node")]
-    words = [value for value in values if isinstance(value, str) and value]
-    return Labels(*[*words, str(found.get(LABEL_WIRING) or "")]) if len(words) == len(values) else None
+    valid = [value for value in values if isinstance(value, str) and value]
+    return Labels(*[*valid, str(found.get(LABEL_WIRING) or "")]) if len(valid) == len(values) else None
 
 
 def configuration(request: StartRequest, api_version: tuple[int, int]) -> dict[str, Any]:
-    """The body of ``containers/create``. Raises ``StartRefused`` for what this engine would ignore in silence."""
+    """Return the request body of ``containers/create``.
+
+    Raises ``StartRefused`` for settings that this engine would silently ignore.
+    """
     service = request.service
-    refused = _unhonourable(service, api_version)
+    refused = _unsupported_reason(service, api_version)
     if refused:
         raise StartRefused(refused)
     on_host = service.network_mode == "host"
@@ -142,21 +145,22 @@ def configuration(request: StartRequest, api_version: tuple[int, int]) -> dict[s
     return body
 
 
-def _unhonourable(service: Service, api_version: tuple[int, int]) -> str:
+def _unsupported_reason(service: Service, api_version: tuple[int, int]) -> str:
     if service.unread:
         return unread_reason(service)
     if not service.image:
-        return "the service names no image"
+        return "the service has no image"
     if service.network_mode == "none" and service.ports:
         return "ports cannot be published with network_mode: none"
     if service.network_mode == "host":
         moved = [port for port in service.ports if port.host not in (None, port.container) or port.host_ip]
         if moved:
-            return f"port {moved[0].container} cannot be published elsewhere with network_mode: host"
+            return f"port {moved[0].container} cannot be mapped to another host port or address with network_mode: host"
     for key, needed in _needed_apis(service):
         if api_version < needed:
             return (
-                f"{key} needs engine API {needed[0]}.{needed[1]}; this engine speaks {api_version[0]}.{api_version[1]}"
+                f"{key} needs engine API {needed[0]}.{needed[1]}; this engine supports "
+                f"{api_version[0]}.{api_version[1]}"
             )
     return ""
 
@@ -169,7 +173,10 @@ def _needed_apis(service: Service) -> Iterator[tuple[str, tuple[int, int]]]:
 
 
 def pre_stop_label(name: str) -> str:
-    """Where the container ``name`` carries its ``pre_stop``. Under a key that all had, an image could bring one."""
+    """Return the key of the label that stores the ``pre_stop`` hooks of the container ``name``.
+
+    The key contains the name so that a container cannot inherit hooks from its image's labels.
+    """
     return f"gary.pre_stop.{name}"
 
 
@@ -209,7 +216,7 @@ def _host_configuration(request: StartRequest) -> dict[str, Any]:
         "UsernsMode": service.userns_mode,
         "CgroupnsMode": service.cgroup_mode,
         "DeviceCgroupRules": list(service.device_cgroup_rules),
-        "DeviceRequests": [_device_request(one) for one in service.device_requests],
+        "DeviceRequests": [_device_request(wanted) for wanted in service.device_requests],
     }
     if _UNMASKED.intersection(service.security_opt):
         body |= {"MaskedPaths": [], "ReadonlyPaths": []}
@@ -238,9 +245,9 @@ def _device_request(request: DeviceRequest) -> dict[str, Any]:
 
 
 def _log_configuration(service: Service) -> dict[str, Any]:
-    # Without a type the engine takes its own driver, with these options.
-    said = service.log_driver or service.log_options
-    return {"Type": service.log_driver, "Config": dict(service.log_options)} if said else {}
+    # With an empty type, the engine applies the options to its default log driver.
+    is_configured = service.log_driver or service.log_options
+    return {"Type": service.log_driver, "Config": dict(service.log_options)} if is_configured else {}
 
 
 def _device(device: Device) -> dict[str, str]:
@@ -272,66 +279,73 @@ def _healthcheck(check: Healthcheck, written_defaults: Sequence[str]) -> dict[st
     body.update({key: round(seconds * 1e9) for key, seconds in durations.items() if seconds})
     if check.test:
         return {**body, "Test": list(check.test)}
-    # The image's check, changed in part.
+    # Without a test, the image's health check applies. Override only the options that the service sets.
     for key, field in (("Interval", "interval_s"), ("Timeout", "timeout_s"), ("Retries", "retries")):
         if getattr(check, field) == getattr(Healthcheck(), field) and field not in written_defaults:
             del body[key]
     return body
 
 
-def says_path_missing(words: str) -> bool:
-    return "no such file or directory" in words or "not a directory" in words
+def says_path_missing(message: str) -> bool:
+    return "no such file or directory" in message or "not a directory" in message
 
 
-def says_name_taken(words: str) -> bool:
-    return "name" in words and "already in use" in words
+def says_name_taken(message: str) -> bool:
+    return "name" in message and "already in use" in message
 
 
-def says_image_missing(words: str) -> bool:
-    return any(part in words.lower() for part in ("no such image", "image not known", "the specified platform"))
+def says_image_missing(message: str) -> bool:
+    return any(part in message.lower() for part in ("no such image", "image not known", "the specified platform"))
 
 
 def tagged(image: str) -> str:
-    """The image's name with the tag that it means: without one, an engine would pull every tag there is."""
+    """Append ``:latest`` to an image name that has no tag or digest. Otherwise the engine would pull all tags."""
     last = image.rpartition("/")[2]
     return image if ":" in last or "@" in last else f"{image}:latest"
 
 
-def says_being_removed(words: str) -> bool:
-    return "removal of container" in words and "in progress" in words
+def says_being_removed(message: str) -> bool:
+    return "removal of container" in message and "in progress" in message
 
 
-def unreadable_log(words: str) -> str:
-    """Why an engine that says this gives no log."""
-    if "does not support reading" in words or "cannot read logs" in words:
-        return "its log driver keeps nothing to read back; look where that sends it, or set logging.driver to json-file"
-    return in_short(words)
+def unreadable_log(message: str) -> str:
+    """Convert the engine's error for a log request into a message for the user."""
+    if "does not support reading" in message or "cannot read logs" in message:
+        return (
+            "its log driver does not support reading; look at the driver's destination, or set logging.driver to "
+            "json-file"
+        )
+    return in_short(message)
 
 
 def warning_in(created: Mapping[str, Any]) -> str:
-    """What the answer to ``containers/create`` warns of; empty: nothing."""
-    words = " ".join(str(warning) for warning in created.get("Warnings") or ())
-    return f"the engine warns: {in_short(words)}" if words else ""
+    """Return the warnings in a ``containers/create`` response as one message, or an empty string if there are none."""
+    warnings = " ".join(str(warning) for warning in created.get("Warnings") or ())
+    return f"the engine warns: {in_short(warnings)}" if warnings else ""
 
 
 def _discarded(body: Mapping[str, Any]) -> str:
-    """Which limits an inspected container was created with and does not have; empty: none."""
-    asked = str(body["Config"]["Labels"].get(LABEL_LIMITS)).split(",")
+    """Return a warning if the engine discarded a container's memory or pids limit, or else an empty string."""
+    requested = str(body["Config"]["Labels"].get(LABEL_LIMITS)).split(",")
     lacking = " and ".join(
-        limit for limit, key in _LIMITS.items() if limit in asked and not body["HostConfig"].get(key)
+        limit for limit, key in _LIMITS.items() if limit in requested and not body["HostConfig"].get(key)
     )
-    return f"the engine has discarded its limit of {lacking}; 'docker info' there says why" if lacking else ""
+    return (
+        f"the engine discarded the container's {lacking} limit; run 'docker info' on the host to see why"
+        if lacking
+        else ""
+    )
 
 
 def progress_error(line: bytes) -> str:
-    """What a line of a pull's progress says went wrong; empty when nothing did. A line that is no JSON says nothing."""
+    """Return the error in one line of a pull's progress stream. Empty if it has no error or is not JSON."""
     progress = object_in(line)
     return str(progress.get("error") or "")
 
 
 @dataclass(frozen=True, slots=True)
 class EngineEvent:
-    """Something that happened to a container. Podman before 4.3 tells no labels of one that has ended."""
+    """A container event from the engine. Podman before 4.3 omits the labels when a container exits."""
 
     container_id: str
     ended: bool
@@ -339,7 +353,7 @@ class EngineEvent:
 
 
 def event_of(line: bytes) -> EngineEvent:
-    """What a line of the engine's events says. One that is no event says nothing of any container."""
+    """Parse one line of the engine's event stream. An invalid line gives an event with an empty container id."""
     event = object_in(line)
     actor = event.get("Actor")
     if not isinstance(actor, dict):
@@ -353,7 +367,7 @@ def event_of(line: bytes) -> EngineEvent:
 
 
 def object_in(line: bytes) -> dict[str, Any]:
-    """The JSON object in a line of a stream; empty if there is none."""
+    """Parse a line as a JSON object. Return an empty dict if it is not one."""
     try:
         value = json.loads(line)
     except (ValueError, RecursionError):
@@ -361,60 +375,62 @@ def object_in(line: bytes) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
-def says_port_taken(words: str) -> bool:
-    return _PORT_TAKEN.search(words) is not None
+def says_port_taken(message: str) -> bool:
+    return _PORT_TAKEN.search(message) is not None
 
 
 def version_of(text: str) -> tuple[int, int]:
-    """``v1.41`` or ``1.41`` as numbers; (0, 0) for anything else."""
+    """Parse an API version such as ``v1.41`` or ``1.41``. Return (0, 0) if it is invalid."""
     match = re.fullmatch(r"v?(\d{1,6})\.(\d{1,6})", text)
     return (int(match[1]), int(match[2])) if match else (0, 0)
 
 
 def is_podman(version: Mapping[str, Any]) -> bool:
-    """Whether that is what answers to ``version``."""
+    """Whether the response to the engine's ``version`` request comes from Podman."""
     return any(component.get("Name") == "Podman Engine" for component in version.get("Components") or ())
 
 
-Sign = tuple[ContainerState, bool, int | None, bool | None]
-"""State, whether it is paused, exit code, and whether the health check fails; None: nothing is said of one.
+CacheKey = tuple[ContainerState, bool, int | None, bool | None]
+"""The listed values that show whether a container changed: state, paused, exit code, and whether it is unhealthy.
 
-Podman's list never says anything of it, and Docker's not while a container is paused. One that has a health check is
-then inspected for every list.
+The last is None if the listing has no health status. Podman never lists one, and Docker omits it during a pause. A
+container with a health check is then inspected on every listing.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Detail:
-    """What only an inspection tells. It holds as long as the list says the same as then, which is its ``sign``."""
+    """Container details that need an inspection. They are cached for as long as the listing shows the same ``sign``."""
 
-    sign: Sign
+    sign: CacheKey
     started_at_s: float
     finished_at_s: float
     reason: str
     anonymous_volumes: tuple[tuple[str, str], ...]
-    """Where they are mounted, and their names; sorted."""
+    """Sorted pairs of mount path and volume name."""
     pid: int
-    """Of its program, as the engine's host sees it; 0 if it does not run."""
+    """The pid of the container's main process on the engine's host, or 0 if it is not running."""
     ended_before_s: float = 0.0
-    """When the run before this one ended; 0 if that is not known. The engine forgets it when this one ends."""
+    """When the container's previous run exited, or 0 if unknown. The engine overwrites this time at the next exit."""
     warning: str = ""
     pre_stop: tuple[Mapping[str, Any], ...] = ()
-    """What its label of that name says."""
+    """The ``pre_stop`` hooks, read from the container's label."""
     inferred_health: Health | None = None
-    """Replaces the engine's status, which a pause has made wrong. It may change without an event or a new sign."""
+    """Overrides the engine's health status, which is wrong after a pause. It can change without an event or new
+    ``sign``.
+    """
 
     def following(self, before: Detail | None) -> Detail:
-        """With what was known ``before`` of the same run."""
+        """Return these details with ``ended_before_s`` copied from an earlier inspection of the same container run."""
         is_same_run = before is not None and before.started_at_s == self.started_at_s
         return replace(self, ended_before_s=before.ended_before_s) if before is not None and is_same_run else self
 
 
 def first_line_s(started_at_s: float, detail: Detail | None) -> float:
-    """When the run that started then may have begun to write: a guess, for one that somebody else has started.
+    """Estimate the timestamp of the first log line of a container run that this runtime object did not start.
 
-    The engine notes a start a while after the program has begun: on a busy host a long while, in which the run before
-    this one has ended long ago, too.
+    The engine records the start time after the program has begun to run. On a busy host that delay is long, but so is
+    the gap since the previous run, so the middle of that gap is used if it is known.
     """
     if detail is not None and detail.started_at_s == started_at_s and detail.ended_before_s:
         return (detail.ended_before_s + started_at_s) / 2
@@ -423,7 +439,7 @@ def first_line_s(started_at_s: float, detail: Detail | None) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """One entry of ``containers/json``, for a container that Gary started."""
+    """One parsed entry of the engine's container list (``containers/json``), for a container that Gary manages."""
 
     id: str
     name: str
@@ -435,7 +451,7 @@ class Summary:
     is_paused: bool = False
 
     @property
-    def sign(self) -> Sign:
+    def sign(self) -> CacheKey:
         is_failing = None if self.health is Health.NONE else self.health is Health.UNHEALTHY
         return self.state, self.is_paused, self.exit_code, is_failing
 
@@ -458,7 +474,10 @@ class Summary:
 
 
 def summary_of(entry: Mapping[str, Any]) -> Summary | None:
-    """Read one list entry. None: not Gary's. Raises one of ``MALFORMED`` for what is no entry."""
+    """Parse an entry of the container list. Return None if Gary does not manage the container.
+
+    Raises one of ``MALFORMED`` for an invalid entry.
+    """
     labels = labels_of(entry["Labels"], entry["Names"])
     if labels is None:
         return None
@@ -485,12 +504,15 @@ def summary_of(entry: Mapping[str, Any]) -> Summary | None:
 
 
 def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None) -> tuple[Summary, Detail] | None:
-    """Read an inspection. None: not Gary's. ``known``: earlier results, by id. Raises like ``summary_of``."""
+    """Parse ``docker inspect`` output. Return None if Gary does not manage the container.
+
+    ``known`` has the details from earlier inspections, by container id. Raises one of ``MALFORMED`` for invalid input.
+    """
     labels = labels_of(body["Config"].get("Labels"), [body["Name"]])
     if labels is None:
         return None
-    told = body["State"]
-    state = _STATES.get(told["Status"], ContainerState.EXITED)
+    raw_state = body["State"]
+    state = _STATES.get(raw_state["Status"], ContainerState.EXITED)
     health = docker_health.reported(body) if state is ContainerState.RUNNING else Health.NONE
     published = (body.get("NetworkSettings") or {}).get("Ports") or {}
     ports = [
@@ -505,11 +527,11 @@ def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None
         labels=labels,
         state=state,
         health=health,
-        exit_code=int(told["ExitCode"]) if state is ContainerState.EXITED else None,
+        exit_code=int(raw_state["ExitCode"]) if state is ContainerState.EXITED else None,
         ports=_sorted_ports(ports + _host_network_ports(body["Config"]["Labels"])),
-        is_paused=told["Status"] == "paused",
+        is_paused=raw_state["Status"] == "paused",
     )
-    started_at_s, finished_at_s = seconds_of(told.get("StartedAt")), seconds_of(told.get("FinishedAt"))
+    started_at_s, finished_at_s = seconds_of(raw_state.get("StartedAt")), seconds_of(raw_state.get("FinishedAt"))
     before = (known or {}).get(summary.id)
     last = before.inferred_health if before is not None and before.started_at_s == started_at_s else None
     inferred = docker_health.inferred(body, last) if state is ContainerState.RUNNING else None
@@ -519,7 +541,7 @@ def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None
         finished_at_s=finished_at_s,
         reason="" if inferred else _reason(body, summary),
         anonymous_volumes=tuple(sorted(anonymous_mounts(body).items())),
-        pid=int(told.get("Pid") or 0),
+        pid=int(raw_state.get("Pid") or 0),
         ended_before_s=finished_at_s if finished_at_s < started_at_s else 0.0,
         warning=_discarded(body),
         pre_stop=tuple(json.loads(body["Config"]["Labels"].get(pre_stop_label(summary.name)) or "[]")),
@@ -529,12 +551,12 @@ def inspected(body: Mapping[str, Any], known: Mapping[str, Detail] | None = None
 
 
 def is_anonymous(volume: str) -> bool:
-    """Whether an engine would give such a name to a volume that needs none."""
+    """Whether a volume name has the form of an anonymous volume's name: 64 hexadecimal digits."""
     return _ANONYMOUS_VOLUME.fullmatch(volume) is not None
 
 
 def anonymous_mounts(body: Mapping[str, Any]) -> dict[str, str]:
-    """The anonymous volumes that a listed or inspected container may write to: names by where they are mounted."""
+    """Return the writable anonymous volumes of a listed or inspected container, as a map from mount path to name."""
     return {
         normpath(mount["Destination"]): str(mount["Name"])
         for mount in body.get("Mounts") or ()
@@ -543,16 +565,16 @@ def anonymous_mounts(body: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _reason(body: Mapping[str, Any], summary: Summary) -> str:
-    told = body["State"]
-    if summary.state is ContainerState.EXITED and told.get("OOMKilled"):
-        return "it was killed because it needed more memory than it may have"
+    raw_state = body["State"]
+    if summary.state is ContainerState.EXITED and raw_state.get("OOMKilled"):
+        return "the container was killed because it ran out of memory"
     if summary.state is not ContainerState.RUNNING:
-        return in_short(str(told.get("Error") or ""))
+        return in_short(str(raw_state.get("Error") or ""))
     return docker_health.failure(body) if summary.health is Health.UNHEALTHY else ""
 
 
 def _published(port: int | str, protocol: str, host_ip: str | None, host_port: int | str) -> PublishedPort:
-    """Podman names no address when it means every one."""
+    """Build a ``PublishedPort``. Podman reports an empty host address for ``0.0.0.0``."""
     return PublishedPort(int(port), str(protocol), str(host_ip or "0.0.0.0"), int(host_port))
 
 
@@ -566,7 +588,7 @@ def _host_network_ports(labels: Mapping[str, str]) -> list[PublishedPort]:
 
 
 def _sorted_ports(ports: Sequence[PublishedPort]) -> tuple[PublishedPort, ...]:
-    """In order, and without the IPv6 half of a port that is published on every address."""
+    """Sort published ports, and drop the ``::`` duplicate of each port that is also published on ``0.0.0.0``."""
     everywhere = {(port.container_port, port.protocol, port.host_port) for port in ports if port.host_ip == "0.0.0.0"}
     kept = {
         port
@@ -577,30 +599,30 @@ def _sorted_ports(ports: Sequence[PublishedPort]) -> tuple[PublishedPort, ...]:
 
 
 def seconds_of(text: object) -> float:
-    """The engine's RFC 3339 time as seconds since 1970; 0 for the year 1, which is how it writes never."""
+    """Convert an RFC 3339 timestamp to Unix time. Return 0 for the year 1, which the engine uses for "never"."""
     if not isinstance(text, str) or not text or text.startswith("0001-"):
         return 0.0
     return datetime.fromisoformat(text).timestamp()
 
 
 def _is_frame(data: bytes) -> bool:
-    """Whether a frame may begin with ``data``."""
+    """Whether ``data`` can be the start of a frame header in Docker's multiplexed log stream."""
     return data[:1] <= b"\x03" and not data[1:4].strip(b"\0")
 
 
 class LogFrames:
-    """Takes the bytes of the engine's log stream apart: 8 bytes of header (stream, 3 zeros, length) and the data.
+    """A parser that splits Docker's multiplexed log stream into stdout and stderr chunks.
 
-    Data is given on as it comes, so nothing but a header is ever kept. A stream that Gary does not know (the engine's
-    own messages) counts as stderr. What a container writes to a terminal comes without headers, and is its stdout: no
-    program begins with the zeros of one.
+    Each frame has an 8-byte header (stream, 3 zeros, length) and then data. Data is returned as it arrives, so only a
+    partial header is buffered. Unknown streams, such as the engine's own messages, count as stderr. A container with a
+    TTY has no headers, and all its output counts as stdout. Real output does not start with a header's zero bytes.
     """
 
     def __init__(self) -> None:
         self._has_frames: bool | None = None
         self._header = b""
         self._stream = ""
-        self._left = 0
+        self._remaining = 0
 
     def feed(self, data: bytes) -> list[LogChunk]:
         if self._has_frames is None:
@@ -613,15 +635,15 @@ class LogFrames:
             return [LogChunk("stdout", data)] if data else []
         chunks: list[LogChunk] = []
         while data:
-            if not self._left:
+            if not self._remaining:
                 missing = _FRAME_HEADER_BYTES - len(self._header)
                 self._header, data = self._header + data[:missing], data[missing:]
                 if len(self._header) == _FRAME_HEADER_BYTES:
                     self._stream = _STREAMS.get(self._header[0], "stderr")
-                    self._left = int.from_bytes(self._header[4:], "big")
+                    self._remaining = int.from_bytes(self._header[4:], "big")
                     self._header = b""
                 continue
-            part, data = data[: self._left], data[self._left :]
-            self._left -= len(part)
+            part, data = data[: self._remaining], data[self._remaining :]
+            self._remaining -= len(part)
             chunks.append(LogChunk(self._stream, part))
         return chunks

@@ -1,6 +1,6 @@
-"""The connection to a Docker engine: time limits, raw streams, and what it means when it fails.
+"""The connection to a Docker engine: API version negotiation, timeouts, streaming and error translation.
 
-A ``DockerError`` that passes through here carries the engine's own words. All else becomes ``EngineUnavailable``.
+An error response from the engine is raised as ``DockerError``. All other failures become ``EngineUnavailable``.
 """
 
 from __future__ import annotations
@@ -25,22 +25,22 @@ NAME: Final = "docker"
 CONNECT_S_MAX: Final = 5.0
 REQUEST_S_MAX: Final = 30.0
 LINE_BYTES_MAX: Final = 1 << 20
-"""Of an event or a line of progress; an engine that sends a longer one is not an engine."""
+"""Maximum length of a line in an event or progress stream. A real engine never sends a longer one."""
 _NO_CONNECTION: Final = 900
-"""The status that aiodocker gives an error when there was no answer to have a status."""
+"""The status code that aiodocker sets on an error if no HTTP response was received."""
 
 
 class Connection:
-    """Made at its first use. ``learn`` is told what the engine says of its version."""
+    """A connection to a Docker engine that opens on first use. ``learn`` is called with the ``version`` response."""
 
     def __init__(self, url: str, learn: Callable[[Mapping[str, Any]], None]) -> None:
         self._url = url
         self._learn = learn
         self._docker: aiodocker.Docker | None = None
-        self._greeting = asyncio.Lock()
+        self._connect_lock = asyncio.Lock()
 
     def forget_version(self) -> None:
-        """The engine has gone, and what comes back may be another version of it."""
+        """Renegotiate the API version on the next request, because an engine that went down may have been upgraded."""
         if self._docker is not None:
             self._docker.api_version = "auto"
 
@@ -51,11 +51,11 @@ class Connection:
 
     @asynccontextmanager
     async def engine(self, limit_s: float) -> AsyncIterator[aiodocker.Docker]:
-        """The client, for as long as ``limit_s``."""
+        """Yield the Docker client. Raises ``EngineUnavailable`` if the block takes longer than ``limit_s`` seconds."""
         with self.translated():
             try:
                 async with asyncio.timeout(None if math.isinf(limit_s) else limit_s):
-                    yield await self._greeted()
+                    yield await self._connected_client()
             except TimeoutError as error:
                 raise EngineUnavailable(NAME, f"no answer within {limit_s:g} s") from error
 
@@ -68,7 +68,7 @@ class Connection:
         limit_s: float = REQUEST_S_MAX,
         headers: Mapping[str, str] | None = None,
     ) -> AsyncIterator[aiohttp.StreamReader]:
-        """An answer that has no end yet; ``limit_s`` is for its beginning."""
+        """Open a streaming response, such as logs or events. The timeout ``limit_s`` covers only the headers."""
         async with AsyncExitStack() as stack:
             async with self.engine(limit_s) as docker:
                 endless = aiohttp.ClientTimeout(sock_connect=CONNECT_S_MAX)
@@ -86,18 +86,18 @@ class Connection:
         while data := await self.read(content):
             *lines, rest = (rest + data).split(b"\n")
             if len(rest) > LINE_BYTES_MAX:
-                raise EngineUnavailable(NAME, "it sends a line without end")
+                raise EngineUnavailable(NAME, f"the engine sent a line longer than {LINE_BYTES_MAX} bytes")
             for line in lines:
                 yield line
 
     async def greet(self) -> None:
-        """Learn what kind of engine it is."""
+        """Connect to the engine and query its version, unless that has already been done."""
         async with self.engine(REQUEST_S_MAX):
             pass
 
-    async def _greeted(self) -> aiodocker.Docker:
-        """The client, once the engine has said which API it speaks."""
-        async with self._greeting:
+    async def _connected_client(self) -> aiodocker.Docker:
+        """Return the Docker client, after creating it and negotiating the API version if necessary."""
+        async with self._connect_lock:
             if self._docker is None:
                 try:
                     timeout = aiohttp.ClientTimeout(sock_connect=CONNECT_S_MAX)
@@ -105,8 +105,9 @@ class Connection:
                     url = self._url if tls is None else f"https://{self._url.partition('://')[2]}"
                     self._docker = aiodocker.Docker(url=url, timeout=timeout, ssl_context=tls)
                 except (ValueError, ImportError) as error:
-                    raise EngineUnavailable(NAME, f"{self._url!r} is no address of an engine: {error}") from error
-                # By default 100. Logs and slow stops would soon have them all, and the engine would seem to be away.
+                    raise EngineUnavailable(NAME, f"invalid engine URL {self._url!r}: {error}") from error
+                # Remove the default limit of 100 connections. Logs and slow stops would use them up, and the engine
+                # would seem to be down.
                 self._docker.connector._limit = 0
             if self._docker.api_version == "auto":
                 try:
@@ -114,7 +115,7 @@ class Connection:
                 except DockerError as error:
                     if error.status == _NO_CONNECTION:
                         raise
-                    raise EngineUnavailable(NAME, f"it does not tell its version: {error.message}") from error
+                    raise EngineUnavailable(NAME, f"cannot get the engine's version: {error.message}") from error
                 version = api_versions.negotiate(described)
                 self._learn(described)
                 self._docker.api_version = f"v{version}"
@@ -122,6 +123,7 @@ class Connection:
 
     @contextmanager
     def translated(self) -> Iterator[None]:
+        """Translate connection errors and malformed responses into ``EngineUnavailable``."""
         try:
             yield
         except DockerError as error:
@@ -129,8 +131,8 @@ class Connection:
                 raise
             raise EngineUnavailable(NAME, error.message) from error
         except aiohttp.ClientPayloadError as error:
-            raise EngineUnavailable(NAME, "it broke off in the middle of an answer") from error
+            raise EngineUnavailable(NAME, "the connection closed in the middle of a response") from error
         except (aiohttp.ClientError, OSError, EngineError) as error:
             raise EngineUnavailable(NAME, str(error) or type(error).__name__) from error
         except api.MALFORMED as error:
-            raise EngineUnavailable(NAME, f"what answers does not speak the engine API ({error!r})") from error
+            raise EngineUnavailable(NAME, f"invalid Docker API response ({error!r})") from error

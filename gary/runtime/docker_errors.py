@@ -1,4 +1,4 @@
-"""An engine's errors in short words. Each layer of an engine puts its own before the cause, which comes last."""
+"""Shortens Docker's nested error messages to their cause, and adds hints for common ones."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 CHARACTERS_MAX: Final = 220
-"""With what stands before them, they fit into a slot's reason."""
+"""Maximum length of a shortened error, so that it still fits into a replica's status message with a prefix."""
 _READ_CHARACTERS_MAX: Final = 2000
 _LAYERS: Final = re.compile(
     r"(?:Error response from daemon|failed to create task for container|failed to create shim(?: task)?"
@@ -15,43 +15,53 @@ _LAYERS: Final = re.compile(
     r"|failed to set up container networking|driver failed programming external connectivity on endpoint \S+ \(\w+\)"
     r'|invalid mount config for type "\w+"): '
 )
-_NO_PROGRAM: Final = "the image has no program '{}'; check command and entrypoint"
+_NO_PROGRAM: Final = "the image has no program '{}'; check the service's command and entrypoint"
 _CAUSES: Final = (
     (r'exec: "([^"]*)": (?:executable file not found|stat .*no such file)', _NO_PROGRAM),
     (r"executable file `([^`]*)` not found", _NO_PROGRAM),
     (
         r'exec: "([^"]*)": (?:permission denied|is a directory)',
-        "'{}' in the image is not executable; check its mode, command and entrypoint",
+        "'{}' in the image is not executable; check its permissions and the service's command and entrypoint",
     ),
-    (r"unable to find (user|group) ([^:]+):", "the image has no {} '{}'; name one that it has, or give a number"),
+    (
+        r"unable to find (user|group) ([^:]+):",
+        "the image has no {} '{}'; use one that exists in the image, or a numeric id",
+    ),
     (
         r'mounting "([^"]*)" to rootfs at "([^"]*)".*not a directory',
         "'{}' cannot be mounted at '{}': one is a file and the other a directory",
     ),
     (
         r"bind source path does not exist: (.*)",
-        "bind source path does not exist: {}; restore it, or create it there to start empty",
+        "bind source path does not exist: {}; restore it, or create it on the host to start without data",
     ),
-    (r"(?i)cannot overwrite digest", "the engine has it for another platform; remove that there with 'docker rmi'"),
+    (
+        r"(?i)cannot overwrite digest",
+        "the host has this image for another platform; remove that copy with 'docker rmi'",
+    ),
     (
         r"(?i)toomanyrequests|too many requests",
-        "the registry limits pulls (429, too many requests); wait, or give the engine a mirror",
+        # Keeps the registry's HTTP status phrase, by which ``docker_registries`` classifies the error.
+        "the registry's rate limit was reached (429, too many requests); wait, or configure a registry mirror",
     ),
 )
 
 
 def in_short(error: str) -> str:
-    """One line with the cause, and the cure where it is known. What is unknown keeps the engine's words."""
-    words = _cut(" ".join(error.split()), _READ_CHARACTERS_MAX)
-    for pattern, sentence in _CAUSES:
-        if found := re.search(pattern, words):
-            return _cut(sentence.format(*found.groups()), CHARACTERS_MAX)
-    while layer := _LAYERS.match(words):
-        words = words[layer.end() :]
-    return _cut(words.removesuffix(": unknown"), CHARACTERS_MAX)
+    """Reduce an engine error to one line with its cause, plus a hint if the cause is a known one.
+
+    An unknown cause keeps the engine's wording, without the prefixes that each layer of the engine adds.
+    """
+    message = _cut(" ".join(error.split()), _READ_CHARACTERS_MAX)
+    for pattern, template in _CAUSES:
+        if found := re.search(pattern, message):
+            return _cut(template.format(*found.groups()), CHARACTERS_MAX)
+    while layer := _LAYERS.match(message):
+        message = message[layer.end() :]
+    return _cut(message.removesuffix(": unknown"), CHARACTERS_MAX)
 
 
-def _cut(words: str, length: int) -> str:
-    """Without its middle, if it is too long."""
+def _cut(message: str, length: int) -> str:
+    """Shorten a string to ``length`` characters by replacing its middle with an ellipsis."""
     beginning = length // 3
-    return words if len(words) <= length else f"{words[:beginning]} … {words[beginning + 3 - length :]}"
+    return message if len(message) <= length else f"{message[:beginning]} … {message[beginning + 3 - length :]}"

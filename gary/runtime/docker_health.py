@@ -1,9 +1,4 @@
-"""A container's health by the engine's inspection of it. No IO.
-
-Docker stops the health checks of a container that is paused and sets its status to ``unhealthy`` (moby#46203). After
-``unpause`` that status stays until a check passes. The count of failed checks and their log stay correct, so the health
-is inferred from them.
-"""
+"""Reads a container's health from ``docker inspect`` output, and corrects it after a pause. No IO."""
 
 from __future__ import annotations
 
@@ -18,7 +13,10 @@ OUTPUT_CHARACTERS_MAX: Final = 500
 
 
 def reported(body: Mapping[str, Any]) -> Health:
-    """The engine's own status. Podman has none without a check, and ``reset`` until the first check after a pause."""
+    """Return the health status that the engine reports for an inspected container.
+
+    Podman omits the status if there is no check, and reports ``reset`` until the first check after a pause.
+    """
     status = (body["State"].get("Health") or {}).get("Status")
     if not status:
         return Health.NONE
@@ -26,9 +24,9 @@ def reported(body: Mapping[str, Any]) -> Health:
 
 
 def inferred(body: Mapping[str, Any], before: Health | None) -> Health | None:
-    """The health of a container that is reported as unhealthy only because it was paused. None: the report is right.
+    """Return the real health of a container that Docker reports as unhealthy only because it was paused.
 
-    ``before``: the result for the previous inspection of the same run.
+    Return None if the reported status is correct. ``before`` is the result for the previous inspection of the same run.
     """
     if reported(body) is not Health.UNHEALTHY or "FailingStreak" not in body["State"]["Health"]:
         return None
@@ -41,12 +39,12 @@ def inferred(body: Mapping[str, Any], before: Health | None) -> Health | None:
     if health["FailingStreak"] < retries:
         return Health.HEALTHY if has_passed or before is Health.HEALTHY else Health.STARTING
     # After a pause Docker also counts failures in the start period.
-    is_excused = any(age_s < check.get("StartPeriod", 0) / 1e9 for age_s, _ in ages_s[-retries:])
-    return Health.STARTING if before is Health.STARTING and not has_passed and is_excused else None
+    is_in_start_period = any(age_s < check.get("StartPeriod", 0) / 1e9 for age_s, _ in ages_s[-retries:])
+    return Health.STARTING if before is Health.STARTING and not has_passed and is_in_start_period else None
 
 
 def failure(body: Mapping[str, Any]) -> str:
-    """The reason of an unhealthy container, with the end of its last check's output."""
+    """Return the message for an unhealthy container, including the end of the last health check's output."""
     checks = body["State"]["Health"].get("Log") or [{}]
     output = str(checks[-1].get("Output") or "").strip()[-OUTPUT_CHARACTERS_MAX:]
     return f"its health check failed: {output}" if output else "its health check failed"

@@ -1,6 +1,6 @@
-"""Commands that run in a container after its start and before its stop.
+"""Runs the Compose ``post_start`` and ``pre_stop`` hooks in a container with ``docker exec``.
 
-A container carries those for its stop in a label, because whoever stops it may not have its service any more.
+The ``pre_stop`` hooks are stored in a container label, because the service's spec may be gone when the container stops.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from typing import Any, Final
 
 from gary.spec import Hook
 
-Ask = Callable[[str, str, object], Awaitable[Mapping[str, Any]]]
-"""Sends method, path and body to the engine, and gives its answer."""
+SendRequest = Callable[[str, str, object], Awaitable[Mapping[str, Any]]]
+"""Sends a request (method, path, body) to the engine and returns the JSON response."""
 
-_PAUSE_S: Final = 0.1
+_POLL_S: Final = 0.1
 
 
 def executions(hooks: Sequence[Hook]) -> list[dict[str, Any]]:
-    """Each as the engine's ``exec`` takes it."""
+    """Convert hooks to request bodies for the engine's ``exec`` endpoint."""
     return [
         {
             "Cmd": list(hook.command),
@@ -31,23 +31,23 @@ def executions(hooks: Sequence[Hook]) -> list[dict[str, Any]]:
     ]
 
 
-async def run(ask: Ask, container_id: str, bodies: Sequence[Mapping[str, Any]], limit_s: float) -> str:
-    """Run one after the other until one fails, and say why it did; empty: none did."""
+async def run(send: SendRequest, container_id: str, bodies: Sequence[Mapping[str, Any]], limit_s: float) -> str:
+    """Run hook commands in order until one fails. Return its error message, or an empty string if all succeed."""
     try:
         async with asyncio.timeout(limit_s):
             for body in bodies:
-                if code := await _exit_code(ask, container_id, body):
-                    return f"{body['Cmd'][0][:64]} ended with code {code}"
+                if code := await _exit_code(send, container_id, body):
+                    return f"{body['Cmd'][0][:64]} exited with code {code}"
     except TimeoutError:
-        return f"it did not end within {limit_s:g} s"
+        return f"the hook timed out after {limit_s:g} s"
     return ""
 
 
-async def _exit_code(ask: Ask, container_id: str, body: Mapping[str, Any]) -> int:
-    made = await ask("POST", f"containers/{container_id}/exec", body)
-    await ask("POST", f"exec/{made['Id']}/start", {"Detach": True})
+async def _exit_code(send: SendRequest, container_id: str, body: Mapping[str, Any]) -> int:
+    created = await send("POST", f"containers/{container_id}/exec", body)
+    await send("POST", f"exec/{created['Id']}/start", {"Detach": True})
     while True:
-        told = await ask("GET", f"exec/{made['Id']}/json", None)
-        if not told["Running"] and told["ExitCode"] is not None:
-            return int(told["ExitCode"])
-        await asyncio.sleep(_PAUSE_S)
+        state = await send("GET", f"exec/{created['Id']}/json", None)
+        if not state["Running"] and state["ExitCode"] is not None:
+            return int(state["ExitCode"])
+        await asyncio.sleep(_POLL_S)

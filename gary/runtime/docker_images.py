@@ -1,6 +1,6 @@
-"""The pinned images of a Docker engine: asking registries, pulling, finding, holding and removing.
+"""Manages Docker images that are pinned by digest: registry lookups, pulls, protective tags and garbage collection.
 
-Finding is left to ``gary.transfer.engine``, in threads, so that agent and courier agree on what the engine has.
+Local lookups run ``gary.transfer.engine`` in threads, so the agent and its transfer worker agree on which images exist.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from urllib.parse import quote, urlencode
 from gary.runtime import docker_api as api
 from gary.runtime import docker_registries as registries
 from gary.runtime.docker_errors import in_short
+from gary.runtime.docker_pulls import RegistryStalled
 from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
 from gary.spec import Origin, Pin, Service, Variant
 from gary.transfer import image_identity
@@ -23,38 +24,45 @@ from gary.transfer.base import Image, Login
 from gary.transfer.engine import Engine, EngineError, Found
 
 REGISTRY_S_MAX: Final = 8.0
-"""For a question, which is four or five requests to a registry. An engine by itself would wait for half a minute."""
+"""Timeout for resolving a tag, which takes four or five registry requests. The engine's own is about 30 s."""
 THREADS_MAX: Final = 4
 _INCOMPLETE: Final = (
-    "the engine has pulled it without some layers and cannot export it; to download them, log in on that host and run: "
-    "echo FROM {source} | docker buildx build --load -"
+    "the engine pulled the image without some layers and cannot export it; to download them, log in to the registry "
+    "on that host and run: echo FROM {source} | docker buildx build --load -"
 )
 
 logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
-Ask = Callable[[str, str, Mapping[str, str]], Awaitable[Any]]
-"""Takes method, target and headers, and gives the decoded answer. Raises ``EngineError`` if the engine says no."""
+SendRequest = Callable[[str, str, Mapping[str, str]], Awaitable[Any]]
+"""Sends a request (method, target, headers) to the engine and returns the parsed JSON. Raises ``EngineError``."""
 PullByName = Callable[[str, str, Login | None], Awaitable[None]]
-"""Takes name, platform and login. Raises ``ImageMissing``."""
+"""Pulls an image, given its name, platform and registry credentials. Raises ``ImageMissing``."""
+
+
+class _LookupTimeout(RegistryFailure):
+    """A registry did not respond in time when it was queried for an image's manifest."""
 
 
 class DockerImages:
-    """See ``gary.runtime.images`` for the contracts. ``EngineError`` is left to the runtime to translate."""
+    """The image operations of the Docker runtime, as specified in ``gary.runtime.images``.
 
-    def __init__(self, url: str, ask: Ask, pull: PullByName, registry_s_max: float) -> None:
+    Methods may raise ``EngineError``, which ``DockerRuntime`` translates.
+    """
+
+    def __init__(self, url: str, ask: SendRequest, pull: PullByName, registry_s_max: float) -> None:
         self._engine = Engine(url)
-        self._ask = ask
+        self._request = ask
         self._pull = pull
         self._registry_s_max = registry_s_max
         self._threads: ThreadPoolExecutor | None = None
-        self._borrowing = asyncio.Lock()
-        self._holding = asyncio.Lock()
+        self._temporary_tag_lock = asyncio.Lock()
+        self._hold_lock = asyncio.Lock()
         self._is_podman = False
         self._platform = ""
 
     def learn(self, version: Mapping[str, Any]) -> None:
-        """What the engine has said of itself."""
+        """Record the engine's type (Docker or Podman) and platform from its ``version`` response."""
         self._engine.forget_version()
         self._is_podman = api.is_podman(version)
         self._platform = f"{version.get('Os')}/{version.get('Arch')}"
@@ -66,7 +74,7 @@ class DockerImages:
             self._engine.interrupt()
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
-        # Not the loop's own threads: an engine that hangs would take them all.
+        # Use a separate pool, because a hanging engine would block all threads of the loop's default executor.
         self._threads = self._threads or ThreadPoolExecutor(THREADS_MAX, "images")
         return await asyncio.get_running_loop().run_in_executor(self._threads, work)
 
@@ -77,7 +85,10 @@ class DockerImages:
         return await self._in_thread(lambda: self._engine.find(image))
 
     async def find_for(self, service: Service, pin: Pin) -> Found | None:
-        """The variant for the service's platform, else for the engine's. If the pin has none, another is emulated."""
+        """Find the pinned image locally for the service's platform, which defaults to the engine's platform.
+
+        If the pin has no variant for that platform, any other variant is accepted and runs under emulation.
+        """
         platforms = [variant.platform for variant in reversed(pin.variants)]
         wanted = service.platform if "/" in service.platform else self._platform
         alike = [platform for platform in platforms if image_identity.is_same_platform(platform, wanted)]
@@ -89,11 +100,11 @@ class DockerImages:
     async def ask_registry(self, name: str, login: Login | None) -> Pin:
         async def ask(login: Login | None) -> Pin:
             if self._is_podman:
-                return await self._ask_by_pulling(name, login)
-            told = await self._ask_in_time(name, f"distribution/{_quoted(api.tagged(name))}/json", login)
-            # Older engines name no platform for a single manifest of OCI's. The pull shows whether it is this one.
-            variants = registries.variants_of(told.get("Platforms") or ()) or (Variant(self._platform),)
-            return Pin(Origin.PUBLIC, variants, str(told["Descriptor"]["digest"]))
+                return await self._resolve_by_pulling(name, login)
+            response = await self._query_registry(name, f"distribution/{_quoted(api.tagged(name))}/json", login)
+            # Older engines report no platform for a single OCI manifest. Assume this one; the pull verifies it.
+            variants = registries.variants_of(response.get("Platforms") or ()) or (Variant(self._platform),)
+            return Pin(Origin.PUBLIC, variants, str(response["Descriptor"]["digest"]))
 
         try:
             return await ask(None)
@@ -102,108 +113,136 @@ class DockerImages:
                 raise
         return replace(await ask(login), origin=Origin.PRIVATE)
 
-    async def _ask_in_time(self, name: str, target: str, login: Login | None) -> Any:
+    async def _query_registry(self, name: str, target: str, login: Login | None) -> Any:
         try:
             async with asyncio.timeout(self._registry_s_max):
-                return await self._ask("GET", target, registries.headers(login))
+                return await self._request("GET", target, registries.headers(login))
         except TimeoutError:
-            trouble, words = None, f"no answer within {self._registry_s_max:g} s"
+            detail = f"no answer within {self._registry_s_max:g} s"
+            raise _LookupTimeout(name, RegistryTrouble.OUT_OF_REACH, detail) from None
         except EngineError as error:
             is_refused = error.status in (401, 403)
             trouble = RegistryTrouble.LOGIN_REFUSED if is_refused else registries.trouble_in(str(error))
-            words = in_short(registries.without_secrets(str(error), login))
-        raise RegistryFailure(name, trouble or RegistryTrouble.OUT_OF_REACH, words)
+            detail = in_short(registries.without_secrets(str(error), login))
+        raise RegistryFailure(name, trouble or RegistryTrouble.OUT_OF_REACH, detail)
 
-    async def _ask_by_pulling(self, name: str, login: Login | None) -> Pin:
-        """Podman tells a tag's digest only by pulling it. So the tag is borrowed, if nobody has it."""
-        async with self._borrowing:
+    async def _resolve_by_pulling(self, name: str, login: Login | None) -> Pin:
+        """Resolve a tag to a digest on Podman, which can do that only by pulling the tag.
+
+        The tag is removed afterwards. Fails if the tag already exists locally, because the pull would move it.
+        """
+        async with self._temporary_tag_lock:
             if await self.look_at(name) is not None:
-                raise RegistryFailure(name, RegistryTrouble.OUT_OF_REACH, "Podman cannot ask without moving your tag")
+                raise RegistryFailure(
+                    name,
+                    RegistryTrouble.OUT_OF_REACH,
+                    "Podman cannot query the registry without overwriting your local tag",
+                )
             listed = await self._listed_by_podman(name, login)
             await self._pull_from_registry(name, name, "", login)
-            inspected = await self._ask("GET", f"images/{_quoted(name)}/json", {})
-            # It has the digest of the list, and that of its own entry.
+            inspected = await self._request("GET", f"images/{_quoted(name)}/json", {})
+            # The image has two digests: that of the manifest list and that of its own manifest.
             entries = tuple(entry["digest"] for entry in listed)
-            of_list = [one for one in image_identity.digests_in(inspected) if not one.endswith(entries)]
+            of_list = [digest for digest in image_identity.digests_in(inspected) if not digest.endswith(entries)]
             pulled = image_identity.pin_of(name, {**inspected, "RepoDigests": of_list}, image_identity.id_in(inspected))
             variants = registries.variants_of(entry.get("platform") or {} for entry in listed)
             pin = Pin(Origin.PUBLIC, variants or pulled.variants, pulled.digest)
-            await self._name(inspected["Id"], Image(name, pin, pulled.variants[0].platform))
+            await self._add_own_tag(inspected["Id"], Image(name, pin, pulled.variants[0].platform))
             if "@" not in name:
                 await self._remove(api.tagged(name))
             return pin
 
     async def _listed_by_podman(self, name: str, login: Login | None) -> list[Mapping[str, Any]]:
-        """The entries of its list of manifests; none if it is no list, or if Podman cannot read it."""
+        """Return the entries of an image's manifest list. Empty if it has no list, or if Podman cannot read it."""
         try:
-            told = await self._ask_in_time(name, f"/v4.0.0/libpod/manifests/{_quoted(name)}/json", login)
+            response = await self._query_registry(name, f"/v4.0.0/libpod/manifests/{_quoted(name)}/json", login)
         except RegistryFailure as failure:
-            if failure.detail.startswith("no answer") or "dial tcp" in failure.detail:
-                raise  # A pull would try several times.
+            if isinstance(failure, _LookupTimeout) or "dial tcp" in failure.detail:
+                raise  # Fail now, because a pull would retry several times.
             return []
-        return list(told.get("manifests") or ())
+        return list(response.get("manifests") or ())
 
     async def pull(self, image: Image, login: Login | None) -> Pin:
         found = await self.find(image)
-        id = "" if found is None else await self._configuration_if_whole(found, image)
+        id = "" if found is None else await self._exportable_config_digest(found, image)
         if found is None or not id:
-            found, id = await self._bring(image, login)
+            found, id = await self._pull_and_tag(image, login)
         pulled = Variant(image.platform, id, int(found.inspected.get("Size") or 0))
-        variants = (pulled if one.platform == image.platform and not one.id else one for one in image.pin.variants)
+        variants = (
+            pulled if variant.platform == image.platform and not variant.id else variant
+            for variant in image.pin.variants
+        )
         return replace(image.pin, variants=tuple(variants))
 
-    async def _configuration_if_whole(self, found: Found, image: Image) -> str:
-        """Its digest. Empty if the engine cannot export the image, as one that Gary 0.2 has pulled may be."""
-        whole, id = await self._in_thread(lambda: self._engine.exportable(found.inspected, image.platform))
-        return id if whole == found.inspected["Id"] else ""
+    async def _exportable_config_digest(self, found: Found, image: Image) -> str:
+        """Return the digest of the image's configuration, or an empty string if the engine cannot export the image.
 
-    async def _bring(self, image: Image, login: Login | None) -> tuple[Found, str]:
-        """Gives it with the digest of its configuration."""
+        An image that Gary 0.2 pulled may lack layers and so cannot be exported.
+        """
+        exportable_id, id = await self._in_thread(lambda: self._engine.exportable(found.inspected, image.platform))
+        return id if exportable_id == found.inspected["Id"] else ""
+
+    async def _pull_and_tag(self, image: Image, login: Login | None) -> tuple[Found, str]:
+        """Pull an image by digest, verify it and add Gary's tag. Return it with the digest of its configuration."""
         source = image_identity.name_at_registry(image)
         if not source:
-            raise ImageMissing(image.name, "it is in no registry; deploy it again from where it was built")
+            raise ImageMissing(
+                image.name, "it was built locally and is in no registry; deploy again from the machine that built it"
+            )
         other = await self._in_thread(lambda: self._engine.inspect(source))
         is_ours = other is None or bool(image_identity.brought_digests(other, (source,)))
         if other and is_ours and image_identity.id_in(other) and not self._is_podman:
-            await self._remove(source)  # In the classic store a digest names one platform's image at a time.
+            await self._remove(source)  # In the classic image store, a digest refers to only one platform at a time.
         await self._pull_from_registry(image.name, source, image.platform, login)
-        inspected = await self._ask("GET", f"images/{_quoted(source)}/json", {})
+        inspected = await self._request("GET", f"images/{_quoted(source)}/json", {})
         platform = image_identity.platform_of(inspected)
         if image_identity.has_other_platform(inspected, image.platform):
             if is_ours:
-                await self._name(source, replace(image, platform=platform))  # by which it is removed
-            raise RegistryFailure(image.name, RegistryTrouble.NO_PLATFORM, f"it is {platform}, not {image.platform}")
-        # It gets Gary's name only now: by that name it is found, and a container would keep an incomplete one here.
-        whole, id = await self._in_thread(lambda: self._engine.exportable(inspected, image.platform))
-        if not whole and image.pin.origin is Origin.PUBLIC:
-            whole = inspected["Id"]  # It runs, and other members can pull it for themselves.
-        if whole != inspected["Id"] and is_ours and not self._is_shared(inspected):
+                await self._add_own_tag(
+                    source, replace(image, platform=platform)
+                )  # so that garbage collection removes it
+            raise RegistryFailure(
+                image.name, RegistryTrouble.NO_PLATFORM, f"the image is for {platform}, not {image.platform}"
+            )
+        # Add Gary's tag only after this check. The tag makes the image usable, and a container would prevent the
+        # removal of an incomplete image.
+        exportable_id, id = await self._in_thread(lambda: self._engine.exportable(inspected, image.platform))
+        if not exportable_id and image.pin.origin is Origin.PUBLIC:
+            exportable_id = inspected["Id"]  # A public image can still run, and other nodes can pull it themselves.
+        if exportable_id != inspected["Id"] and is_ours and not self._is_shared(inspected):
             for name in (source, *{image_identity.own_name(image)}.intersection(image_identity.tags_in(inspected))):
                 await self._remove(name)
-        if not whole:
+        if not exportable_id:
             raise ImageMissing(image.name, _INCOMPLETE.format(source=source))
-        await self._name(whole, image)
+        await self._add_own_tag(exportable_id, image)
         if (found := await self.find(image)) is None:
-            raise ImageMissing(image.name, "the registry gives another image than was deployed; deploy it again")
+            raise ImageMissing(
+                image.name, "the registry returned a different image than the one that was deployed; deploy again"
+            )
         return found, id
 
     async def _pull_from_registry(self, name: str, source: str, platform: str, login: Login | None) -> None:
         try:
             await self._pull(source, platform, login)
+        except RegistryStalled as error:
+            raise RegistryFailure(name, RegistryTrouble.OUT_OF_REACH, error.detail) from None
         except ImageMissing as error:
             if trouble := registries.trouble_in(error.detail):
                 raise RegistryFailure(name, trouble, error.detail) from None
             raise ImageMissing(name, error.detail) from None
 
-    async def _name(self, source: str, image: Image) -> None:
+    async def _add_own_tag(self, source: str, image: Image) -> None:
         await self._tag(source, image_identity.own_name(image))
 
     async def _tag(self, source: str, name: str) -> None:
         repository, _, tag = name.rpartition(":")
-        await self._ask("POST", f"images/{_quoted(source)}/tag?{urlencode({'repo': repository, 'tag': tag})}", {})
+        await self._request("POST", f"images/{_quoted(source)}/tag?{urlencode({'repo': repository, 'tag': tag})}", {})
 
     async def hold(self, image: Image, holder: str) -> str:
-        """The containerd store drops an image when a build takes its last tag, even one that a container runs."""
+        """Add a protective tag to the image. Return the image's id, or an empty string if it is absent.
+
+        The containerd image store deletes an image when a build takes over its last tag, even if a container uses it.
+        """
         if (found := await self.find(image)) is None:
             return ""
         id, tags, name = (
@@ -211,19 +250,26 @@ class DockerImages:
             image_identity.tags_in(found.inspected),
             image_identity.held_name(image, holder),
         )
-        # An image that the user knows by its id alone would be deleted with Gary's tag.
+        # Do not tag an untagged image that the user refers to by id: removing Gary's tag would delete it.
         is_nameless = not tags and id.removeprefix("sha256:").startswith(image.name.removeprefix("sha256:"))
         if name in tags or image_identity.own_name(image) in tags or is_nameless:
             return str(id)
-        async with self._holding:
+        async with self._hold_lock:
             try:
-                # A build with attestations gives the same image a new id each time. The first one will do.
+                # A build with attestations gives the same image a new id each time. Holding the first is enough.
                 if await self._in_thread(lambda: self._engine.inspect(name)) is None:
                     await self._tag(id, name)
             except EngineError as error:
                 if error.status == 404:
                     return ""
-                logger.warning("cannot tag %s, so a build of that name may remove it: %s", image.name, error)
+                logger.warning(
+                    (
+                        "cannot add a protective tag to the image %s, so rebuilding it may delete the deployed "
+                        "version: %s"
+                    ),
+                    image.name,
+                    error,
+                )
         return str(id)
 
     async def release(self, needed: Collection[Image], holder: str) -> None:
@@ -231,20 +277,20 @@ class DockerImages:
             {image_identity.held_name(image, holder) for image in needed},
             f"{image_identity.HELD_PREFIX}{holder}/",
         )
-        async with self._holding:
-            for entry in await self._ask("GET", "images/json", {}):
+        async with self._hold_lock:
+            for entry in await self._request("GET", "images/json", {}):
                 for tag in image_identity.tags_in(entry):
                     if tag.startswith(prefix) and tag not in names:
                         await self._remove(tag)
 
     async def keep(self, needed: Collection[Image]) -> None:
         names = {image_identity.own_name(image) for image in needed}
-        listed = await self._ask("GET", "images/json", {})
+        listed = await self._request("GET", "images/json", {})
         spare = [entry for entry in listed if (own := image_identity.own_names_in(entry)) and names.isdisjoint(own)]
         if not spare:
             return
         used = {found.inspected["Id"] for image in needed if (found := await self.find(image))}
-        used |= {container["ImageID"] for container in await self._ask("GET", "containers/json?all=1", {})}
+        used |= {container["ImageID"] for container in await self._request("GET", "containers/json?all=1", {})}
         for entry in spare:
             if entry["Id"] not in used:
                 own = image_identity.own_names_in(entry)
@@ -253,23 +299,23 @@ class DockerImages:
                     if self._is_shared(entry)
                     else image_identity.brought_digests(entry, image_identity.digests_in(entry))
                 )
-                # Podman takes a digest for the whole image, and perhaps for another platform's.
+                # Podman removes the whole image for a digest, possibly another platform's, so use the id.
                 for name in (*own, entry["Id"]) if digests and self._is_podman else (*digests, *own):
                     await self._remove(name)
 
     def _is_shared(self, described: Mapping[str, Any]) -> bool:
-        """Whether it has a tag of somebody else's, which removing one of its digests could take along."""
+        """Whether the image has a tag that Gary does not own, which removing one of its digests could also remove."""
         others = set(image_identity.tags_in(described)).difference(image_identity.own_names_in(described))
         return any(self._is_podman or not tag.startswith(image_identity.HELD_PREFIX) for tag in others)
 
     async def _remove(self, name: str) -> None:
-        """The name, and the image if that was its last one. Never by force."""
+        """Remove a tag or digest, and the image too if that was its last reference. Never forces the removal."""
         try:
-            await self._ask("DELETE", f"images/{_quoted(name)}?noprune=1", {})
+            await self._request("DELETE", f"images/{_quoted(name)}?noprune=1", {})
         except EngineError as error:
             if error.status not in (404, 409):
                 raise
-            logger.debug("%s is gone already, or in use: %s", name, error)
+            logger.debug("the image %s is already removed or still in use: %s", name, error)
 
 
 def _quoted(name: str) -> str:

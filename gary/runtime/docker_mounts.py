@@ -1,6 +1,7 @@
-"""Mounts in the words of the Docker engine's HTTP API. Pure functions, as in ``docker_api``.
+"""Converts bind, volume and tmpfs mounts into Docker API settings. No IO.
 
-``Mounts`` takes most of them. Only the older ``Binds`` labels files for SELinux, and only ``Tmpfs`` takes all options.
+Most mounts go into ``Mounts``. Only the older ``Binds`` supports SELinux relabelling, and only ``Tmpfs`` supports all
+tmpfs options.
 """
 
 from __future__ import annotations
@@ -14,14 +15,14 @@ from gary.spec.limits import CREATE_HOST_PATH, PROPAGATIONS, SELINUX_MODES
 
 _RECURSIONS: Final = {
     "recursive=disabled": ("NonRecursive", (1, 40)),
-    "recursive=writable": ("ReadOnlyNonRecursive", (0, 0)),  # what engines do that do not know it
+    "recursive=writable": ("ReadOnlyNonRecursive", (0, 0)),  # Older engines always behave this way.
     "recursive=readonly": ("ReadOnlyForceRecursive", (1, 44)),
 }
 _SUBPATH_API: Final = (1, 45)
 
 
 def configuration(mounts: Sequence[Mount], application: str) -> dict[str, Any]:
-    """Their part of ``HostConfig``."""
+    """Return the ``Mounts``, ``Binds`` and ``Tmpfs`` entries of a container's ``HostConfig``."""
     body: dict[str, Any] = {"Mounts": []}
     for mount in mounts:
         options = [flag for flag in mount.flags if flag != CREATE_HOST_PATH] + ["ro"] * mount.read_only
@@ -36,23 +37,26 @@ def configuration(mounts: Sequence[Mount], application: str) -> dict[str, Any]:
 
 
 def is_in_binds(mount: Mount) -> bool:
-    """Whether it goes by ``Binds``, where Docker makes a path that is missing."""
+    """Whether the mount must be passed in ``HostConfig.Binds``, where Docker creates a missing source path."""
     return mount.type is MountType.BIND and not {*SELINUX_MODES, CREATE_HOST_PATH}.isdisjoint(mount.flags)
 
 
 def needs_path(mount: Mount) -> bool:
-    """Whether it is of a path that has to be on the host."""
+    """Whether the mount is a bind mount whose source path must already exist on the host."""
     return mount.type is MountType.BIND and CREATE_HOST_PATH not in mount.flags
 
 
 def probe(image: str, path: str) -> dict[str, Any]:
-    """A container that Docker always refuses: for ``path`` if that is missing, else for the mount behind it."""
+    """Return a ``containers/create`` body that tests whether ``path`` exists on the engine's host.
+
+    Docker always rejects it. The error is about ``path`` if that is missing, or else about the invalid second mount.
+    """
     mounts = [{"Type": "bind", "Source": path, "Target": "/probe"}, {"Type": "bind"}]
     return {"Image": image, "HostConfig": {"Mounts": mounts}}
 
 
 def needed_apis(mounts: Sequence[Mount]) -> Iterator[tuple[str, tuple[int, int]]]:
-    """What an older engine would pass over, and the version of the API that has it."""
+    """Yield each mount option that older engines would ignore, with the API version that it requires."""
     for mount in mounts:
         if mount.subpath:
             yield "volume.subpath", _SUBPATH_API
@@ -60,18 +64,18 @@ def needed_apis(mounts: Sequence[Mount]) -> Iterator[tuple[str, tuple[int, int]]
 
 
 def _entry(mount: Mount, application: str) -> dict[str, Any]:
-    bind: dict[str, Any] = _said(Propagation=next((flag for flag in mount.flags if flag in PROPAGATIONS), ""))
+    bind: dict[str, Any] = _non_empty(Propagation=next((flag for flag in mount.flags if flag in PROPAGATIONS), ""))
     bind |= {_RECURSIONS[flag][0]: True for flag in mount.flags if flag in _RECURSIONS}
     own = {
-        MountType.BIND: _said(Source=mount.source, BindOptions=bind),
-        MountType.VOLUME: _said(
+        MountType.BIND: _non_empty(Source=mount.source, BindOptions=bind),
+        MountType.VOLUME: _non_empty(
             Source=volume_name(application, mount),
-            VolumeOptions=_said(NoCopy="nocopy" in mount.flags, Subpath=mount.subpath),
+            VolumeOptions=_non_empty(NoCopy="nocopy" in mount.flags, Subpath=mount.subpath),
         ),
-        MountType.TMPFS: _said(TmpfsOptions=_said(SizeBytes=mount.size_bytes)),
+        MountType.TMPFS: _non_empty(TmpfsOptions=_non_empty(SizeBytes=mount.size_bytes)),
     }
     return {"Type": str(mount.type), "Target": mount.target, "ReadOnly": mount.read_only, **own[mount.type]}
 
 
-def _said(**fields: object) -> dict[str, object]:
+def _non_empty(**fields: object) -> dict[str, object]:
     return {name: value for name, value in fields.items() if value}

@@ -1,4 +1,4 @@
-"""Private networks in the words of the Docker engine's HTTP API. Pure functions, as in ``docker_api``."""
+"""Builds Docker API requests for private networks, and reads the engine's network descriptions. No IO."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ _ENDPOINT_MAC_API: Final = (1, 44)
 
 
 def creation(attachment: Attachment) -> dict[str, Any]:
-    """The body of ``networks/create``. The engine gives no address by itself, and leaves the router's alone."""
+    """Return the request body of ``networks/create``. It reserves the address of Gary's router.
+
+    Gary assigns the container addresses itself.
+    """
     addresses = {
         "Subnet": attachment.addresses,
         "IPRange": attachment.subnet,
@@ -37,39 +40,45 @@ def creation(attachment: Attachment) -> dict[str, Any]:
 
 
 def endpoint(attachment: Attachment) -> dict[str, Any]:
-    """A container's place in the network.
+    """Return the endpoint settings (IP address and links) that attach a container to the network.
 
-    Docker answers for the hostnames of its own containers without asking the router. It does not look up the alias of a
-    link among them, and it forwards the query if the link's target does not exist.
+    Docker's DNS resolves the hostnames of local containers without querying Gary's router. To prevent that for a
+    reserved name, the name becomes the alias of a link to a nonexistent container. Docker forwards such queries.
     """
     links = [f"{_NO_CONTAINER}:{name}" for name in attachment.reserved_names]
     return {"IPAMConfig": {"IPv4Address": attachment.address}} | ({"Links": links} if links else {})
 
 
 def joined(container: Mapping[str, Any]) -> Collection[str]:
-    """The names of the networks that a listed or inspected container is on."""
+    """Return the names of the networks that a listed or inspected container is connected to."""
     return ((container.get("NetworkSettings") or {}).get("Networks") or {}).keys()
 
 
 def attach(body: dict[str, Any], attachment: Attachment, host_domains: Sequence[str]) -> None:
-    """Have the container of which ``body`` is the configuration made on this network, and ask its router for names.
+    """Add the network to the ``containers/create`` request ``body``, with Gary's router as the DNS server.
 
-    After the network's own domain it searches those that its service names, or else the host's, as without a network.
+    The DNS search list is the network's domain, followed by the service's ``dns_search`` or else the host's domains.
     """
     name = bridge(attachment.network)
-    domains = [attachment.search, *(one for one in body["HostConfig"].get("DnsSearch", host_domains) if one != ".")]
+    domains = [
+        attachment.search,
+        *(domain for domain in body["HostConfig"].get("DnsSearch", host_domains) if domain != "."),
+    ]
     body["HostConfig"] |= {"NetworkMode": name, "Dns": [router_of(attachment.subnet)], "DnsSearch": domains}
     body["NetworkingConfig"] = {"EndpointsConfig": {name: endpoint(attachment)}}
 
 
 def give_host_name(body: dict[str, Any], container: str) -> None:
-    """Give the container a hostname that other hosts can derive. They cannot know the engine's default, its id."""
+    """Set a default hostname that is derived from the container's name, so that other hosts can compute it.
+
+    They cannot know Docker's default hostname, which is the container's id.
+    """
     if not body["HostConfig"].get("UTSMode"):
         body.setdefault("Hostname", default_host_name(container))
 
 
 def give_mac_address(body: dict[str, Any], address: str, api_version: tuple[int, int]) -> None:
-    """Have the container made with this address in its first network."""
+    """Set the container's MAC address on its first network in the ``containers/create`` request ``body``."""
     if api_version < _ENDPOINT_MAC_API:
         body["MacAddress"] = address
     else:
@@ -78,13 +87,13 @@ def give_mac_address(body: dict[str, Any], address: str, api_version: tuple[int,
 
 
 def is_as_wanted(present: Mapping[str, Any], attachment: Attachment) -> bool:
-    """Whether the engine's network of that name has the addresses that it ought to have, and a way out or none."""
+    """Whether an existing Docker network has the IP range and the ``internal`` setting that the attachment requires."""
     configured = (present.get("IPAM") or {}).get("Config") or ()
     has_addresses = any(entry.get("Subnet") == attachment.addresses for entry in configured)
     return has_addresses and bool(present.get("Internal")) == attachment.is_internal
 
 
 def unwanted(listed: Iterable[Mapping[str, Any]], wanted: Collection[str]) -> AbstractSet[str]:
-    """The names of Gary's networks that are wanted no more."""
+    """Return the names of the listed Docker networks that Gary created and whose ids are not in ``wanted``."""
     labels = ((str(entry["Name"]), (entry.get("Labels") or {}).get(LABEL_NETWORK)) for entry in listed)
     return {name for name, network in labels if network is not None and network not in wanted}

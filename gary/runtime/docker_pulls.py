@@ -1,7 +1,7 @@
-"""Pulling images. How far a pull is shows by the engine's lines of progress.
+"""Pulls images through the Docker API, and aborts a pull whose progress stream stalls.
 
-Docker reports ``Extracting`` as it reads a layer, and nothing while it writes what it has read. Podman waits in silence
-when a registry answers 429, several times in a row.
+Docker reports ``Extracting`` while it reads a layer, but nothing while it writes the layer to disk. Podman silently
+retries several times when a registry responds with 429.
 """
 
 from __future__ import annotations
@@ -20,14 +20,21 @@ from gary.runtime.errors import EngineUnavailable, ImageMissing
 from gary.transfer.base import Login
 
 UNPACKING_FACTOR: Final = 6
-"""A disk is given so many times as long as a registry. It is slow more often than gone, and all would begin anew."""
+"""The timeout is this many times longer during extraction. A disk is usually just slow, and a retry starts over."""
 LAYERS_MAX: Final = 1000
 _AWAITED: Final = ("Pulling fs layer", "Waiting", "Downloading", "Retrying")
 _FETCHED: Final = ("Verifying Checksum", "Download complete", "Extracting", "Pull complete", "Already exists")
 
 
+class RegistryStalled(ImageMissing):
+    """A pull was aborted because the registry sent no data within the timeout."""
+
+
 class PullProgress:
-    """``registry_s_max``: how long the engine may be silent while it waits for the registry."""
+    """Tracks the layers of one image pull to choose its inactivity timeout.
+
+    ``registry_s_max`` is the timeout while the engine waits for the registry.
+    """
 
     def __init__(self, registry_s_max: float) -> None:
         self._registry_s_max = registry_s_max
@@ -41,22 +48,25 @@ class PullProgress:
 
     @property
     def silence_s_max(self) -> float:
-        return self._registry_s_max * (UNPACKING_FACTOR if self._is_unpacking() else 1)
+        return self._registry_s_max * (UNPACKING_FACTOR if self.is_unpacking() else 1)
 
     def reason_to_give_up(self) -> str:
-        """What to say after ``silence_s_max`` without a line."""
+        """Return the error message for a pull that has reported no progress for ``silence_s_max`` seconds."""
         waited = f"{self.silence_s_max:g} s"
-        if self._is_unpacking():
-            return f"the engine has been unpacking it for {waited} without progress; see if its disk is full or slow"
-        return f"the registry sent nothing for {waited}: it is out of reach, or limits pulls; try 'docker pull' there"
+        if self.is_unpacking():
+            return f"extracting the image made no progress for {waited}; check for a full or slow disk on the host"
+        return (
+            f"the registry sent nothing for {waited}: it is unreachable or rate-limited; try 'docker pull' on the host"
+        )
 
-    def _is_unpacking(self) -> bool:
+    def is_unpacking(self) -> bool:
+        """Whether the engine is extracting layers to disk, as opposed to waiting for the registry."""
         states = self._layers.values()
         return "Extracting" in states or (bool(states) and all(state.startswith(_FETCHED) for state in states))
 
 
 class Pulls:
-    """Those of one engine. ``silence_s_max``: see ``PullProgress``."""
+    """The running image pulls of one engine. ``silence_s_max`` is the inactivity timeout; see ``PullProgress``."""
 
     def __init__(self, connection: Connection, silence_s_max: float) -> None:
         self._connection = connection
@@ -64,21 +74,21 @@ class Pulls:
         self._pulls: dict[tuple[str, str], asyncio.Task[None]] = {}
 
     async def pull(self, image: str, platform: str) -> None:
-        """Pull it, or wait for the pull of it that is under way. Raises ``ImageMissing``."""
+        """Pull an image, or wait for a pull of the same image that is already running. Raises ``ImageMissing``."""
         pull = self._pulls.get((image, platform))
         if pull is None:
             pull = asyncio.create_task(self.pull_now(image, platform))
             self._pulls[image, platform] = pull
-            pull.add_done_callback(lambda done: self._pulled(image, platform, done))
+            pull.add_done_callback(lambda done: self._on_pull_done(image, platform, done))
         await asyncio.wait([pull])
         if pull.cancelled():
             raise EngineUnavailable(NAME, "the runtime was closed")
         pull.result()
 
-    def _pulled(self, image: str, platform: str, pull: asyncio.Task[None]) -> None:
+    def _on_pull_done(self, image: str, platform: str, pull: asyncio.Task[None]) -> None:
         self._pulls.pop((image, platform), None)
         if not pull.cancelled():
-            pull.exception()  # taken note of, even if nobody waits for it any more
+            pull.exception()  # Mark the exception as retrieved, because no caller may be waiting any more.
 
     async def pull_now(self, image: str, platform: str, login: Login | None = None) -> None:
         progress = PullProgress(self._silence_s_max)
@@ -95,7 +105,8 @@ class Pulls:
                         if error:
                             raise ImageMissing(image, in_short(docker_registries.without_secrets(error, login)))
         except TimeoutError as error:
-            raise ImageMissing(image, progress.reason_to_give_up()) from error
+            failure = ImageMissing if progress.is_unpacking() else RegistryStalled
+            raise failure(image, progress.reason_to_give_up()) from error
         except DockerError as error:
             raise ImageMissing(image, in_short(docker_registries.without_secrets(error.message, login))) from None
 

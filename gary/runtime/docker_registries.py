@@ -1,4 +1,4 @@
-"""What an engine is told for a registry, and what it says of one. No IO."""
+"""Encodes registry credentials for the Docker API, and classifies registry errors. No IO."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from gary.transfer.base import Login
 from gary.transfer.image_identity import platform_of
 
 _SECRETS: Final = ("password", "auth", "identitytoken", "registrytoken")
-_TROUBLES: Final = {
+_ERROR_PATTERNS: Final = {
     RegistryTrouble.NO_PLATFORM: (
         r"no matching manifest|no match for platform|no image found in (manifest list|image index)|specified platform"
     ),
     RegistryTrouble.OUT_OF_REACH: (
         r"dial tcp|no such host|connection re|i/o timeout|timeout exceeded|handshake timeout|deadline exceeded|x509:"
-        r"|tls:|https client|\beof$|too ?many ?requests|status:? 5\d\d|out of reach"
+        r"|tls:|https client|\beof$|too ?many ?requests|status:? 5\d\d"
     ),
     RegistryTrouble.LOGIN_REFUSED: (
         r"unauthorized|access denied|(?<!permission )denied:|is denied|403 forbidden|no basic auth"
@@ -31,28 +31,28 @@ _TROUBLES: Final = {
 
 
 def headers(login: Login | None) -> dict[str, str]:
-    """The only place of a request where credentials are: engines log addresses."""
+    """Return the ``X-Registry-Auth`` header for the credentials. They never go into a URL, because engines log URLs."""
     if login is None:
         return {}
     return {"X-Registry-Auth": base64.urlsafe_b64encode(json.dumps(dict(login.fields)).encode()).decode()}
 
 
-def without_secrets(words: str, login: Login | None) -> str:
-    """An engine passes on what a registry says, and that may repeat what it was sent."""
+def without_secrets(message: str, login: Login | None) -> str:
+    """Redact credentials from an error message. The engine quotes the registry, which may echo the credentials."""
     if login is None:
-        return words
+        return message
     basic = base64.b64encode(f"{login.fields.get('username')}:{login.fields.get('password')}".encode()).decode()
     for secret in filter(None, (*headers(login).values(), basic, *map(login.fields.get, _SECRETS))):
-        words = words.replace(secret, "…")
-    return words
+        message = message.replace(secret, "…")
+    return message
 
 
-def trouble_in(words: str) -> RegistryTrouble | None:
-    """None: they tell of none that is the registry's."""
-    return next((trouble for trouble, pattern in _TROUBLES.items() if re.search(pattern, words.lower())), None)
+def trouble_in(message: str) -> RegistryTrouble | None:
+    """Classify an engine's error message as a kind of registry error. Return None if the registry is not the cause."""
+    return next((trouble for trouble, pattern in _ERROR_PATTERNS.items() if re.search(pattern, message.lower())), None)
 
 
 def variants_of(platforms: Iterable[Mapping[str, Any]]) -> tuple[Variant, ...]:
-    """Of a list of manifests. Attestations stand in it as ``unknown/unknown``."""
-    named = {platform_of(one) for one in platforms if one.get("os") not in (None, "", "unknown")}
+    """Return the platform variants in a manifest list. Attestations, listed as ``unknown/unknown``, are skipped."""
+    named = {platform_of(entry) for entry in platforms if entry.get("os") not in (None, "", "unknown")}
     return tuple(Variant(platform) for platform in sorted(named))

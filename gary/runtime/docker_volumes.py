@@ -1,8 +1,7 @@
-"""Volumes in the words of the Docker engine's HTTP API: which of them a container gets, and whose those are that exist.
+"""Chooses the Docker volumes for a container, and determines the owners of existing volumes. No IO.
 
-Pure functions, as in ``docker_api``. Every volume is made before the container that gets it, and is mounted by name:
-so it carries labels on Podman too, which drops those of a container's mounts, and ``docker rm -v`` does not take it for
-one that nobody will miss. Gary 0.1 removes its containers like that.
+Every volume is created before its container and mounted by name. That way it has labels on Podman too, which drops the
+labels of a container's mounts. It also survives ``docker rm -v``, which is how Gary 0.1 removes containers.
 """
 
 from __future__ import annotations
@@ -31,11 +30,11 @@ LABEL_TARGET: Final = "gary.target"
 _NAMED_BY_0_1: Final = re.compile(r"([a-z0-9][a-z0-9-]*)_[a-zA-Z0-9]")
 
 Entry = Mapping[str, Any]
-"""What the engine says of one volume or container."""
+"""The engine's JSON description of one volume or container."""
 
 
 def slot_filters(labels: Labels) -> dict[str, list[str]]:
-    """What finds the containers of the same slot on the same node."""
+    """Return the Docker label filters that match the containers of the same replica on the same node."""
     return {
         "label": [
             f"{LABEL_DEPLOYMENT}={labels.deployment}",
@@ -46,7 +45,7 @@ def slot_filters(labels: Labels) -> dict[str, list[str]]:
 
 
 def mounts_with(mounts: Sequence[Mount], image: Entry) -> tuple[Mount, ...]:
-    """The mounts of a service and, as anonymous volumes, what its image declares where the service mounts nothing."""
+    """Return a service's mounts, plus an anonymous volume for each ``VOLUME`` of the image that they do not cover."""
     taken = {normpath(mount.target) for mount in mounts}
     declared = {normpath(target) for target in (image.get("Config") or {}).get("Volumes") or () if target[:1] == "/"}
     return (*mounts, *(Mount(MountType.VOLUME, "", target) for target in sorted(declared - taken)))
@@ -54,8 +53,10 @@ def mounts_with(mounts: Sequence[Mount], image: Entry) -> tuple[Mount, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Provision:
-    """``mounts``: of one container, each volume by its name. ``missing``: the volumes among them that have to be made
-    first, each as ``volumes/create`` takes it.
+    """The volume plan for one container.
+
+    ``mounts`` are its mounts, with the name of each volume filled in. ``missing`` has a ``volumes/create`` request body
+    for each volume that must be created first.
     """
 
     mounts: tuple[Mount, ...]
@@ -70,13 +71,16 @@ def provide(
     left: Mapping[str, str],
     new_name: Callable[[], str],
 ) -> Provision:
-    """Which volumes the container gets. ``volumes``: all of the engine; ``containers``: those of the same slot here;
-    ``left``: the anonymous volumes that the slot's last container left, by where they were mounted.
+    """Choose a volume for each of the container's volume mounts, and list the volumes that must be created.
 
-    Raises ``VolumeMissing`` for an external one, and ``StartRefused`` for one that was made otherwise.
+    ``volumes`` are all volumes of the engine, and ``containers`` are the local containers of the same slot (replica).
+    ``left`` has the anonymous volumes of the slot's previous container, by mount path.
+
+    Raises ``VolumeMissing`` for a missing external volume, and ``StartRefused`` if a volume exists with another driver
+    or other options.
     """
     present = {str(volume["Name"]) for volume in volumes}
-    kept = _kept(request.labels, volumes, containers, left)
+    kept = _reusable_volumes(request.labels, volumes, containers, left)
     provided, missing = [], []
     for mount in mounts:
         if mount.type is not MountType.VOLUME:
@@ -90,17 +94,17 @@ def provide(
             driver = {"Driver": mount.driver or "local", "DriverOpts": dict(mount.options)} if has_driver else {}
             missing.append({"Name": name, "Labels": _labels(request, mount), **driver})
             present.add(name)
-        elif has_driver and any(one["Name"] == name and not _is_made_as(one, mount) for one in volumes):
+        elif has_driver and any(entry["Name"] == name and not _has_same_driver(entry, mount) for entry in volumes):
             raise StartRefused(
-                f"the volume {name} is there with another driver or options; write those in the file, "
-                "or give it a new name there to start with an empty volume"
+                f"the volume {name} already exists with another driver or other options; match them in the Compose "
+                "file, or rename the volume in that file to start with an empty one"
             )
         provided.append(replace(mount, external_name=name))
     return Provision(tuple(provided), tuple(missing))
 
 
-def _is_made_as(volume: Entry, mount: Mount) -> bool:
-    if mount.driver:  # The engine does not know the options of a plug-in's volume that another host has made.
+def _has_same_driver(volume: Entry, mount: Mount) -> bool:
+    if mount.driver:  # The engine does not know the options of a plugin volume that was created on another host.
         return volume.get("Driver") != "local"
     return set(mount.options) <= set((volume.get("Options") or {}).items())
 
@@ -116,14 +120,15 @@ def _labels(request: StartRequest, mount: Mount) -> dict[str, str]:
     }
 
 
-def _kept(
+def _reusable_volumes(
     labels: Labels, volumes: Sequence[Entry], containers: Sequence[Entry], left: Mapping[str, str]
 ) -> dict[str, str]:
-    """The anonymous volumes that there are for a slot, by where they are mounted.
+    """Return the existing anonymous volumes that a replica's new container should reuse, by mount path.
 
-    They are those of the container that runs, else of the last one that did, else the latest with the slot's labels.
-    Those of a container that was only created come last: Gary 0.1 gives it new ones, though it is to replace another.
-    Who renames a container has taken it over with its volumes. The successor gets new ones, or both would write there.
+    In order of preference, they come from the running container, from the last container that ran, or from the newest
+    volumes with the replica's labels. A container that never ran comes last, because Gary 0.1 gives a replacement
+    container new volumes. The volumes of a container that the user renamed are not reused, or two containers would
+    write to them.
     """
     read = [(summary_of(entry), anonymous_mounts(entry)) for entry in containers]
     taken = {name for summary, mounted in read if summary is None for name in mounted.values()}
@@ -152,8 +157,8 @@ def _kept(
 def _labels_of(volume: Entry) -> VolumeLabels | None:
     found = volume.get("Labels") or {}
     values = [found.get(name) for name in (LABEL_DEPLOYMENT, LABEL_SLOT, LABEL_NODE)]
-    words = [value for value in values if isinstance(value, str) and value]
-    return VolumeLabels(*words) if len(words) == len(values) else None
+    valid = [value for value in values if isinstance(value, str) and value]
+    return VolumeLabels(*valid) if len(valid) == len(values) else None
 
 
 def _target_of(volume: Entry) -> str:
@@ -161,32 +166,32 @@ def _target_of(volume: Entry) -> str:
 
 
 def seen(volumes: Iterable[Entry], containers: Iterable[Entry], sizes: Mapping[str, int]) -> tuple[Volume, ...]:
-    """The engine's volumes, sorted by name. ``containers``: all of the engine.
+    """Parse the engine's volumes with their owners, sorted by name. ``containers`` are all containers of the engine.
 
-    Gary 0.1 gave no labels: its volumes are known by their names, or by the containers of Gary's that have them.
+    Gary 0.1 did not label volumes. Those are recognized by their names, or by the Gary containers that mount them.
     """
     users: dict[str, list[tuple[VolumeLabels | None, str]]] = {}
     for entry in containers:
         labels = labels_of(entry["Labels"], entry["Names"])
-        whose = None if labels is None else labels.of_volumes
+        owner = None if labels is None else labels.of_volumes
         for mount in entry.get("Mounts") or ():
             if mount.get("Type") == "volume":
-                users.setdefault(str(mount.get("Name")), []).append((whose, str(mount.get("Destination"))))
-    read = (_seen(volume, users.get(str(volume["Name"]), []), sizes) for volume in volumes)
+                users.setdefault(str(mount.get("Name")), []).append((owner, str(mount.get("Destination"))))
+    read = (_parse_volume(volume, users.get(str(volume["Name"]), []), sizes) for volume in volumes)
     return tuple(sorted(read, key=lambda volume: volume.name))
 
 
-def _seen(volume: Entry, users: Sequence[tuple[VolumeLabels | None, str]], sizes: Mapping[str, int]) -> Volume:
-    name, told = str(volume["Name"]), volume.get("Labels") or {}
-    labels, target, application = _labels_of(volume), _target_of(volume), str(told.get(LABEL_APPLICATION) or "")
+def _parse_volume(volume: Entry, users: Sequence[tuple[VolumeLabels | None, str]], sizes: Mapping[str, int]) -> Volume:
+    name, raw_labels = str(volume["Name"]), volume.get("Labels") or {}
+    labels, target, application = _labels_of(volume), _target_of(volume), str(raw_labels.get(LABEL_APPLICATION) or "")
     if labels is None:
         labels, target = next((user for user in users if user[0] is not None), (None, ""))
-        named = None if told or is_anonymous(name) else _NAMED_BY_0_1.match(name)
+        named = None if raw_labels or is_anonymous(name) else _NAMED_BY_0_1.match(name)
         application = named[1] if named else ""
     return Volume(name, labels, application, target, is_anonymous(name), bool(users), sizes.get(name))
 
 
 def sizes_of(usage: Entry) -> dict[str, int]:
-    """What ``system/df`` says of the volumes; the engine knows nothing of those that are not plain local ones."""
+    """Return the volume sizes in a ``system/df`` response, by name. The engine measures only plain local volumes."""
     used = {str(volume["Name"]): (volume.get("UsageData") or {}).get("Size") for volume in usage.get("Volumes") or ()}
     return {name: size for name, size in used.items() if isinstance(size, int) and size >= 0}

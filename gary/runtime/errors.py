@@ -1,6 +1,6 @@
-"""What can go wrong with a runtime. ``str(error)`` is a plain sentence that can stand as a slot's reason.
+"""The exceptions of container runtimes. ``str(error)`` is shown to users as the reason why a replica is not running.
 
-Nothing else leaves a runtime: what an engine, a socket or the disk throws is translated where it enters.
+A runtime raises no other exceptions. It translates errors of the engine, of sockets and of the disk into these.
 """
 
 from __future__ import annotations
@@ -10,20 +10,20 @@ from enum import StrEnum
 
 
 class RuntimeFailure(Exception):
-    """The runtime could not do what it was asked. State is as it was before, unless a subclass says otherwise."""
+    """Base class for failed runtime operations. The operation changed nothing, unless a subclass says otherwise."""
 
 
 class UnknownRuntime(RuntimeFailure):
-    """No installed runtime has this name."""
+    """No runtime with the requested name is installed."""
 
     def __init__(self, name: str, installed: Sequence[str]) -> None:
-        super().__init__(f"there is no runtime called {name!r}; installed are: {', '.join(installed) or 'none'}")
+        super().__init__(f"unknown runtime {name!r}; installed runtimes: {', '.join(installed) or 'none'}")
         self.name = name
         self.installed = tuple(installed)
 
 
 class EngineUnavailable(RuntimeFailure):
-    """The engine does not answer, or did not in time. Whether the operation took effect is not known; repeat it."""
+    """The container engine is unreachable or timed out. The operation may or may not have taken effect; retry it."""
 
     def __init__(self, runtime: str, detail: str) -> None:
         super().__init__(f"the {runtime} engine does not answer: {detail}")
@@ -32,7 +32,7 @@ class EngineUnavailable(RuntimeFailure):
 
 
 class ImageMissing(RuntimeFailure):
-    """The image is neither on this host nor to be pulled; ``detail`` is what the engine said."""
+    """The image is not on this host and cannot be pulled. ``detail`` is the cause, usually the engine's message."""
 
     def __init__(self, image: str, detail: str) -> None:
         super().__init__(f"the image {image!r} is not on this host and cannot be pulled: {detail}")
@@ -41,7 +41,10 @@ class ImageMissing(RuntimeFailure):
 
 
 class RegistryTrouble(StrEnum):
-    """Why a registry does not give an image, in the words of ``RegistryFailure``."""
+    """The kinds of registry errors. Each value is part of the message of a ``RegistryFailure``.
+
+    Only the message is sent to other nodes, and released versions search it for these values. They must not change.
+    """
 
     OUT_OF_REACH = "the registry is out of reach"
     LOGIN_REFUSED = "the registry refuses access"
@@ -50,90 +53,90 @@ class RegistryTrouble(StrEnum):
 
     @classmethod
     def of(cls, reason: str) -> RegistryTrouble | None:
-        """The one that the text of a failure tells of."""
+        """Return the kind of registry error that the error message ``reason`` contains, or None."""
         return next((trouble for trouble in cls if trouble in reason), None)
 
 
-_CURES = {
+_HINTS = {
     RegistryTrouble.OUT_OF_REACH: "try 'docker pull' on that host",
-    RegistryTrouble.LOGIN_REFUSED: "check the name, and run 'docker login' where you deploy",
-    RegistryTrouble.NO_IMAGE: "check its name and tag",
-    RegistryTrouble.NO_PLATFORM: "build it for this platform, or place the service elsewhere",
+    RegistryTrouble.LOGIN_REFUSED: "check the image name, and run 'docker login' on the machine that you deploy from",
+    RegistryTrouble.NO_IMAGE: "check the image name and tag",
+    RegistryTrouble.NO_PLATFORM: "build the image for this platform, or place the service on another node",
 }
 
 
 class RegistryFailure(RuntimeFailure):
-    """The registry does not give the image; ``detail`` is what the engine said, without credentials."""
+    """Looking up or pulling an image at its registry failed. ``detail`` is the engine's message without credentials."""
 
     def __init__(self, image: str, trouble: RegistryTrouble, detail: str) -> None:
-        super().__init__(f"{image}: {trouble} ({detail}); {_CURES[trouble]}")
+        super().__init__(f"{image}: {trouble} ({detail}); {_HINTS[trouble]}")
         self.image = image
         self.trouble = trouble
         self.detail = detail
 
 
 class NameTaken(RuntimeFailure):
-    """A container that is not ours has the name. It was not touched."""
+    """The container name is used by a container that this replica does not own. That container was left untouched."""
 
     def __init__(self, name: str) -> None:
-        super().__init__(f"another container on this host, which is not Gary's, has the name {name!r}")
+        super().__init__(f"the name {name!r} is already in use by another container on this host")
         self.name = name
 
 
 class PortTaken(RuntimeFailure):
-    """A host port that the service fixes is in use on this host. Nothing of the container is left."""
+    """A host port that the service publishes is already in use. The new container has been removed."""
 
     def __init__(self, detail: str) -> None:
-        super().__init__(f"a host port that the service asks for is in use: {detail}")
+        super().__init__(f"a published host port is already in use: {detail}")
         self.detail = detail
 
 
 class StartRefused(RuntimeFailure):
-    """The runtime will not or cannot run this; ``detail`` is why. Nothing of the container is left."""
+    """The runtime cannot start the container, for the reason in ``detail``. The new container has been removed."""
 
     def __init__(self, detail: str) -> None:
-        super().__init__(f"the runtime refused to start it: {detail}")
+        super().__init__(f"cannot start the container: {detail}")
         self.detail = detail
 
 
 class VolumeMissing(StartRefused):
-    """An external volume is not on this host. Gary makes none: an empty one would hide that the data are missing."""
+    """An external volume does not exist on this host. Gary does not create it, because that would hide missing data."""
 
     def __init__(self, name: str) -> None:
         super().__init__(
-            f"the external volume {name!r} is not on this host; create it here with its data in it, "
-            "or take external out of the file to begin with an empty one"
+            f"the external volume {name!r} is not on this host; create it with its data, or remove 'external' from "
+            "the Compose file to start with an empty volume"
         )
         self.name = name
 
 
 class VolumeKept(RuntimeFailure):
-    """The volume was not removed; ``detail`` is why."""
+    """A volume could not be removed, for the reason in ``detail``."""
 
     def __init__(self, name: str, detail: str) -> None:
-        super().__init__(f"the volume {name!r} was not removed: {detail}")
+        super().__init__(f"cannot remove the volume {name!r}: {detail}")
         self.name = name
         self.detail = detail
 
 
 class StopFailed(RuntimeFailure):
-    """It could not be stopped or removed; ``detail`` is why. It may still run; repeat it."""
+    """A container could not be stopped or removed, for the reason in ``detail``. It may still be running; retry."""
 
     def __init__(self, detail: str) -> None:
-        super().__init__(f"the container could not be stopped: {detail}")
+        super().__init__(f"cannot stop the container: {detail}")
         self.detail = detail
 
 
 class LogUnreadable(RuntimeFailure):
-    """The engine answers, and does not give what the container wrote; ``detail`` is why."""
+    """The engine is reachable but cannot return the container's log, for the reason in ``detail``."""
 
     def __init__(self, detail: str) -> None:
-        super().__init__(f"its log cannot be read: {detail}")
+        super().__init__(f"cannot read the container's log: {detail}")
         self.detail = detail
 
 
 class ContainerMissing(RuntimeFailure):
-    """There is no container with this id (any more)."""
+    """The container with the given id does not exist, or has been removed."""
 
     def __init__(self, container_id: str) -> None:
         super().__init__(f"there is no container {container_id!r} on this host")

@@ -1,4 +1,4 @@
-"""What a row of health checks means, as container engines count it. Pure."""
+"""Derives a container's health from consecutive health check results, by the same rules as Docker. No IO."""
 
 from __future__ import annotations
 
@@ -10,22 +10,22 @@ from gary.spec import Healthcheck
 
 @dataclass(frozen=True, slots=True)
 class Findings:
-    """The state so far. ``failures``: in a row, without those in the start period."""
+    """A container's health and its number of consecutive failed checks. Those in the start period do not count."""
 
     health: Health = Health.STARTING
     failures: int = 0
 
 
 def is_checked(check: Healthcheck | None) -> bool:
-    """Whether there is anything to run."""
+    """Whether a health check is configured and not disabled with ``NONE``."""
     return check is not None and bool(check.test) and check.test[0] != "NONE"
 
 
 def after(findings: Findings, check: Healthcheck, passed: bool, age_s: float) -> Findings:
-    """Take in one more check of a container that started ``age_s`` ago.
+    """Return the health state after one more check of a container that started ``age_s`` seconds ago.
 
-    One that passes makes it healthy at once and ends the start period; ``retries`` failures in a row make it unhealthy;
-    failures in the start period do not count.
+    A passed check makes the container healthy and ends the start period. ``retries`` consecutive failures make it
+    unhealthy. Failures in the start period do not count.
     """
     if passed:
         return Findings(Health.HEALTHY)
@@ -40,7 +40,7 @@ def after(findings: Findings, check: Healthcheck, passed: bool, age_s: float) ->
 
 
 def pause_s(findings: Findings, check: Healthcheck, age_s: float) -> float:
-    """How long to wait before the next check."""
+    """Return the number of seconds to wait before the next health check."""
     starting = findings.health is Health.STARTING and age_s < check.start_period_s
     interval = check.start_interval_s if starting and check.start_interval_s else check.interval_s
     return interval or Healthcheck().interval_s

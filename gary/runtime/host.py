@@ -1,4 +1,4 @@
-"""What a Linux host says about itself, for every runtime that works on it."""
+"""Reads facts about a Linux host for all runtimes: listening ports, memory, cgroups and DNS search domains."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ _TABLES = ("tcp", "tcp6")
 
 
 def listening_ports(proc: Path = Path("/proc/net")) -> frozenset[int]:
-    """TCP ports on which anything listens in this network namespace; empty where the kernel does not tell."""
+    """Return the listening TCP ports of this network namespace. Empty if ``/proc`` does not list them."""
     ports: set[int] = set()
     for table in _TABLES:
         try:
             ports |= ports_in(proc.joinpath(table).read_text())
         except OSError:
-            continue  # no IPv6, or not Linux: the kernel has nothing to tell
+            continue  # The host has no IPv6, or is not Linux.
     return frozenset(ports)
 
 
 def ports_in(table: str) -> set[int]:
-    """Listening ports in the text of ``/proc/net/tcp``; lines of any other shape are passed over."""
+    """Return the listening ports in the contents of ``/proc/net/tcp``. Malformed lines are skipped."""
     ports: set[int] = set()
     for line in table.splitlines()[1:]:
         fields = line.split()
@@ -34,10 +34,10 @@ def ports_in(table: str) -> set[int]:
 
 
 def is_in_container(pid: int, container_id: str, proc: Path = Path("/proc")) -> bool:
-    """Whether a process with that pid lives, and belongs to that container.
+    """Whether the process ``pid`` is alive and belongs to the given container.
 
-    The pid may be of another host, of a virtual machine or of another pid namespace. Here it is then nobody's, or a
-    stranger's. Engines name a container's cgroup after its id, so the cgroup tells.
+    The engine may report a pid from another host, virtual machine or pid namespace. On this host, that pid is unused or
+    belongs to an unrelated process. Engines name a container's cgroup after its id, so this checks the cgroup.
     """
     try:
         return container_id.encode() in proc.joinpath(str(pid), "cgroup").read_bytes()
@@ -46,7 +46,7 @@ def is_in_container(pid: int, container_id: str, proc: Path = Path("/proc")) -> 
 
 
 def memory_bytes(meminfo: Path = Path("/proc/meminfo")) -> int:
-    """All of the host's memory. Raises ``OSError`` or ``ValueError`` where the kernel does not tell."""
+    """Return the host's total memory. Raises ``OSError`` or ``ValueError`` if ``/proc/meminfo`` does not report it."""
     for line in meminfo.read_text().splitlines():
         if line.startswith("MemTotal:"):
             return int(line.split()[1]) * 1024
@@ -54,6 +54,6 @@ def memory_bytes(meminfo: Path = Path("/proc/meminfo")) -> int:
 
 
 def search_domains(settings: Path = Path("/etc/resolv.conf")) -> list[str]:
-    """Where this host looks for short names. Of several lines that say so the last one counts: resolv.conf(5)."""
+    """Return the host's DNS search domains. The last ``search`` or ``domain`` line wins, as in resolv.conf(5)."""
     lines = [line.split() for line in settings.read_text(errors="replace").splitlines()] if settings.exists() else []
-    return next((words[1:] for words in reversed(lines) if words[:1] in (["search"], ["domain"])), [])
+    return next((fields[1:] for fields in reversed(lines) if fields[:1] in (["search"], ["domain"])), [])

@@ -1,4 +1,4 @@
-"""What Gary asks of a runtime that has images."""
+"""Optional runtime interfaces for images: resolving tags, pulling by digest, and garbage collection."""
 
 from __future__ import annotations
 
@@ -11,45 +11,49 @@ from gary.transfer.base import Image, Login
 
 @runtime_checkable
 class ImageRuntime(Protocol):
-    """What a runtime may have in addition, if its images can be pinned and carried. Ask with ``isinstance``.
+    """Optional interface for a runtime whose images can be pinned by digest and copied between hosts.
 
-    It starts a service that has a pin from that image, and raises ``ImageMissing`` instead of pulling it. It moves and
-    removes no name that somebody else has given. All methods may raise ``EngineUnavailable``.
+    Test for it with ``isinstance``. If a service has a pin, the runtime starts it from exactly that image, and raises
+    ``ImageMissing`` instead of pulling. The runtime never moves or removes a tag that Gary did not create. All methods
+    may raise ``EngineUnavailable``.
     """
 
     @property
     def engine_url(self) -> str:
-        """Where the courier saves and loads images, by Docker's API."""
+        """The URL of the Docker API through which the image transfer worker saves and loads images."""
 
     async def look_at_image(self, name: str) -> Pin | None:
-        """What the name means on this host. What came from a registry has a digest, and counts as private."""
+        """Resolve an image name in the local image store. Return None if there is no such image.
+
+        An image that was pulled from a registry has a digest, and is treated as private.
+        """
 
     async def ask_registry(self, name: str, login: Login | None) -> Pin:
-        """What the name means at its registry; variants may lack ids. Raises ``RegistryFailure``."""
+        """Resolve an image name at its registry. Platform variants may lack image ids. Raises ``RegistryFailure``."""
 
     async def pull(self, image: Image, login: Login | None) -> Pin:
-        """Pull it by its digest unless it is here. Gives its pin, with the id and size of that variant.
+        """Pull the image by digest unless it is present. Return its pin, with the variant's id and size.
 
-        Raises ``RegistryFailure``, or ``ImageMissing`` if the trouble is not the registry's.
+        Raises ``RegistryFailure``, or ``ImageMissing`` if the registry is not the cause.
         """
 
     async def has_image(self, image: Image) -> bool:
-        """Whether it is here, under whatever name."""
+        """Whether the image is in the local image store, under any name."""
 
     async def keep_images(self, needed: Collection[Image]) -> None:
-        """Remove the images that Gary has brought, but for these and those that containers have."""
+        """Remove the images that Gary pulled or loaded, except those in ``needed`` and those that containers use."""
 
 
 @runtime_checkable
 class ImageHolder(Protocol):
-    """What an ``ImageRuntime`` may have in addition, if its engine drops images that lose their names.
+    """Optional interface for an ``ImageRuntime`` whose engine deletes an image when it loses its last tag.
 
-    ``holder``: eight hexadecimal digits that tell the agents of one engine apart. Both methods may raise
+    ``holder`` is eight hexadecimal digits that distinguish agents which share an engine. Both methods may raise
     ``EngineUnavailable``.
     """
 
     async def hold_image(self, image: Image, holder: str) -> str:
-        """Keep it in the engine, whatever becomes of its other names. Gives the engine's id; empty if it is absent."""
+        """Protect the image from deletion when its other tags move. Return its id, or empty if it is absent."""
 
     async def release_images(self, needed: Collection[Image], holder: str) -> None:
-        """Undo ``hold_image`` for all but these."""
+        """Undo ``hold_image`` for all images except those in ``needed``, so that the engine may delete them."""

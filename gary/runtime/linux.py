@@ -1,7 +1,7 @@
-"""Processes that outlive whoever started them: making them, knowing them again, ending them. Linux only.
+"""Spawns, identifies, signals and waits for Linux processes that outlive the agent that started them.
 
-A process is known by its pid together with the tick at which it started and the boot it started in, so that a pid that
-was used again is never mistaken for it. Its end is awaited through a pidfd, which works for children and for others.
+A process is identified by its pid, its start time and the boot id, so a reused pid is never mistaken for it. Waiting
+uses a pidfd, which also works for processes that are not children.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from gary.runtime.host import ports_in
 from gary.syscalls import pidfd_open, spawn_session
 
 MARKER: Final = "GARY_CONTAINER"
-"""The variable that all processes of a container inherit; by it those are found that have left its session."""
+"""The environment variable that all processes of a container inherit. It finds processes that left the session."""
 
 _PROC: Final = Path("/proc")
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """One process, for ever."""
+    """A unique identifier of a process, which stays unique when its pid is reused or the host reboots."""
 
     pid: int
     started_ticks: int
@@ -35,7 +35,7 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class ProcessStatus:
-    """What ``/proc/<pid>/stat`` says, as far as it is needed here."""
+    """The fields of ``/proc/<pid>/stat`` that the process runtime needs."""
 
     state: str
     parent: int
@@ -48,7 +48,7 @@ class ProcessStatus:
 
 
 def parse_status(text: str) -> ProcessStatus | None:
-    """Read ``/proc/<pid>/stat``. The program's name is in parentheses and may hold anything, even those."""
+    """Parse ``/proc/<pid>/stat``. The program name is in parentheses, and may itself contain parentheses."""
     fields = text.rpartition(")")[2].split()
     try:
         return ProcessStatus(fields[0], int(fields[1]), int(fields[3]), int(fields[19]))
@@ -57,11 +57,11 @@ def parse_status(text: str) -> ProcessStatus | None:
 
 
 def status(pid: int) -> ProcessStatus | None:
-    """None: there is no such process."""
+    """Read a process's status from ``/proc``. Return None if the process does not exist."""
     try:
         return parse_status(_PROC.joinpath(str(pid), "stat").read_text(errors="replace"))
     except OSError:
-        return None  # it ended, perhaps while its file was being read
+        return None  # The process exited, possibly during the read.
 
 
 def boot() -> str:
@@ -84,25 +84,25 @@ def is_alive(process: Identity) -> bool:
 
 
 def age_s(process: Identity) -> float:
-    """How long ago it started, also if the clock was set meanwhile."""
+    """Return the seconds since the process started. Changes of the wall clock do not affect the result."""
     return time.clock_gettime(time.CLOCK_BOOTTIME) - process.started_ticks / os.sysconf("SC_CLK_TCK")
 
 
 def spawn(argv: Sequence[str], environment: Mapping[str, str], stdout: Path, stderr: Path) -> Identity:
-    """Start ``argv`` as the leader of a session of its own; what it writes goes on the files. Raises ``OSError``."""
+    """Start ``argv`` as the leader of a new session, with its output appended to the two files. Raises ``OSError``."""
     append = os.O_WRONLY | os.O_CREAT | os.O_APPEND
     opened = {0: (Path(os.devnull), os.O_RDONLY), 1: (stdout, append), 2: (stderr, append)}
     pid = spawn_session(argv, environment, opened, closed=_inheritable())
     process = identify(pid)
     assert process is not None, "a child stays in /proc until it is reaped"
-    # The kernel lets us go on in the midst of its exec, a moment before the new program's environment can be read.
+    # The spawn returns in the middle of exec, shortly before the new program's environment becomes readable.
     while MARKER in environment and not _environment(pid) and is_alive(process):
         os.sched_yield()
     return process
 
 
 def _environment(pid: int) -> bytes:
-    """Empty in the midst of an exec, and for what has ended or is somebody else's."""
+    """Read a process's environment. Empty during an exec, after its exit, or if it belongs to another user."""
     try:
         return _PROC.joinpath(str(pid), "environ").read_bytes()
     except OSError:
@@ -110,17 +110,21 @@ def _environment(pid: int) -> bytes:
 
 
 def _inheritable() -> list[int]:
-    """Files that a library left open to children: a container would hold the agent's ports beyond its death."""
+    """List the file descriptors that a child process would inherit, except stdin, stdout and stderr.
+
+    They must be closed in a container's process, which would otherwise keep the agent's ports open after the agent
+    exits.
+    """
     found: list[int] = []
     for name in os.listdir("/proc/self/fd"):  # noqa: PTH208 - names are all that is needed
-        with contextlib.suppress(OSError):  # the listing's own descriptor has gone
+        with contextlib.suppress(OSError):  # The descriptor of the listing itself is already closed.
             if int(name) > 2 and os.get_inheritable(int(name)):
                 found.append(int(name))
     return found
 
 
 async def ended(process: Identity) -> None:
-    """Return when it has ended; at once if it has already."""
+    """Wait until the process exits. Return immediately if it has already exited."""
     try:
         descriptor = pidfd_open(process.pid)
     except ProcessLookupError:
@@ -128,7 +132,7 @@ async def ended(process: Identity) -> None:
     loop = asyncio.get_running_loop()
     over = asyncio.Event()
     try:
-        if is_alive(process):  # else the descriptor may be that of a later process with the same pid
+        if is_alive(process):  # Otherwise the pidfd may refer to a newer process with the same pid.
             loop.add_reader(descriptor, over.set)
             await over.wait()
     finally:
@@ -137,7 +141,7 @@ async def ended(process: Identity) -> None:
 
 
 def reap(process: Identity) -> int | None:
-    """Let go of a child that has ended and give its exit code; None for one that is not our child or runs on."""
+    """Reap an exited child process and return its exit code. Return None if it is still running or is not a child."""
     found = status(process.pid)
     if found is None or found.started_ticks != process.started_ticks or found.parent != os.getpid():
         return None
@@ -146,24 +150,24 @@ def reap(process: Identity) -> int | None:
 
 
 def marked(container_id: str) -> list[Identity]:
-    """All live processes that inherited the container's mark, the oldest first.
+    """Return the live processes whose ``GARY_CONTAINER`` variable is ``container_id``, oldest first.
 
-    Some programs write over their environment to show a title there: those are to be found ``in_session`` alone.
+    Some programs overwrite their environment to set a process title. Only ``in_session`` finds those.
     """
     wanted = f"{MARKER}={container_id}".encode()
     return _live(pid for pid in _pids() if wanted in _environment(pid).split(b"\0"))
 
 
 def in_session(leader: Identity) -> list[Identity]:
-    """All live processes of the session that ``leader`` began, whether it still lives or not, the oldest first."""
+    """Return the live processes in the session that ``leader`` started, oldest first. The leader may have exited."""
     began = status(leader.pid)
     if boot() != leader.boot or (began is not None and began.started_ticks != leader.started_ticks):
-        return []  # The kernel uses a number again only when nothing is left of its session.
+        return []  # The kernel reuses a pid only after its session has no processes left.
     return _live(pid for pid in _pids() if (found := status(pid)) is not None and found.session == leader.pid)
 
 
 def ports_of(leaders: Iterable[Identity]) -> set[int]:
-    """The TCP ports on which anything listens in the sessions that ``leaders`` began."""
+    """Return the TCP ports on which processes in the sessions of ``leaders`` listen."""
     sessions = {leader.pid for leader in leaders}
     inside = [pid for pid in _pids() if (found := status(pid)) is not None and found.session in sessions]
     sockets = {socket for pid in inside for socket in _sockets(pid)}
@@ -178,12 +182,12 @@ def ports_of(leaders: Iterable[Identity]) -> set[int]:
 
 
 def _sockets(pid: int) -> Iterator[str]:
-    """The inodes of its open sockets."""
+    """Yield the inode numbers of a process's open sockets."""
     files = f"{_PROC}/{pid}/fd"
-    with contextlib.suppress(OSError):  # it ended, or is somebody else's
+    with contextlib.suppress(OSError):  # The process exited, or belongs to another user.
         for name in os.listdir(files):  # noqa: PTH208 - names are all that is needed
             with contextlib.suppress(OSError):
-                kind, _, inode = os.readlink(f"{files}/{name}").partition(":")  # noqa: PTH115 - it says "socket:[7]"
+                kind, _, inode = os.readlink(f"{files}/{name}").partition(":")  # noqa: PTH115 - e.g. "socket:[7]"
                 if kind == "socket":
                     yield inode.strip("[]")
 
@@ -195,32 +199,34 @@ def _pids() -> Iterator[int]:
 def _live(pids: Iterator[int]) -> list[Identity]:
     now = boot()
     seen = ((pid, status(pid)) for pid in pids)
-    found = [Identity(pid, one.started_ticks, now) for pid, one in seen if one is not None and not one.has_ended]
+    found = [
+        Identity(pid, state.started_ticks, now) for pid, state in seen if state is not None and not state.has_ended
+    ]
     return sorted(found, key=age_order)
 
 
 def age_order(process: Identity) -> tuple[int, int]:
-    """Sorts processes of one boot, the oldest first."""
+    """Return a sort key that orders the processes of one boot from oldest to newest."""
     return process.started_ticks, process.pid
 
 
 def command_line(process: Identity) -> bytes:
-    """Its arguments as the kernel keeps them; empty when it has ended."""
+    """Return the contents of the process's ``/proc/<pid>/cmdline``. Empty if the process has exited."""
     try:
         return _PROC.joinpath(str(process.pid), "cmdline").read_bytes()
     except OSError:
-        return b""  # it ended, perhaps while its file was being read
+        return b""  # The process exited, possibly during the read.
 
 
 def send(process: Identity, number: int) -> None:
-    """Send a signal to one process; one that has ended is no error."""
+    """Send a signal to one process. Does nothing if the process has exited."""
     if is_alive(process):
         with contextlib.suppress(ProcessLookupError):
             os.kill(process.pid, number)
 
 
 def send_to_group(leader: Identity, number: int) -> None:
-    """Send a signal to the process group of ``leader``; nothing happens when the leader has ended."""
+    """Send a signal to the process group of ``leader``. Does nothing if the leader has exited."""
     if is_alive(leader):
         with contextlib.suppress(ProcessLookupError):
             os.killpg(leader.pid, number)

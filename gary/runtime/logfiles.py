@@ -1,7 +1,7 @@
-"""Log files that other processes append to: reading their end, and giving back the disk space of their beginning.
+"""Reads, tails and truncates log files that other processes append to.
 
-The beginning is given back as a hole, so every byte keeps its offset: nothing is lost between a look and the next, and
-who follows the file need not know. Where the file system knows no holes, the file is emptied instead.
+Old output is freed by punching a hole at the start of the file. Every remaining byte keeps its offset, so a reader that
+follows the file is unaffected. If the file system does not support holes, the file is emptied instead.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _STEP_BYTES: Final = 64 * 1024
 
 
 def size_bytes(path: Path) -> int:
-    """0 for a file that is not there."""
+    """Return the file's size, or 0 if it does not exist."""
     try:
         return path.stat().st_size
     except FileNotFoundError:
@@ -26,7 +26,7 @@ def size_bytes(path: Path) -> int:
 
 
 def read(path: Path, offset: int) -> bytes:
-    """Some bytes from ``offset`` on; none at the end, or when the file is gone."""
+    """Read up to 64 KiB from ``offset``. Return no bytes at the end of the file, or if the file does not exist."""
     try:
         with path.open("rb") as file:
             file.seek(offset)
@@ -36,13 +36,13 @@ def read(path: Path, offset: int) -> bytes:
 
 
 def beginning(path: Path, offset: int = 0) -> int:
-    """``offset``, or that of the next whole line that is still there."""
+    """Return ``offset``, or the offset of the next complete line if the log data at ``offset`` has been discarded."""
     try:
         with path.open("rb") as file:
             try:
                 first = os.lseek(file.fileno(), offset, os.SEEK_DATA)
             except OSError:
-                return size_bytes(path)  # there is nothing but a hole
+                return size_bytes(path)  # The rest of the file is a hole.
             if first == offset:
                 return offset
             file.seek(first)
@@ -52,7 +52,7 @@ def beginning(path: Path, offset: int = 0) -> int:
 
 
 def last_lines(path: Path, count: int) -> int:
-    """The offset at which the last ``count`` lines begin. A last line without an end counts."""
+    """Return the offset at which the last ``count`` lines begin. A final line without a newline counts too."""
     first, end = beginning(path), size_bytes(path)
     if count <= 0 or first == end:
         return end
@@ -62,7 +62,7 @@ def last_lines(path: Path, count: int) -> int:
             start = max(first, position - _STEP_BYTES)
             file.seek(start)
             block = file.read(position - start)
-            # The newline at the very end closes the last line; it does not begin another.
+            # A newline at the end of the file does not start another line.
             searched = len(block) - 1 if position == end and block.endswith(b"\n") else len(block)
             while (found := block.rfind(b"\n", 0, searched)) >= 0:
                 missing -= 1
@@ -74,7 +74,7 @@ def last_lines(path: Path, count: int) -> int:
 
 
 def trim(path: Path, size_bytes_max: int) -> None:
-    """Give back what is older than the last half of ``size_bytes_max`` when more than all of it is in use."""
+    """If a log file uses more than ``size_bytes_max`` on disk, discard old output until it uses half of that."""
     try:
         found = path.stat()
     except FileNotFoundError:

@@ -1,9 +1,9 @@
-"""Containers that are only remembered, for simulations and for tests.
+"""An in-memory fake container runtime for simulations and tests.
 
-``MemoryEngine`` is a host's engine as a synchronous object: every method takes ``now``, nothing waits, and what changes
-by itself (a container that becomes healthy, one that ends) is computed from ``now``. A driver in virtual time calls
-it, and asks ``next_change_s`` when to look again. ``MemoryRuntime`` is the same engine behind the asynchronous
-interface, with a clock.
+``MemoryEngine`` is a synchronous fake of one host's engine. Its methods take the time as ``now`` and never wait. Timed
+changes, such as a container that becomes healthy or exits, are computed from ``now``. A simulator calls
+``next_change_s`` to learn when the next one is due. ``MemoryRuntime`` wraps the engine in the asynchronous runtime
+interface and adds a clock.
 """
 
 from __future__ import annotations
@@ -34,11 +34,14 @@ DEFAULT_CAPACITY: Final = Capacity(cpus=4.0, memory_bytes=8 << 30, architecture=
 
 @dataclass(frozen=True, slots=True)
 class Behaviour:
-    """What containers of an image do. The default: run for ever, healthy at once where there is a health check.
+    """The scripted behaviour of an image's fake containers. By default they run forever and are healthy immediately.
 
-    ``healthy_after_s``: after the start; negative: never. ``ends_after_s``: after the start, with ``exit_code``; None:
-    never. ``refusal``: the engine refuses to start it, with these words. ``warning``: it starts it, with
-    these. ``output``: what each run writes first. ``check_output``: what its health check prints when it fails.
+    - ``healthy_after_s``: seconds from the start until the health check, if any, passes. Negative means never.
+    - ``ends_after_s``: seconds from the start until the container exits with ``exit_code``. None means never.
+    - ``refusal``: if set, starting the container fails with this error message.
+    - ``warning``: the container starts with this warning.
+    - ``output``: the log output at the start of each run.
+    - ``check_output``: the output of a failing health check.
     """
 
     healthy_after_s: float = 0.0
@@ -52,9 +55,9 @@ class Behaviour:
 
 @dataclass(slots=True)
 class _Record:
-    """A container, as it was when something was last done to it; ``_seen`` adds what time does.
+    """A fake container's state after its last explicit change. ``_state_at`` applies the timed changes.
 
-    ``health``: what it was told to say until it is started again; None: what comes by itself.
+    ``health`` overrides the scripted health until the next start. None means no override.
     """
 
     container: Container
@@ -63,7 +66,7 @@ class _Record:
     health: Health | None = None
     written: list[LogChunk] = field(default_factory=list)
     begins: int = 0
-    """How many chunks were written before it last started."""
+    """The number of log chunks that were written before the container's latest start."""
 
     @property
     def is_checked(self) -> bool:
@@ -72,9 +75,9 @@ class _Record:
 
 
 class MemoryEngine:
-    """One host's containers. Deterministic: the same calls give the same ids, ports and times.
+    """A fake container engine for one host. It is deterministic: the same calls give the same ids, ports and times.
 
-    It takes no time; how long things take is a driver's to say.
+    Operations finish instantly. The simulator that calls them models their duration.
     """
 
     def __init__(
@@ -92,10 +95,10 @@ class MemoryEngine:
         self._created = 0
         self._listeners: list[Callable[[], None]] = []
 
-    # What the world does to it
+    # Test controls and fault injection
 
     def behave(self, image: str, behaviour: Behaviour) -> None:
-        """How containers of ``image`` that are started from now on behave."""
+        """Set the scripted behaviour of containers that are started from ``image`` from now on."""
         self._behaviours[image] = behaviour
 
     def lose_image(self, image: str) -> None:
@@ -104,8 +107,8 @@ class MemoryEngine:
     def gain_image(self, image: str) -> None:
         self._missing.discard(image)
 
-    def go_down(self, reason: str = "it is switched off") -> None:
-        """The engine stops to answer; its containers run on."""
+    def go_down(self, reason: str = "the engine is switched off") -> None:
+        """Simulate an engine outage: calls raise ``EngineUnavailable``, while containers keep running."""
         self._down = reason
         self._changed()
 
@@ -114,34 +117,34 @@ class MemoryEngine:
         self._changed()
 
     def lose_power(self, now: float) -> None:
-        """Every running container ends and nobody sees its exit code."""
+        """Simulate a power failure: every running container exits without an exit code."""
         for record in self._records.values():
-            if self._seen(record, now).state is ContainerState.RUNNING:
+            if self._state_at(record, now).state is ContainerState.RUNNING:
                 self._end(record, now, None, "the host was switched off")
         self._changed()
 
     def crash(self, container_id: str, now: float, exit_code: int = 1) -> None:
-        """The container ends by itself."""
+        """Simulate a crash: the container exits with ``exit_code``."""
         self._end(self._records[container_id], now, exit_code, "")
         self._changed()
 
     def vanish(self, container_id: str) -> None:
-        """The container is not there any more, and nobody is told."""
+        """Remove the container without notifying listeners, as if the engine's event had been lost."""
         del self._records[container_id]
 
     def set_health(self, container_id: str, health: Health | None) -> None:
-        """The container's health is this until it is started again; None: what its health check makes of it."""
+        """Override the container's health until its next start. None restores the scripted health."""
         self._records[container_id].health = health
         self._changed()
 
     def set_paused(self, container_id: str, *, is_paused: bool) -> None:
-        """Somebody pauses or unpauses the container. Its ``Behaviour`` still goes by the clock."""
+        """Simulate ``docker pause`` or ``docker unpause``. The timers of the container's ``Behaviour`` keep running."""
         record = self._records[container_id]
         record.container = replace(record.container, is_paused=is_paused)
         self._changed()
 
     def write(self, container_id: str, chunk: LogChunk) -> None:
-        """The container writes to its log."""
+        """Append a chunk of output to the container's log."""
         self._records[container_id].written.append(chunk)
         self._changed()
 
@@ -154,57 +157,57 @@ class MemoryEngine:
         return self._capacity.architecture
 
     def present(self, now: float) -> tuple[Container, ...]:
-        """What there really is, whether the engine answers or not: for whoever judges, never for an agent."""
+        """Return all containers, even during an engine outage. For test assertions only; an agent must not call it."""
         return tuple(self._all(now))
 
-    # What the interface does with it
+    # The runtime interface
 
     def capacity(self, now: float) -> Capacity:
-        self._answer()
+        self._raise_if_down()
         used = {port.host_port for c in self._all(now) if c.state is ContainerState.RUNNING for port in c.ports}
         return replace(self._capacity, ports_in_use=self._capacity.ports_in_use | used)
 
     def containers(self, node: str | None, now: float) -> tuple[Container, ...]:
-        self._answer()
+        self._raise_if_down()
         return tuple(c for c in self._all(now) if node is None or c.labels.node == node)
 
     def create(self, request: StartRequest, now: float) -> Container:
-        return self._seen(self._made(request, now), now)
+        return self._state_at(self._get_or_create(request, now), now)
 
     def start(self, request: StartRequest, now: float) -> Container:
-        record = self._made(request, now)
-        container = self._seen(record, now)
+        record = self._get_or_create(request, now)
+        container = self._state_at(record, now)
         return container if container.state is ContainerState.RUNNING else self._run(record, now)
 
     def stop(self, container_id: str, grace_s: float, now: float) -> None:
-        self._answer()
+        self._raise_if_down()
         if self._records.pop(container_id, None) is not None:
             self._changed()
 
     def living(self, now: float) -> Collection[str]:
-        """The containers that run, whether the engine answers or not."""
+        """Return the ids of the running containers, even during an engine outage."""
         return [c.id for c in self._all(now) if c.state is ContainerState.RUNNING]
 
     def logs(self, container_id: str, *, last_run: bool = False) -> Sequence[LogChunk]:
-        self._answer()
+        self._raise_if_down()
         record = self._records.get(container_id)
         if record is None:
             raise ContainerMissing(container_id)
         return tuple(record.written[record.begins if last_run else 0 :])
 
     def next_change_s(self, now: float) -> float | None:
-        """When, after ``now``, a container next changes by itself; None: never."""
-        times = [at for record in self._records.values() for at in self._turns(record) if at > now]
+        """Return the next time after ``now`` at which a container is scripted to become healthy or exit, or None."""
+        times = [at for record in self._records.values() for at in self._change_times(record) if at > now]
         return min(times, default=None)
 
     def listen(self, listener: Callable[[], None]) -> Callable[[], None]:
-        """Call ``listener`` after every change that something did; gives the function that ends it."""
+        """Call ``listener`` after every explicit change to the engine. Return a function that unsubscribes it."""
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener)
 
-    # Inside
+    # Internals
 
-    def _answer(self) -> None:
+    def _raise_if_down(self) -> None:
         if self._down:
             raise EngineUnavailable("memory", self._down)
 
@@ -212,9 +215,9 @@ class MemoryEngine:
         for listener in tuple(self._listeners):
             listener()
 
-    def _made(self, request: StartRequest, now: float) -> _Record:
-        """The container that was asked for, in whatever state; a new one if it is not there."""
-        self._answer()
+    def _get_or_create(self, request: StartRequest, now: float) -> _Record:
+        """Return the requested container in any state, creating it if it is missing or outdated."""
+        self._raise_if_down()
         present = next((record for record in self._records.values() if record.container.name == request.name), None)
         if present is not None:
             labels = present.container.labels
@@ -225,7 +228,7 @@ class MemoryEngine:
             del self._records[present.container.id]
         service = request.service
         if service.pin is None and service.image in self._missing:
-            raise ImageMissing(service.image, "the registry does not know it")
+            raise ImageMissing(service.image, "the registry does not have the image")
         behaviour = self._behaviours.get(service.image, Behaviour())
         if behaviour.refusal:
             raise StartRefused(behaviour.refusal)
@@ -279,11 +282,11 @@ class MemoryEngine:
         )
         record.written += [LogChunk("stdout", record.behaviour.output)] if record.behaviour.output else []
         self._changed()
-        return self._seen(record, now)
+        return self._state_at(record, now)
 
     def _end(self, record: _Record, now: float, exit_code: int | None, reason: str) -> None:
         record.container = replace(
-            self._seen(record, now),
+            self._state_at(record, now),
             state=ContainerState.EXITED,
             health=Health.NONE,
             exit_code=exit_code,
@@ -293,21 +296,21 @@ class MemoryEngine:
         )
 
     def _all(self, now: float) -> list[Container]:
-        return sorted((self._seen(record, now) for record in self._records.values()), key=lambda c: c.name)
+        return sorted((self._state_at(record, now) for record in self._records.values()), key=lambda c: c.name)
 
-    def _turns(self, record: _Record) -> tuple[float, ...]:
-        """When the container becomes healthy and when it ends, as far as either happens by itself."""
+    def _change_times(self, record: _Record) -> tuple[float, ...]:
+        """Return the times at which a running container is scripted to become healthy and to exit."""
         if record.container.state is not ContainerState.RUNNING:
             return ()
         started, behaviour = record.container.started_at_s, record.behaviour
         healthy = (started + behaviour.healthy_after_s,) if record.is_checked and behaviour.healthy_after_s >= 0 else ()
         return healthy if behaviour.ends_after_s is None else (*healthy, started + behaviour.ends_after_s)
 
-    def _seen(self, record: _Record, now: float) -> Container:
+    def _state_at(self, record: _Record, now: float) -> Container:
         container, behaviour = record.container, record.behaviour
         if container.state is not ContainerState.RUNNING:
             return container
-        # Compared as ``_turns`` computes them: a driver that looks exactly then has to see the change.
+        # Compute the times exactly as ``_change_times`` does, so that a call at that very time sees the change.
         ended = None if behaviour.ends_after_s is None else container.started_at_s + behaviour.ends_after_s
         if ended is not None and now >= ended:
             return replace(
@@ -329,7 +332,7 @@ class MemoryEngine:
 
 
 class MemoryRuntime:
-    """A ``MemoryEngine`` behind the asynchronous interface. Several runtimes may share one engine."""
+    """A ``ContainerRuntime`` that wraps a fake ``MemoryEngine``. Several runtimes may share one engine."""
 
     def __init__(self, engine: MemoryEngine | None = None, clock: Callable[[], float] = time.time) -> None:
         self.engine = engine if engine is not None else MemoryEngine()
@@ -360,35 +363,35 @@ class MemoryRuntime:
     async def logs(
         self, container_id: str, *, follow: bool, tail: int | None, since_s: float = 0.0
     ) -> AsyncGenerator[LogChunk, None]:
-        given = len(self.engine.logs(container_id))
+        yielded = len(self.engine.logs(container_id))
         written = self.engine.logs(container_id, last_run=since_s > 0)
         for chunk in written if tail is None else last_lines(written, tail):
             yield chunk
         if not follow:
             return
-        async with aclosing(self._turns()) as turns:
-            async for _ in turns:
+        async with aclosing(self._wakeups()) as wakeups:
+            async for _ in wakeups:
                 found = [c for c in self.engine.containers(None, self._clock()) if c.id == container_id]
                 if not found:
-                    return  # it was removed while it was followed: that is its end
+                    return  # The container was removed, which ends its log.
                 written = self.engine.logs(container_id)
-                for chunk in written[given:]:
+                for chunk in written[yielded:]:
                     yield chunk
-                given = len(written)
+                yielded = len(written)
                 if found[0].state is not ContainerState.RUNNING:
                     return
 
     async def changes(self) -> AsyncGenerator[None, None]:
-        async with aclosing(self._turns()) as turns:
-            async for _ in turns:
+        async with aclosing(self._wakeups()) as wakeups:
+            async for _ in wakeups:
                 self.engine.capacity(self._clock())  # raises when the engine is down
                 yield None
 
     async def close(self) -> None:
         return None
 
-    async def _turns(self) -> AsyncGenerator[None, None]:
-        """At once, and after every change: one that was made, or one that time makes."""
+    async def _wakeups(self) -> AsyncGenerator[None, None]:
+        """Yield immediately, and then after every explicit or timed change in the fake engine."""
         changed = asyncio.Event()
         unlisten = self.engine.listen(changed.set)
         try:
@@ -401,12 +404,12 @@ class MemoryRuntime:
                     async with asyncio.timeout(wait):
                         await changed.wait()
                 except TimeoutError:
-                    continue  # time has made a change
+                    continue  # A timed change is due.
         finally:
             unlisten()
 
 
 def last_lines(chunks: Sequence[LogChunk], count: int) -> list[LogChunk]:
-    """The last ``count`` lines of what was written, taking each chunk's lines in order."""
+    """Split log chunks into lines, and return the last ``count`` lines in order."""
     lines = [LogChunk(chunk.stream, line) for chunk in chunks for line in chunk.data.splitlines(keepends=True)]
     return lines[-count:] if count > 0 else []

@@ -1,12 +1,11 @@
-"""Containers that are plain processes of the host, for programs that need no image and where no engine answers.
+"""The process runtime: runs services as plain host processes, without an image or a container engine.
 
-Each container is one directory (``records``) and one session of processes. Its leader is a shell that does nothing but
-run the program and write down the code that it ended with, so that the agent may die, be upgraded and come back: what
-it finds on disk and in ``/proc`` is all that it needs to take the container up again. Under systemd that asks for
-``KillMode=process`` in the agent's unit.
+Each "container" is one state directory (see ``records``) and one process session. The session leader is a shell that
+runs the program and records its exit code. The agent can therefore crash or be upgraded, and then adopt the container
+from the directory and ``/proc``. Under systemd, the agent's unit needs ``KillMode=process``.
 
-A process sees the host as it is: its files, its network, its users. What only a real container can give is refused by
-name and never left out in silence.
+The processes are not isolated: they share the host's files, network and users. A service with settings that need a real
+container is rejected with an error that names them.
 """
 
 from __future__ import annotations
@@ -34,29 +33,34 @@ from gary.spec import SpecError
 _log = logging.getLogger(__name__)
 
 LOG_BYTES_MAX: Final = 10 * 1024 * 1024
-"""Of each stream of each container that stays on disk; what is older goes. Kept as long as an agent runs."""
+"""Disk limit for each log stream of a container. Older output is discarded, but only while an agent is running."""
 LOG_TRIM_INTERVAL_S: Final = 10.0
-_LEFT_OUT: Final = LogChunk("stderr", b"gary: lines are left out here: the log was shortened before they were read\n")
+_TRUNCATION_NOTICE: Final = LogChunk(
+    "stderr", b"gary: some log lines are missing here: the log was truncated before they were read\n"
+)
 FOLLOW_INTERVAL_S: Final = 0.2
 KILL_S_MAX: Final = 10.0
-"""How long killed processes may take to disappear; those that take longer hang in the kernel."""
-YOUNG_S: Final = 1.0
-"""A container that is older than this has certainly got as far as running its program."""
-BURIAL_S_MAX: Final = 1.0
-"""How long ``close`` waits for killed health checks to disappear."""
+"""How long to wait for killed processes to exit. A process that takes longer is stuck in the kernel."""
+STARTUP_S_MAX: Final = 1.0
+"""The longest time that the supervising shell is expected to need to start a container's program."""
+REAP_S_MAX: Final = 1.0
+"""How long ``close`` waits for killed health check processes to exit."""
 CHECK_OUTPUT_BYTES_MAX: Final = 500
 
 
 class ProcessRuntime:
-    """The containers under ``directory``. One runtime at a time works on a directory; others may look."""
+    """A ``ContainerRuntime`` that runs plain processes and keeps their state under ``directory``.
+
+    Only one runtime at a time may modify a directory. Others may read it.
+    """
 
     def __init__(self, directory: str | Path) -> None:
         self._records = Records(Path(directory).absolute())
-        self._guards: dict[str, asyncio.Task[None]] = {}
+        self._monitors: dict[str, asyncio.Task[None]] = {}
         self._settled: set[str] = set()
         self._stops: dict[str, asyncio.Task[None]] = {}
         self._stepping = asyncio.Lock()
-        self._burials: set[asyncio.Task[None]] = set()
+        self._reapers: set[asyncio.Task[None]] = set()
         self._trimming: asyncio.Task[None] | None = None
         self._listeners: list[asyncio.Event] = []
         self._is_closed = False
@@ -66,36 +70,38 @@ class ProcessRuntime:
         return "process"
 
     async def capacity(self) -> Capacity:
-        """``ports_in_use`` lacks those on which a container here listens without having said so: they are free for its
-        successor.
+        """Return the host's resources and used ports.
+
+        ``ports_in_use`` omits ports on which a container listens without declaring them, so its replacement can use
+        them.
         """
         live = [(record, run) for record, run in self._refresh() if run is not None and linux.is_alive(run.process)]
-        said = {port.host for record, _ in live for port in record.service.ports}
+        declared = {port.host for record, _ in live for port in record.service.ports}
         try:
-            unsaid = await asyncio.to_thread(linux.ports_of, [run.process for _, run in live]) - said
+            undeclared = await asyncio.to_thread(linux.ports_of, [run.process for _, run in live]) - declared
             return Capacity(
                 cpus=float(len(os.sched_getaffinity(0))),
                 memory_bytes=memory_bytes(),
                 architecture=platform.machine(),
-                ports_in_use=listening_ports() - unsaid,
+                ports_in_use=listening_ports() - undeclared,
             )
         except (OSError, ValueError) as error:
-            raise EngineUnavailable(self.name, f"the host does not tell what it has: {error}") from error
+            raise EngineUnavailable(self.name, f"cannot read the host's resources: {error}") from error
 
     async def containers(self, node: str | None) -> Sequence[Container]:
         seen = self._refresh()
         return [_container(record, run) for record, run in seen if node is None or record.labels.node == node]
 
     async def create(self, request: StartRequest) -> Container:
-        return await self._make(request, runs=False)
+        return await self._ensure(request, runs=False)
 
     async def start(self, request: StartRequest) -> Container:
-        return await self._make(request, runs=True)
+        return await self._ensure(request, runs=True)
 
-    async def _make(self, request: StartRequest, *, runs: bool) -> Container:
+    async def _ensure(self, request: StartRequest, *, runs: bool) -> Container:
         program = program_of(request.service)
         while True:
-            await self._turn()
+            await self._yield_to_loop()
             present = next(iter(self._refresh(lambda record: record.name == request.name)), None)
             if present is None:
                 record = self._create(request)
@@ -116,8 +122,9 @@ class ProcessRuntime:
                 await self.stop(record.id, request.service.stop_grace_period_s)
             elif not runs or (run is not None and linux.is_alive(run.process)):
                 return _container(record, run)
-            elif record.id in self._guards:
-                await asyncio.wait([self._guards[record.id]])  # it clears away what is left of the last run
+            elif record.id in self._monitors:
+                # The monitor kills the previous run's leftover processes.
+                await asyncio.wait([self._monitors[record.id]])
             else:
                 return self._run(record, program)
 
@@ -138,7 +145,7 @@ class ProcessRuntime:
     async def logs(
         self, container_id: str, *, follow: bool, tail: int | None, since_s: float = 0.0
     ) -> AsyncGenerator[LogChunk, None]:
-        """Like every runtime's; ``tail`` counts for each stream, because nobody knows what was written first."""
+        """Yield the container's log. ``tail`` counts stdout and stderr separately, since their order is unknown."""
         record = self._records_by_id().get(container_id)
         if record is None:
             raise ContainerMissing(container_id)
@@ -150,18 +157,18 @@ class ProcessRuntime:
             for stream, path in files.items()
         }
         while True:
-            # Asked before reading: what is written before the end is read in this turn.
+            # Check before reading, so that this pass reads all output written before the exit.
             is_over = not follow or not _is_running(record)
             for stream, path in files.items():
-                # What is written meanwhile is for the next turn: a container may write faster than anybody reads.
+                # Leave newer output for the next pass, because a container may write faster than the caller reads.
                 end = logfiles.size_bytes(path)
                 if end < offsets[stream]:
-                    offsets[stream] = 0  # it was emptied, because it had grown too large
-                    yield _LEFT_OUT
+                    offsets[stream] = 0  # The file was emptied because it grew too large.
+                    yield _TRUNCATION_NOTICE
                 while (at := logfiles.beginning(path, offsets[stream])) < end and (data := logfiles.read(path, at)):
                     if 0 < offsets[stream] < at:
-                        yield LogChunk(stream, b"\n")  # The line that was begun has lost its end.
-                        yield _LEFT_OUT
+                        yield LogChunk(stream, b"\n")  # End the partial line, whose rest was discarded.
+                        yield _TRUNCATION_NOTICE
                     offsets[stream] = at + len(data)
                     yield LogChunk(stream, data)
             if is_over:
@@ -183,40 +190,40 @@ class ProcessRuntime:
 
     async def close(self) -> None:
         self._is_closed = True
-        tasks = [*self._guards.values(), *self._stops.values()]
+        tasks = [*self._monitors.values(), *self._stops.values()]
         if self._trimming is not None:
             tasks.append(self._trimming)
         for task in tasks:
             task.cancel()
         if tasks:
             await asyncio.wait(tasks)
-        if self._burials:
-            _, hanging = await asyncio.wait(self._burials, timeout=BURIAL_S_MAX)
-            for burial in hanging:
-                burial.cancel()
+        if self._reapers:
+            _, hanging = await asyncio.wait(self._reapers, timeout=REAP_S_MAX)
+            for reaper in hanging:
+                reaper.cancel()
         self._changed()
 
-    # What is there
+    # Reading state
 
     @contextmanager
     def _translated(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:
-            raise EngineUnavailable(self.name, f"its directory cannot be used: {error}") from error
+            raise EngineUnavailable(self.name, f"cannot access the runtime's state directory: {error}") from error
 
     def _records_by_id(self) -> dict[str, Record]:
         with self._translated():
             return dict(self._records.refresh())
 
     def _refresh(self, is_wanted: Callable[[Record], bool] = lambda _: True) -> list[tuple[Record, Run | None]]:
-        """The containers that are wanted with their last runs, each of which has its guard."""
+        """Return the containers that match ``is_wanted`` with their latest runs, and start monitoring those runs."""
         found: list[tuple[Record, Run | None]] = []
         records = self._records_by_id()
         for record in filter(is_wanted, records.values()):
             with self._translated():
                 try:
-                    run = record.run() or _unrecorded(record)
+                    run = record.run() or _recover_run(record)
                 except CorruptRecordError as error:
                     self._records.set_aside(record.id, str(error))
                     continue
@@ -234,8 +241,8 @@ class ProcessRuntime:
 
     # Starting and stopping
 
-    async def _turn(self) -> None:
-        """Each step with one container takes milliseconds, and many may be due at once: all else comes between."""
+    async def _yield_to_loop(self) -> None:
+        """Let other tasks run between blocking container operations, which take milliseconds and come in bursts."""
         async with self._stepping:
             await asyncio.sleep(0)
 
@@ -243,13 +250,13 @@ class ProcessRuntime:
         try:
             record = self._records.create(request)
         except SpecError as error:
-            raise StartRefused(f"its spec could not be read again: {error}") from error
+            raise StartRefused(f"cannot store the service's spec: {error}") from error
         except OSError as error:
-            raise StartRefused(f"its directory cannot be written: {error}") from error
+            raise StartRefused(f"cannot write the container's state directory: {error}") from error
         return record
 
     def _run(self, record: Record, program: Program) -> Container:
-        """Start a container that stands still. Raises ``PortTaken`` or ``StartRefused``."""
+        """Start a created or exited container. Raises ``PortTaken`` or ``StartRefused``."""
         check_ports(record.service)
         argv, environment = program.supervised(record.id, record.exit, signal_number(record.service.stop_signal))
         begins = logfiles.size_bytes(record.stdout), logfiles.size_bytes(record.stderr)
@@ -257,80 +264,82 @@ class ProcessRuntime:
             record.forget_run()
             process = linux.spawn(argv, environment, record.stdout, record.stderr)
         except (OSError, ValueError) as error:
-            raise StartRefused(f"it cannot be started: {error}") from error
+            raise StartRefused(f"cannot spawn the process: {error}") from error
         run = Run(process, time.time(), begins)
         try:
             record.write_down(run)
         except OSError as error:
             linux.send_to_group(process, signal.SIGKILL)
-            self._bury(process)
-            raise StartRefused(f"its directory cannot be written: {error}") from error
+            self._reap_later(process)
+            raise StartRefused(f"cannot write the container's state directory: {error}") from error
         self._settled.discard(record.id)
         self._watch(record, run)
         self._changed()
         return _container(record, run)
 
     async def _stop(self, record: Record, run: Run | None, grace_s: float) -> None:
-        await self._turn()
+        await self._yield_to_loop()
         if run is not None:
             if grace_s > 0:
-                await self._until_it_has_a_program(record, run)
+                await self._wait_for_program(record, run)
                 linux.send_to_group(run.process, signal_number(record.service.stop_signal))
                 try:
                     async with asyncio.timeout(grace_s):
                         await linux.ended(run.process)
                 except TimeoutError:
-                    _log.info("%s did not end within %g s and is killed", record.name, grace_s)
+                    _log.info("container %s did not exit within %g s; killing it", record.name, grace_s)
             linux.send_to_group(run.process, signal.SIGKILL)
         try:
-            await self._sweep(record, run)
-            guard = self._guards.get(record.id)
-            if guard is not None:
-                await asyncio.wait([guard])
-            await self._turn()
+            await self._kill_leftovers(record, run)
+            monitor = self._monitors.get(record.id)
+            if monitor is not None:
+                await asyncio.wait([monitor])
+            await self._yield_to_loop()
             self._records.remove(record)
         except TimeoutError as error:
-            raise StopFailed(f"it was killed but did not disappear within {KILL_S_MAX:g} s") from error
+            raise StopFailed(f"its processes are still running {KILL_S_MAX:g} s after SIGKILL") from error
         except OSError as error:
-            raise StopFailed(f"its directory cannot be removed: {error}") from error
+            raise StopFailed(f"cannot remove the container's state directory: {error}") from error
         self._changed()
 
-    async def _until_it_has_a_program(self, record: Record, run: Run) -> None:
-        """A signal that comes before the shell has started the program would be lost."""
+    async def _wait_for_program(self, record: Record, run: Run) -> None:
+        """Wait until the supervising shell has started the program, because an earlier stop signal would be lost."""
         leader = linux.command_line(run.process)
-        while linux.age_s(run.process) < YOUNG_S and linux.is_alive(run.process):
+        while linux.age_s(run.process) < STARTUP_S_MAX and linux.is_alive(run.process):
             if any(linux.command_line(process) not in (b"", leader) for process in linux.marked(record.id)):
                 return
-            await asyncio.sleep(YOUNG_S / 100)
+            await asyncio.sleep(STARTUP_S_MAX / 100)
 
     def _stopped(self, container_id: str, stop: asyncio.Task[None]) -> None:
         self._stops.pop(container_id, None)
         if not stop.cancelled():
-            stop.exception()  # taken note of, even if nobody waits for it any more
+            stop.exception()  # Mark the exception as retrieved, because no caller may be waiting any more.
 
-    async def _sweep(self, record: Record, run: Run | None) -> None:
-        """Kill every process that the run has left. Raises ``TimeoutError``."""
+    async def _kill_leftovers(self, record: Record, run: Run | None) -> None:
+        """Kill all remaining processes of a container run and wait for them to exit. Raises ``TimeoutError``."""
         async with asyncio.timeout(KILL_S_MAX):
             while left := await asyncio.to_thread(_processes, record, run):
                 if _last_run(record) != run:
-                    return  # another runtime on this directory has started it again: these may be the new run's
+                    return  # Another runtime restarted the container, so these processes may belong to the new run.
                 for process in left:
                     linux.send(process, signal.SIGKILL)
                 for process in left:
                     await linux.ended(process)
                     linux.reap(process)
 
-    # Guarding
+    # Monitoring
 
     def _watch(self, record: Record, run: Run) -> None:
-        if record.id not in self._guards:
-            guard = asyncio.create_task(self._guard(record, run))
-            self._guards[record.id] = guard
-            guard.add_done_callback(lambda _: self._guards.pop(record.id, None))
+        if record.id not in self._monitors:
+            monitor = asyncio.create_task(self._monitor(record, run))
+            self._monitors[record.id] = monitor
+            monitor.add_done_callback(lambda _: self._monitors.pop(record.id, None))
 
-    async def _guard(self, record: Record, run: Run) -> None:
-        """From the start of a run, or from its discovery, until nothing is left of it."""
-        checks = asyncio.create_task(self._check(record, run))
+    async def _monitor(self, record: Record, run: Run) -> None:
+        """Run health checks until the container exits, then kill its leftover processes and record that the run is
+        over.
+        """
+        checks = asyncio.create_task(self._run_health_checks(record, run))
         try:
             await linux.ended(run.process)
         finally:
@@ -338,17 +347,17 @@ class ProcessRuntime:
             await asyncio.wait([checks])
         linux.reap(run.process)
         try:
-            await self._sweep(record, run)
+            await self._kill_leftovers(record, run)
             if _last_run(record) == run:
                 record.write_down(replace(run, is_over=True))
         except TimeoutError:
-            _log.warning("processes that %s has left behind do not disappear", record.name)
+            _log.warning("leftover processes of container %s did not exit after SIGKILL", record.name)
         except OSError as error:
-            _log.warning("%s has ended, and that cannot be written down: %s", record.name, error)
+            _log.warning("cannot record the exit of container %s: %s", record.name, error)
         self._settled.add(record.id)
         self._changed()
 
-    async def _check(self, record: Record, run: Run) -> None:
+    async def _run_health_checks(self, record: Record, run: Run) -> None:
         check = record.service.healthcheck
         if check is None or not health.is_checked(check):
             return
@@ -356,15 +365,15 @@ class ProcessRuntime:
         while True:
             await asyncio.sleep(health.pause_s(findings, check, linux.age_s(run.process)))
             try:
-                passed = await self._passes(record, check.test, check.timeout_s)
+                passed = await self._check_passes(record, check.test, check.timeout_s)
                 before, findings = findings, health.after(findings, check, passed, linux.age_s(run.process))
                 if findings.health is not before.health:
                     record.found(findings.health)
                     self._changed()
             except (OSError, StartRefused) as error:
-                _log.warning("the health check of %s could not be run: %s", record.name, error)
+                _log.warning("cannot run the health check of container %s: %s", record.name, error)
 
-    async def _passes(self, record: Record, test: tuple[str, ...], timeout_s: float) -> bool:
+    async def _check_passes(self, record: Record, test: tuple[str, ...], timeout_s: float) -> bool:
         argv, environment = program_of(record.service).check(test, record.id)
         record.check_output.unlink(missing_ok=True)
         process = linux.spawn(argv, environment, record.check_output, record.check_output)
@@ -372,21 +381,21 @@ class ProcessRuntime:
             async with asyncio.timeout(timeout_s or None):
                 await linux.ended(process)
         except TimeoutError:
-            record.check_output.write_text(f"it took longer than {timeout_s:g} s")
+            record.check_output.write_text(f"the health check timed out after {timeout_s:g} s")
             return False
         else:
             return linux.reap(process) == 0
         finally:
             linux.send_to_group(process, signal.SIGKILL)
-            self._bury(process)
+            self._reap_later(process)
 
-    def _bury(self, process: linux.Identity) -> None:
-        """Let go of a child as soon as it has ended."""
+    def _reap_later(self, process: linux.Identity) -> None:
+        """Reap a child process now, or in the background once it exits, so that it does not remain a zombie."""
         if linux.status(process.pid) is None or linux.reap(process) is not None:
             return
-        burial = asyncio.create_task(_burial(process))
-        self._burials.add(burial)
-        burial.add_done_callback(self._burials.discard)
+        reaper = asyncio.create_task(_wait_and_reap(process))
+        self._reapers.add(reaper)
+        reaper.add_done_callback(self._reapers.discard)
 
     async def _trim(self) -> None:
         while True:
@@ -396,25 +405,25 @@ class ProcessRuntime:
                     for path in (record.stdout, record.stderr):
                         logfiles.trim(path, LOG_BYTES_MAX)
             except (OSError, EngineUnavailable) as error:
-                _log.warning("logs of containers could not be kept short: %s", error)
+                _log.warning("cannot truncate container logs: %s", error)
 
 
 def live_processes(directory: Path) -> list[linux.Identity]:
-    """All that runs for the containers under ``directory``: for whoever has to end a host with all that is on it."""
+    """Return the live processes of all containers under ``directory``, for a caller that has to kill them all."""
     records = Records(directory.absolute()).refresh().values()
     return [process for record in records for process in _processes(record, _last_run(record))]
 
 
 def _processes(record: Record, run: Run | None) -> list[linux.Identity]:
-    """All live processes of a container, the oldest first.
+    """Return all live processes of a container, oldest first.
 
-    Once it was seen that none was left of a run, the number of its session may be that of somebody else's.
+    The session of a finished run is not searched, because its id may have been reused by an unrelated session.
     """
     in_session = [] if run is None or run.is_over else linux.in_session(run.process)
     return sorted({*linux.marked(record.id), *in_session}, key=linux.age_order)
 
 
-async def _burial(process: linux.Identity) -> None:
+async def _wait_and_reap(process: linux.Identity) -> None:
     await linux.ended(process)
     linux.reap(process)
 
@@ -423,7 +432,7 @@ def _last_run(record: Record) -> Run | None:
     try:
         return record.run()
     except CorruptRecordError:
-        return None  # the next look at the directory sets it aside
+        return None  # The next scan renames the corrupt directory.
 
 
 def _is_running(record: Record) -> bool:
@@ -431,8 +440,8 @@ def _is_running(record: Record) -> bool:
     return run is not None and linux.is_alive(run.process)
 
 
-def _unrecorded(record: Record) -> Run | None:
-    """The run of a container whose agent died between starting it and writing that down."""
+def _recover_run(record: Record) -> Run | None:
+    """Find and record the run of a container whose agent crashed after starting it but before recording it."""
     for process in linux.marked(record.id):
         found = linux.status(process.pid)
         if found is not None and found.session == process.pid:
@@ -450,13 +459,15 @@ def _container(record: Record, run: Run | None) -> Container:
         if health.is_checked(record.service.healthcheck):
             found = record.health()
         if found is Health.UNHEALTHY:
-            words = logfiles.read(record.check_output, 0)[-CHECK_OUTPUT_BYTES_MAX:].decode(errors="replace").strip()
-            reason = f"its health check failed: {words}" if words else "its health check failed"
+            output = logfiles.read(record.check_output, 0)[-CHECK_OUTPUT_BYTES_MAX:].decode(errors="replace").strip()
+            reason = f"its health check failed: {output}" if output else "its health check failed"
     elif run is not None:
         state = ContainerState.EXITED
         ending = record.exit_code()
         if ending is None:
-            reason = "nobody saw how it ended: it was killed with its supervisor, or the host was restarted"
+            reason = (
+                "no exit code was recorded: the process was killed together with its supervisor, or the host rebooted"
+            )
         else:
             code, finished_at_s = ending
     return Container(

@@ -1,4 +1,4 @@
-"""How a service of a spec becomes a program of the host: arguments, variables, user, and what is refused."""
+"""Converts a service into a host command for the process runtime, and rejects settings that need a container."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from gary.spec import Port, Service
 SHELL: Final = "/bin/sh"
 SEARCH_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-# The shell leads the session. A signal to the group must end the program and leave the shell alive to write down the
-# code, and a trap that does nothing is reset for the program, where an ignored signal would stay ignored. Its words
-# are positional, because every other variable belongs to the program.
+# This shell script is the session leader. A signal to the process group must stop the program but not the shell, which
+# records the exit code. It uses a no-op trap, because the program would inherit an ignored signal. It uses only
+# positional parameters, because all named variables belong to the program's environment.
 _SUPERVISE: Final = """trap : {signals}
 run() {{ cd "$2" || return; shift 2; "$@"; }}
 run "$@"
@@ -47,51 +47,54 @@ _SOCKETS: Final = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """What the service runs, resolved on this host."""
+    """A service's command, working directory, user and environment, resolved on this host."""
 
-    words: tuple[str, ...]
+    argv: tuple[str, ...]
     directory: str
     as_user: tuple[str, ...]
     environment: Mapping[str, str]
 
     def supervised(self, container_id: str, exit_file: Path, stop_signal: int) -> tuple[list[str], dict[str, str]]:
-        """Arguments and variables of the session leader that runs it and writes its exit code to ``exit_file``."""
+        """Return the arguments and environment of a shell that runs the program and writes its exit code to a file."""
         trapped = sorted({*_TRAPPED, stop_signal} - {signal.SIGKILL, signal.SIGSTOP})
         script = _SUPERVISE.format(signals=" ".join(str(int(number)) for number in trapped))
         leader = [SHELL, "-c", script, "gary", str(exit_file), self.directory]
-        return [*leader, *self.as_user, *self.words], {**self.environment, MARKER: container_id}
+        return [*leader, *self.as_user, *self.argv], {**self.environment, MARKER: container_id}
 
     def check(self, test: tuple[str, ...], container_id: str) -> tuple[list[str], dict[str, str]]:
-        """Arguments and variables of a health check, run as the program is run."""
-        words = (SHELL, "-c", *test[1:2]) if test[0] == "CMD-SHELL" else test[1:]
+        """Return the arguments and environment of a health check, which runs with the program's user and directory."""
+        argv = (SHELL, "-c", *test[1:2]) if test[0] == "CMD-SHELL" else test[1:]
         leader = [SHELL, "-c", _CHECK, "gary", self.directory]
-        return [*leader, *self.as_user, *words], {**self.environment, MARKER: container_id}
+        return [*leader, *self.as_user, *argv], {**self.environment, MARKER: container_id}
 
 
 def program_of(service: Service) -> Program:
-    """Raises ``StartRefused`` for what a plain process cannot be, or what this host has not got."""
+    """Resolve the service's command on this host.
+
+    Raises ``StartRefused`` if a setting needs a real container, or if the program, directory or user does not exist.
+    """
     if service.unread:
         raise StartRefused(unread_reason(service))
     signal_number(service.stop_signal)
     refused = unhonourable(service)
     if refused:
-        raise StartRefused(f"a process cannot have {', '.join(refused)}")
-    words = (service.entrypoint or ()) + (service.command or ())
-    if not words:
-        raise StartRefused("a process needs a command or an entrypoint")
+        raise StartRefused(f"the process runtime does not support {', '.join(refused)}")
+    argv = (service.entrypoint or ()) + (service.command or ())
+    if not argv:
+        raise StartRefused("the process runtime needs a command or an entrypoint")
     directory = service.working_dir or "/"
-    if not os.path.isdir(directory):  # noqa: PTH112 - a path of the user's, taken as it is
-        raise StartRefused(f"working_dir {directory!r} is no directory on this host")
+    if not os.path.isdir(directory):  # noqa: PTH112 - the user's path is not normalized
+        raise StartRefused(f"working_dir {directory!r} is not a directory on this host")
     as_user, home = _user(service.user)
     environment = {"PATH": SEARCH_PATH, "HOME": home, **dict(service.environment)}
-    found = shutil.which(os.path.join(directory, words[0]) if "/" in words[0] else words[0], path=environment["PATH"])  # noqa: PTH118
+    found = shutil.which(os.path.join(directory, argv[0]) if "/" in argv[0] else argv[0], path=environment["PATH"])  # noqa: PTH118
     if found is None:
-        raise StartRefused(f"there is no program {words[0]!r} on this host")
-    return Program((found, *words[1:]), directory, as_user, environment)
+        raise StartRefused(f"cannot find the program {argv[0]!r} on this host")
+    return Program((found, *argv[1:]), directory, as_user, environment)
 
 
 def unhonourable(service: Service) -> list[str]:
-    """The keys of the service that only a container can honour, in the words of the Compose file."""
+    """List the service's Compose settings that a plain process cannot support, worded for an error message."""
     limits = service.resources
     fixed = all(port.host == port.container for port in service.ports)
     bad_variables = [name for name, _ in service.environment if not _is_variable(name)]
@@ -108,16 +111,16 @@ def unhonourable(service: Service) -> list[str]:
         "post_start": bool(service.post_start),
         "pre_stop": bool(service.pre_stop),
         **{key: True for key, _ in service.settings},
-        "a limit of cpus": bool(limits.limit_cpus),
-        "a limit of memory": bool(limits.limit_memory_bytes),
-        "a limit of pids": bool(limits.limit_pids),
-        "ports that differ from the host's (it listens on the host itself, so both sides must be the same)": not fixed,
+        "a CPU limit": bool(limits.limit_cpus),
+        "a memory limit": bool(limits.limit_memory_bytes),
+        "a pids limit": bool(limits.limit_pids),
+        "port mappings (a process listens on the host, so the published and target ports must be equal)": not fixed,
         "ports other than tcp and udp": any(port.protocol not in _SOCKETS for port in service.ports),
-        f"the variable {(bad_variables or [''])[0]!r} (a shell passes on letters, digits and _ only)": bool(
+        f"the variable {(bad_variables or [''])[0]!r} (names may contain only letters, digits and _)": bool(
             bad_variables
         ),
     }
-    return [words for words, present in found.items() if present]
+    return [argv for argv, present in found.items() if present]
 
 
 def _is_variable(name: str) -> bool:
@@ -125,7 +128,10 @@ def _is_variable(name: str) -> bool:
 
 
 def signal_number(text: str) -> int:
-    """``SIGTERM``, ``TERM``, ``15``, ``SIGRTMIN+3``; empty: SIGTERM. Raises ``StartRefused``."""
+    """Parse a signal such as ``SIGTERM``, ``TERM``, ``15`` or ``SIGRTMIN+3``. An empty string means SIGTERM.
+
+    Raises ``StartRefused`` for an unknown signal.
+    """
     name = text.upper().removeprefix("SIG") or "TERM"
     base, plus, offset = name.partition("+")
     number = 0
@@ -134,12 +140,15 @@ def signal_number(text: str) -> int:
     elif f"SIG{base}" in signal.Signals.__members__ and (not plus or (base == "RTMIN" and offset.isdecimal())):
         number = signal.Signals[f"SIG{base}"] + int(offset or 0)
     if not 0 < number <= signal.SIGRTMAX:
-        raise StartRefused(f"stop_signal {text!r} is no signal on this host")
+        raise StartRefused(f"invalid stop_signal {text!r}: no such signal on this host")
     return number
 
 
 def _user(user: str) -> tuple[tuple[str, ...], str]:
-    """The words that come before a program to run it as ``user`` (``NAME`` or ``ID``, and ``:GROUP``), and its home."""
+    """Return the command prefix that runs a program as ``user``, and that user's home directory.
+
+    ``user`` is a name or uid, optionally followed by ``:GROUP``.
+    """
     own = os.geteuid()
     if not user:
         return (), _home(own)
@@ -160,12 +169,12 @@ def _user(user: str) -> tuple[tuple[str, ...], str]:
     if own != 0:
         if uid == own and gid == os.getegid():
             return (), _home(uid)
-        raise StartRefused(f"to run it as user {user!r} the agent would have to be root")
-    changer = shutil.which("setpriv", path=SEARCH_PATH)
-    if changer is None:
-        raise StartRefused(f"to run it as user {user!r} this host needs the program setpriv (package util-linux)")
+        raise StartRefused(f"cannot run the process as user {user!r}: the agent is not running as root")
+    setpriv = shutil.which("setpriv", path=SEARCH_PATH)
+    if setpriv is None:
+        raise StartRefused(f"cannot run the process as user {user!r}: setpriv is not installed (package util-linux)")
     groups = "--init-groups" if known and not group else "--clear-groups"
-    return (changer, f"--reuid={uid}", f"--regid={gid}", groups, "--"), _home(uid)
+    return (setpriv, f"--reuid={uid}", f"--regid={gid}", groups, "--"), _home(uid)
 
 
 def _home(uid: int) -> str:
@@ -176,7 +185,7 @@ def _home(uid: int) -> str:
 
 
 def check_ports(service: Service) -> None:
-    """Raises ``PortTaken`` when anything on this host has one of the service's ports."""
+    """Test that the service's ports can be bound on this host. Raises ``PortTaken`` or ``StartRefused`` if not."""
     for port in service.ports:
         try:
             _bind(port)
@@ -184,13 +193,15 @@ def check_ports(service: Service) -> None:
             if error.errno == errno.EADDRINUSE:
                 raise PortTaken(f"{port.container}/{port.protocol}") from error
             if error.errno == errno.EADDRNOTAVAIL:
-                raise StartRefused(f"{port.host_ip!r} is no address of this host") from error
-            raise StartRefused(f"port {port.container}/{port.protocol}: {error.strerror}") from error
+                raise StartRefused(
+                    f"cannot publish a port on {port.host_ip!r}: this host does not have that address"
+                ) from error
+            raise StartRefused(f"cannot bind port {port.container}/{port.protocol}: {error.strerror}") from error
 
 
 def _bind(port: Port) -> None:
     family = socket.AF_INET6 if ":" in port.host_ip else socket.AF_INET
-    with socket.socket(family, _SOCKETS[port.protocol]) as trial:
+    with socket.socket(family, _SOCKETS[port.protocol]) as probe:
         if port.protocol == "tcp":
-            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        trial.bind((port.host_ip or ("::" if family == socket.AF_INET6 else "0.0.0.0"), port.container))
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        probe.bind((port.host_ip or ("::" if family == socket.AF_INET6 else "0.0.0.0"), port.container))

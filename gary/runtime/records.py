@@ -1,10 +1,13 @@
-"""What the process runtime keeps on disk: one directory for each container, readable after any death.
+"""The on-disk state of the process runtime: one directory per container, which survives a crash of the agent.
 
-``record.json``: what was asked for. ``process.json``: who runs it. ``exit``: the code that it ended with, written by
-the container's own supervisor. ``health``: what the last checks came to. ``stdout``, ``stderr``: what it wrote.
+- ``record.json``: the start request.
+- ``process.json``: the supervising process.
+- ``exit``: the exit code, written by the supervising process.
+- ``health``: the health status.
+- ``stdout``, ``stderr``: the log.
 
-Every file is replaced as a whole. A directory that cannot be read is renamed, reported and left for somebody to look
-at; one whose removal was interrupted is removed on the next look.
+The agent replaces its files atomically. An unreadable directory is renamed, logged and kept for manual inspection. A
+partly removed directory is deleted on the next scan.
 """
 
 from __future__ import annotations
@@ -32,15 +35,15 @@ _UNFINISHED: Final = "unfinished-"
 
 
 class CorruptRecordError(Exception):
-    """A file of a container's directory does not hold what it should."""
+    """A file in a container's state directory is unreadable or has invalid contents."""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One run of a container: its supervisor, and when that started (seconds since 1970).
+    """One run of a container: its supervising process and its start as Unix time.
 
-    ``begins``: how much was in ``stdout`` and ``stderr`` before it. ``is_over``: it was seen that none of its processes
-    is left.
+    ``begins`` has the sizes of ``stdout`` and ``stderr`` before the run. ``is_over`` is set once all of the run's
+    processes are known to have exited.
     """
 
     process: Identity
@@ -51,7 +54,7 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One container's directory. Values that change are read when they are asked for."""
+    """One container's state directory. The run, exit code and health are read from disk on each call."""
 
     id: str
     path: Path
@@ -77,7 +80,7 @@ class Record:
         return self.path / "check"
 
     def run(self) -> Run | None:
-        """None: it has not run yet. Raises ``CorruptRecordError``."""
+        """Read the container's latest run. Return None if it has never run. Raises ``CorruptRecordError``."""
         try:
             body = _read(self.path / "process.json")
             process = Identity(int(body["pid"]), int(body["started_ticks"]), str(body["boot"]))
@@ -101,34 +104,34 @@ class Record:
         _replace(self.path / "process.json", json.dumps(body))
 
     def forget_run(self) -> None:
-        """Make ready for the next run; what was written so far stays."""
+        """Delete the previous run's process, exit code and health files before a restart. The logs are kept."""
         for name in ("process.json", "exit", "health"):
             self.path.joinpath(name).unlink(missing_ok=True)
 
     def exit_code(self) -> tuple[int, float] | None:
-        """The code and the time of the end (seconds since 1970); None: nobody saw how it ended."""
+        """Return the exit code and the Unix time of the exit, or None if no exit code was recorded."""
         try:
             text = self.exit.read_text()
             ended_at_s = self.exit.stat().st_mtime
         except (OSError, ValueError):
             return None
-        whole = text.endswith("\n") and text.strip().isdecimal()
-        return (int(text), ended_at_s) if whole else None
+        is_complete = text.endswith("\n") and text.strip().isdecimal()
+        return (int(text), ended_at_s) if is_complete else None
 
     def health(self) -> Health:
         try:
             return Health(self.path.joinpath("health").read_text())
         except (OSError, ValueError):
-            return Health.STARTING  # the next check will tell
+            return Health.STARTING  # until the next health check
 
     def found(self, health: Health) -> None:
         _replace(self.path / "health", health.value)
 
 
 def ids(directory: Path) -> list[str]:
-    """The ids of the containers under ``directory``, sorted; none if it is not there.
+    """Return the sorted ids of the containers under ``directory``. Empty if the directory does not exist.
 
-    Only looks, so it may be asked beside the agent whose directory it is. Raises ``OSError``.
+    Read-only, so it is safe to call while an agent uses the directory. Raises ``OSError``.
     """
     return [name for name in _directories(directory) if not name.startswith((_REMOVED, _UNFINISHED, _SET_ASIDE))]
 
@@ -141,19 +144,19 @@ def _directories(directory: Path) -> list[str]:
 
 
 class Records:
-    """All containers under ``directory``, which is made when it is needed. Methods raise ``OSError``."""
+    """The store of all container records under ``directory``, which is created on demand. Methods raise ``OSError``."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._known: dict[str, Record] = {}
 
     def refresh(self) -> Mapping[str, Record]:
-        """Read what is new, forget what is gone, and give all by id, sorted by name."""
+        """Rescan the directory for new and removed containers. Return all records by id, sorted by container name."""
         self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         known: dict[str, Record] = {}
         for name in _directories(self._directory):
             if name.startswith((_REMOVED, _UNFINISHED)):
-                # If it cannot be removed now, then on the next look.
+                # If this fails, the next scan retries.
                 shutil.rmtree(self._directory / name, ignore_errors=True)
             elif not name.startswith(_SET_ASIDE):
                 record = self._known.get(name) or self._load(name)
@@ -163,7 +166,7 @@ class Records:
         return self._known
 
     def create(self, request: StartRequest) -> Record:
-        """A new directory, complete before it can be seen. Raises ``SpecError`` for what could not be read again."""
+        """Create a container's directory atomically. Raises ``SpecError`` if the spec could not be read back."""
         container_id = os.urandom(8).hex()
         spec = to_json(Spec(name=request.application, services=(request.service,)))
         from_json(spec)
@@ -183,7 +186,7 @@ class Records:
         return record
 
     def remove(self, record: Record) -> None:
-        """Remove it; one that is gone is no error."""
+        """Delete a container's directory. Does nothing if it is already gone."""
         self._known.pop(record.id, None)
         gone = self._directory / f"{_REMOVED}{record.id}"
         try:
@@ -193,19 +196,19 @@ class Records:
         shutil.rmtree(gone)
 
     def set_aside(self, container_id: str, reason: str) -> None:
-        """Take a directory that cannot be read out of the way, and say so."""
+        """Rename a corrupt container directory so that scans ignore it, and log an error."""
         self._known.pop(container_id, None)
         path = self._directory / container_id
         aside = self._directory / f"{_SET_ASIDE}{container_id}-{os.urandom(4).hex()}"
         path.rename(aside)
-        _log.error("the record of a container cannot be read (%s); it was set aside as %s", reason, aside)
+        _log.error("cannot read a container's state directory (%s); moved it to %s", reason, aside)
 
     def _load(self, container_id: str) -> Record | None:
         path = self._directory / container_id
         try:
             body = _read(path / "record.json")
             if body["format"] != FORMAT:
-                raise ValueError(f"format {body['format']!r} is not known")
+                raise ValueError(f"unknown record format {body['format']!r}")
             spec = from_stored_json(body["spec"])
             (service,) = spec.services
             labels = Labels(**{name: _text(body["labels"][name]) for name in _LABELS})
@@ -222,25 +225,25 @@ _LABELS: Final = ("deployment", "slot", "generation", "fingerprint", "node")
 
 def _text(value: object) -> str:
     if not isinstance(value, str):
-        raise TypeError(f"{value!r} is no text")
+        raise TypeError(f"expected a string, got {value!r}")
     return value
 
 
 def _read(path: Path) -> dict[str, Any]:
     value = json.loads(path.read_bytes())
     if not isinstance(value, dict):
-        raise TypeError("no object")
+        raise TypeError("expected a JSON object")
     return value
 
 
 def _replace(path: Path, text: str) -> None:
-    # Without fsync: after a power failure there is no process left that a record could be about.
+    # No fsync: the processes that a record describes do not survive a power failure either.
     temporary = path.with_name(f".{path.name}")
-    with open(temporary, "w", encoding="utf-8", opener=_private) as file:
+    with open(temporary, "w", encoding="utf-8", opener=_open_private) as file:
         file.write(text)
     temporary.replace(path)
 
 
-def _private(path: str, flags: int) -> int:
-    """Opens a file that is made for the agent's user alone."""
+def _open_private(path: str, flags: int) -> int:
+    """Open a file for ``open(opener=...)``, creating it with mode 0600 so that only the agent's user can read it."""
     return os.open(path, flags, 0o600)

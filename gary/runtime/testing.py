@@ -1,7 +1,7 @@
-"""The contract of ``gary.runtime.base`` as tests that the author of a runtime runs against their own.
+"""Contract tests that check an implementation of ``gary.runtime.base``, for the authors of runtimes.
 
 Subclass ``RuntimeContract``, and ``ExecutionContract``, ``ProgramContract``, ``ImageContract``, ``VolumeContract``
-and ``PauseContract`` as far as they apply, and give each a fixture ``bench``::
+and ``PauseContract`` where they apply, and define a ``bench`` fixture for each::
 
     class TestMine(RuntimeContract, ExecutionContract):
         @pytest.fixture
@@ -10,8 +10,8 @@ and ``PauseContract`` as far as they apply, and give each a fixture ``bench``::
             yield bench
             await bench.clean()
 
-The tests are asynchronous, for pytest-asyncio in its automatic mode. They wait for the runtime's own changes, for at
-most ``PATIENCE_S``.
+The tests are asynchronous, and need pytest-asyncio in auto mode. They wait for the runtime's change notifications,
+with a timeout of ``PATIENCE_S`` seconds.
 """
 
 from __future__ import annotations
@@ -56,18 +56,21 @@ PATIENCE_S: Final = 20.0
 
 @runtime_checkable
 class RuntimeWithVolumes(ContainerRuntime, VolumeRuntime, Protocol):
-    """A runtime that has all there is."""
+    """A container runtime that also supports volumes."""
 
 
 @dataclass
 class Bench:
-    """One engine to test on, and what the tests need to know about it.
+    """The fixture for the runtime contract tests: how to connect to the engine under test, and what to run on it.
 
-    ``connect``: a new runtime on that engine. ``service``: something that runs until it is stopped. ``crash``: make a
-    container of it end by itself with a code that is not 0. ``ports``: one port that can be published. ``fixed_port``:
-    a port of the host that is free. ``listener`` (for ``ExecutionContract``): a service that listens on a port of the
-    host when it is published, and has then written ``ready``. ``set_paused`` (for ``PauseContract``): pause or unpause
-    a container from outside.
+    - ``connect``: creates a new runtime object for the engine.
+    - ``service``: a service that runs until it is stopped.
+    - ``crash``: makes a container of that service exit with a non-zero code.
+    - ``ports``: one port that can be published.
+    - ``fixed_port``: a free host port.
+    - ``listener`` (for ``ExecutionContract``): returns a service that listens on the given port and then prints
+      ``ready``.
+    - ``set_paused`` (for ``PauseContract``): pauses or unpauses a container without going through the runtime.
     """
 
     connect: Callable[[], ContainerRuntime]
@@ -87,7 +90,7 @@ class Bench:
         return runtime
 
     def open_with_volumes(self) -> RuntimeWithVolumes:
-        """The same, where the tests are about volumes."""
+        """Open a runtime for a volume test, and assert that it supports volumes."""
         runtime = self.open()
         assert isinstance(runtime, RuntimeWithVolumes)
         return runtime
@@ -102,22 +105,22 @@ class Bench:
         node: str = "",
         **changes: Any,
     ) -> StartRequest:
-        """A request for a slot of this test's deployment; ``changes`` are made to the service."""
+        """Build a start request for a replica of the test's deployment. ``changes`` override fields of the service."""
         wanted = replace(service or self.service, **changes)
         labels = Labels(self.deployment, f"web/{index}", generation, fingerprint, node or self.node)
         return StartRequest(f"gary-{self.deployment}-{index}", f"app{self.deployment}", labels, wanted, str(index))
 
     def shell(self, line: str, **changes: Any) -> Service:
-        """A service that runs one line of shell."""
+        """Return a service that runs ``line`` with ``sh -c``."""
         return replace(self.service, entrypoint=None, command=("sh", "-c", line), **changes)
 
     async def volumes(self, runtime: VolumeRuntime, *, with_sizes: bool = False) -> Sequence[Volume]:
-        """Those that were made for this test's deployment."""
+        """List the volumes that were created for the test's deployment."""
         listed = await runtime.volumes(with_sizes=with_sizes)
         return [volume for volume in listed if volume.labels and volume.labels.deployment == self.deployment]
 
     async def clean(self) -> None:
-        """Stop what the test has left, remove its volumes, and close what it has opened."""
+        """Remove the test's remaining containers and volumes, and close the runtimes that it opened."""
         last = self.open()
         for container in await last.containers(None):
             if container.labels.deployment == self.deployment:
@@ -132,7 +135,7 @@ class Bench:
 async def until(
     runtime: ContainerRuntime, node: str, is_so: Callable[[Sequence[Container]], bool]
 ) -> Sequence[Container]:
-    """The node's containers as soon as ``is_so`` of them, looking again at every change."""
+    """Wait until the predicate ``is_so`` holds for the node's containers, and return them. Fails on a timeout."""
     seen: Sequence[Container] = ()
     try:
         async with asyncio.timeout(PATIENCE_S), aclosing(runtime.changes()) as changes:
@@ -141,8 +144,8 @@ async def until(
                 if is_so(seen):
                     return seen
     except TimeoutError:
-        pass  # said below, with what was seen instead
-    raise AssertionError(f"it did not come about within {PATIENCE_S:g} s; last seen: {seen}")
+        pass  # Reported below, with the last container list.
+    raise AssertionError(f"the containers did not reach the expected state within {PATIENCE_S:g} s; last seen: {seen}")
 
 
 def exited(containers: Sequence[Container]) -> bool:
@@ -161,7 +164,7 @@ async def written(
     tail: int | None = None,
     since_s: float = 0.0,
 ) -> dict[str, bytes]:
-    """Everything in the log, by stream; with ``follow`` until the container ends."""
+    """Return the container's log output by stream name. With ``follow``, read until the container exits."""
     chunks: list[LogChunk] = []
     log = runtime.logs(container.id, follow=follow, tail=tail, since_s=since_s)
     async with asyncio.timeout(PATIENCE_S), aclosing(log):
@@ -173,7 +176,7 @@ async def written(
 
 
 class RuntimeContract:
-    """What every runtime does."""
+    """Contract tests that every container runtime must pass."""
 
     async def test_it_says_what_the_host_has(self, bench: Bench) -> None:
         capacity = await bench.open().capacity()
@@ -323,7 +326,7 @@ class RuntimeContract:
 
 
 class ExecutionContract:
-    """What a runtime does whose containers run programs; ``bench.service`` has a shell."""
+    """Contract tests for a runtime whose containers execute real programs. ``bench.service`` must have a shell."""
 
     async def test_the_exit_code_is_the_programs(self, bench: Bench) -> None:
         runtime = bench.open()
@@ -472,7 +475,7 @@ class ExecutionContract:
 
 
 class PauseContract:
-    """What a runtime does whose containers can be paused from outside."""
+    """Contract tests for a runtime whose containers can be paused externally, as by ``docker pause``."""
 
     async def test_a_pause_is_reported_and_changes_neither_state_nor_health(self, bench: Bench) -> None:
         assert bench.set_paused is not None
@@ -489,7 +492,7 @@ class PauseContract:
 
 
 class ProgramContract:
-    """What a ``ProgramRuntime`` does."""
+    """Contract tests for a ``ProgramRuntime``, which checks container processes without calling its engine."""
 
     async def test_the_program_of_a_running_container_is_seen_to_live_until_it_ends(self, bench: Bench) -> None:
         runtime = bench.open()
@@ -500,12 +503,12 @@ class ProgramContract:
         assert (created.id in living, started.id in living) == (False, True)
         await bench.crash(started)
         async with asyncio.timeout(PATIENCE_S):
-            while started.id in await runtime.living():  # noqa: ASYNC110 - a runtime tells of this only when asked
+            while started.id in await runtime.living():  # noqa: ASYNC110 - the runtime has no event for this
                 await asyncio.sleep(0.01)
 
 
 class ImageContract:
-    """What a runtime does whose containers come from images."""
+    """Contract tests for a runtime that creates containers from images."""
 
     async def test_an_image_that_is_nowhere_is_missing_in_the_engines_words(self, bench: Bench) -> None:
         runtime, image = bench.open(), "gary.invalid/no-such-image:1"
@@ -521,7 +524,7 @@ NAMED: Final = Mount(MountType.VOLUME, "letters", "/data")
 
 
 class VolumeContract:
-    """What a ``VolumeRuntime`` does; ``bench.service`` has a shell."""
+    """Contract tests for a runtime that supports volumes. ``bench.service`` must have a shell."""
 
     async def test_a_slots_next_container_has_the_anonymous_volumes_of_the_one_that_it_replaces(
         self, bench: Bench
@@ -531,7 +534,7 @@ class VolumeContract:
         assert await _read(runtime, older) == b""
         successor = _writing(bench, "new", generation="2", fingerprint="b")
         successor = replace(successor, name=f"{successor.name}-b")
-        created = await runtime.create(successor)  # while the other one still runs
+        created = await runtime.create(successor)  # while the old container still runs
         await runtime.stop(older.id, 0)
         newer = await runtime.start(successor)
         assert newer.id == created.id
@@ -595,13 +598,13 @@ class VolumeContract:
 
 
 def _writing(bench: Bench, word: str, mount: Mount = ANONYMOUS, **changes: Any) -> StartRequest:
-    """A container that prints what was written in its volume, adds a word, and runs on."""
+    """Build a request for a container that prints a file in its volume, appends ``word`` to it, and keeps running."""
     line = f"touch /data/words; cat /data/words; echo {word} >> /data/words; echo ready; exec sleep 600"
     return bench.request(bench.shell(line, mounts=(mount,)), **changes)
 
 
 async def _read(runtime: ContainerRuntime, container: Container) -> bytes:
-    """What such a container has found, once it has written."""
+    """Wait for a container from ``_writing`` to print ``ready``, and return what it found in its volume."""
     read = b""
     async with asyncio.timeout(PATIENCE_S), aclosing(runtime.logs(container.id, follow=True, tail=None)) as log:
         async for chunk in log:

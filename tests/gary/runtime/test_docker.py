@@ -19,6 +19,7 @@ from gary.network.base import default_host_name
 from gary.runtime import docker_api as api
 from gary.runtime.base import Attachment, Container, ContainerState, Health, Labels, NetworkRuntime, StartRequest
 from gary.runtime.docker import DockerRuntime
+from gary.runtime.docker_pulls import RegistryStalled
 from gary.runtime.errors import EngineUnavailable, ImageMissing, NameTaken, StartRefused, VolumeKept
 from gary.runtime.testing import PATIENCE_S, Bench, exited, is_found, until, written
 from gary.spec import Healthcheck, Mount, MountType, Port, Resources, Service
@@ -418,7 +419,7 @@ class TestVolumes:
         try:
             (theirs,) = [volume for volume in await runtime.volumes() if volume.name == name]
             assert not theirs.is_garys
-            with pytest.raises(VolumeKept, match="not Gary's"):
+            with pytest.raises(VolumeKept, match="does not belong to Gary"):
                 await runtime.remove_volume(name)
             assert name in engine.volumes()
         finally:
@@ -510,7 +511,7 @@ class TestNoEngine:
         assert "No such file" in await self.failure(f"unix://{tmp_path}/none.sock")
 
     async def test_an_address_that_is_none(self) -> None:
-        assert "no address of an engine" in await self.failure("no such thing")
+        assert "invalid engine URL" in await self.failure("no such thing")
 
     async def test_a_port_where_nobody_listens(self) -> None:
         with socket.create_server(("127.0.0.1", 0)) as server:
@@ -638,7 +639,7 @@ async def test_a_registry_that_says_nothing_is_asked_once_and_not_for_ever(tmp_p
         async with asyncio.timeout(PATIENCE_S):
             failures = await asyncio.gather(*starts, return_exceptions=True)
         await runtime.close()
-    assert all(isinstance(failure, ImageMissing) and "sent nothing" in str(failure) for failure in failures)
+    assert all(isinstance(failure, RegistryStalled) and "sent nothing" in str(failure) for failure in failures)
     assert engine.pulls == 1
 
 

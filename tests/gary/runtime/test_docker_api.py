@@ -228,7 +228,7 @@ def test_volumes_are_named_after_the_application_unless_they_have_a_name_of_thei
 
 def test_a_service_that_can_be_read_in_part_only_is_refused() -> None:
     service = Service("web", image="i", unread=(("gpus", b"\x02"), ("zone", b"\xa1a")))
-    with pytest.raises(StartRefused, match="cannot read gpus, zone of the service"):
+    with pytest.raises(StartRefused, match="the service uses gpus, zone, which needs a newer version"):
         api.configuration(StartRequest("x", "app", LABELS, service, "0"), (1, 41))
 
 

@@ -159,7 +159,7 @@ async def test_mounts_and_volumes_have_their_options(engine: Engine, bench: Benc
     assert (volume["Options"], volume["Labels"]["team"]) == (options, "blue")
 
     await runtime.create(request(bench, 1, declared, volumes=["data:/data"]))
-    with pytest.raises(StartRefused, match="is there with another driver or options"):
+    with pytest.raises(StartRefused, match="already exists with another driver or other options"):
         await runtime.create(request(bench, 2, {"data": {"driver_opts": {"type": "nfs"}}}, volumes=["data:/data"]))
     with pytest.raises(StartRefused, match="does not exist"):
         await runtime.start(request(bench, 2, volumes=[f"{tmp_path}/missing:/data:Z"]))
@@ -203,7 +203,7 @@ async def test_hooks_run_after_the_start_and_before_the_stop_by_any_agent(bench:
     await runtime.start(wanted)
     await bench.open().stop(container.id, 60)
     assert (tmp_path / "told").read_text() == "started\nstopping\n"
-    with pytest.raises(StartRefused, match="post_start failed: false ended with code 1"):
+    with pytest.raises(StartRefused, match="post_start failed: false exited with code 1"):
         await runtime.start(request(bench, post_start=[{"command": "false"}]))
     assert not await runtime.containers(bench.node)
 
@@ -232,5 +232,5 @@ async def test_a_health_check_without_a_test_leaves_the_other_values_of_the_imag
 async def test_a_log_that_its_driver_does_not_keep_is_said_to_be_so(bench: Bench) -> None:
     runtime = bench.open()
     container = await runtime.start(request(bench, logging={"driver": "none"}))
-    with pytest.raises(LogUnreadable, match="log driver keeps nothing to read back"):
+    with pytest.raises(LogUnreadable, match="log driver does not support reading"):
         await anext(runtime.logs(container.id, follow=False, tail=None))

@@ -38,8 +38,11 @@ def test_any_error_becomes_one_short_line_that_has_its_end(words: str, times: in
         ([("a", "Already exists"), ("b", "Retrying in 1 second")], "the registry"),
         ([("a", "Downloading"), ("b", "Download complete")], "the registry"),
         ([("a", "Extracting"), ("b", "Waiting"), ("a", "Pull complete")], "the registry"),
-        ([("a", "Extracting"), ("b", "Waiting")], "unpacking it for 1800 s"),
-        ([("1", "Pulling from shop"), ("a", "Downloading"), ("a", "Download complete")], "unpacking it for 1800 s"),
+        ([("a", "Extracting"), ("b", "Waiting")], "extracting the image made no progress for 1800 s"),
+        (
+            [("1", "Pulling from shop"), ("a", "Downloading"), ("a", "Download complete")],
+            "extracting the image made no progress for 1800 s",
+        ),
     ],
 )
 def test_silence_is_blamed_on_what_the_pull_waits_for(said: list[tuple[str, str]], words: str) -> None:

@@ -110,7 +110,7 @@ async def test_a_limit_that_was_discarded_is_told_by_the_next_agent_too(tmp_path
         await runtime.create(request)
         assert (await runtime.start(request)).warning == f"the engine warns: {DISCARDED}"
     async with engine.runtime(tmp_path) as runtime:
-        assert "discarded its limit of memory;" in (await runtime.start(request)).warning
+        assert "discarded the container's memory limit;" in (await runtime.start(request)).warning
     async with BusyEngine().runtime(tmp_path) as runtime:
         assert (await runtime.start(REQUEST)).warning == ""
 
@@ -157,7 +157,7 @@ async def test_a_registry_that_limits_pulls_is_named_as_that(tmp_path: Path) -> 
         with pytest.raises(ImageMissing) as failure:
             await runtime.start(REQUEST)
         await runtime.close()
-    assert "the registry limits pulls" in str(failure.value)
+    assert "the registry's rate limit was reached" in str(failure.value)
 
 
 @pytest.mark.engine
@@ -170,7 +170,7 @@ class TestRealEngine:
 
     async def test_a_log_driver_that_keeps_nothing_is_no_dead_engine(self, bench: Bench) -> None:
         runtime = bench.open()
-        with pytest.raises(RuntimeFailure, match=r"^its log cannot be read: its log driver"):
+        with pytest.raises(RuntimeFailure, match=r"^cannot read the container's log: its log driver"):
             await written(runtime, await runtime.start(bench.request(log_driver="none")))
 
     @pytest.mark.parametrize(

@@ -105,7 +105,7 @@ def test_a_named_volume_keeps_its_name_and_is_made_once() -> None:
 
 def test_an_external_volume_that_is_missing_is_told_with_its_cure() -> None:
     external = Mount(MountType.VOLUME, "", "/data", external_name="ledger")
-    with pytest.raises(VolumeMissing, match=r"external volume 'ledger' is not on this host; create it here"):
+    with pytest.raises(VolumeMissing, match=r"external volume 'ledger' is not on this host; create it with its data"):
         docker_volumes.provide(request(), [ANONYMOUS, external], [], [], {}, lambda: "new")
 
 

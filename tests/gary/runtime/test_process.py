@@ -214,7 +214,7 @@ async def test_a_record_that_cannot_be_read_is_set_aside_and_the_others_live_on(
     runtime = bench.open()
     with caplog.at_level(logging.ERROR):
         assert [container.id for container in await runtime.containers(bench.node)] == [whole.id]
-    assert "set aside" in caplog.text
+    assert "moved it to" in caplog.text
     assert [name for name in os.listdir(tmp_path) if name.startswith(f"set-aside-{broken.id}")]  # noqa: PTH208
     while left := linux.marked(broken.id):
         for process in left:
@@ -318,7 +318,7 @@ async def test_it_runs_as_the_user_that_was_asked_for(bench: Bench) -> None:
         ("cap_drop", {"cap_drop": ("CHOWN",)}),
         ("shm_size", {"shm_size_bytes": 1}),
         ("gpus", {"unread": (("gpus", b"\x02"),)}),
-        ("cpus", {"resources": Resources(limit_cpus=1)}),
+        ("a CPU limit", {"resources": Resources(limit_cpus=1)}),
         ("memory", {"resources": Resources(limit_memory_bytes=1)}),
         ("pids", {"resources": Resources(limit_pids=1)}),
         ("ports", {"ports": (Port(80),)}),
@@ -430,7 +430,7 @@ async def test_who_reads_a_log_slower_than_it_grows_goes_on_where_it_now_begins(
         first = await anext(log)
         logfiles.trim(path, 500_000)
         assert (await anext(log)).data == b"\n"
-        assert b"lines are left out here" in (await anext(log)).data
+        assert b"log lines are missing here" in (await anext(log)).data
         rest = b"".join([chunk.data async for chunk in log])
     assert first.data.startswith(line)
     assert rest == line * (len(rest) // len(line))
