@@ -1,4 +1,4 @@
-"""What the doctor concludes: every verdict of every check, from facts."""
+"""Tests of ``gary doctor``: every severity of every check, the collection of facts, and the output."""
 
 from __future__ import annotations
 
@@ -72,19 +72,19 @@ REFUSED = ("10.0.0.1:7947: connection refused",)
     [
         (HostFacts(socket=SocketFacts(True, "it answers at /s")), "agent", OK, "/s"),
         (HostFacts(socket=SocketFacts(False, "there is no socket", "start it")), "agent", PROBLEM, "start it"),
-        (HostFacts(settings=()), "settings", OK, "can be read"),
+        (HostFacts(settings=()), "settings", OK, "settings are valid"),
         (HostFacts(settings=("gary.toml: port: there is no such setting",)), "settings", PROBLEM, "gary.toml: port"),
-        (HostFacts(disk=DISK), "disk", OK, "1.0 GiB and 10000 files free"),
-        (HostFacts(disk=replace(DISK, free_bytes=FREE_BYTES_LOW - 1)), "disk", WARNING, "make room"),
-        (HostFacts(disk=replace(DISK, free_bytes=FREE_BYTES_MIN - 1)), "disk", PROBLEM, "make room"),
-        (HostFacts(disk=replace(DISK, free_files=FREE_FILES_LOW - 1)), "disk", WARNING, "9999 files"),
-        (HostFacts(disk=replace(DISK, free_files=FREE_FILES_MIN - 1)), "disk", PROBLEM, "999 files"),
+        (HostFacts(disk=DISK), "disk", OK, "1.0 GiB and 10000 inodes free"),
+        (HostFacts(disk=replace(DISK, free_bytes=FREE_BYTES_LOW - 1)), "disk", WARNING, "free up disk space"),
+        (HostFacts(disk=replace(DISK, free_bytes=FREE_BYTES_MIN - 1)), "disk", PROBLEM, "free up disk space"),
+        (HostFacts(disk=replace(DISK, free_files=FREE_FILES_LOW - 1)), "disk", WARNING, "9999 inodes"),
+        (HostFacts(disk=replace(DISK, free_files=FREE_FILES_MIN - 1)), "disk", PROBLEM, "999 inodes"),
         (HostFacts(disk=replace(DISK, free_files=None)), "disk", OK, "1.0 GiB free"),
         (HostFacts(disk=replace(DISK, failure="Permission denied")), "disk", PROBLEM, "Permission denied"),
-        (HostFacts(write_failure="no space left"), "disk", PROBLEM, "writing fails: no space left"),
-        (HostFacts(disk=DISK), "privacy", OK, "for the agent's user alone"),
+        (HostFacts(write_failure="no space left"), "disk", PROBLEM, "cannot write to disk: no space left"),
+        (HostFacts(disk=DISK), "privacy", OK, "only the agent's user can access"),
         (HostFacts(disk=replace(DISK, exposed=("/var/lib/gary/lock (0644)",))), "privacy", PROBLEM, "lock (0644)"),
-        (HostFacts(engines=(DOCKER, PROCESS)), "engine docker", OK, "it answers"),
+        (HostFacts(engines=(DOCKER, PROCESS)), "engine docker", OK, "the engine is responding"),
         (
             HostFacts(engines=(EngineFacts("docker", False, False, "no such file"), PROCESS)),
             "engine docker",
@@ -98,42 +98,42 @@ REFUSED = ("10.0.0.1:7947: connection refused",)
         (_clocks(1.2, 1.3, 1.4), "clock", WARNING, "1.3 s behind"),
         (_clocks(-70.0, -75.0), "clock", PROBLEM, "70.0 s ahead of"),
         (_clocks(1.2, 1.3, 1.4, error_s=0.4), "clock", OK, "within"),
-        (_clocks(0.0, 0.0, 500.0), "clock", WARNING, "node-2 (+500.0 s) are not"),
-        (replace(HERE, peers=()), "versions", OK, "1.0 here"),
-        (replace(HERE, peers=(PEER, OTHER)), "versions", OK, "1.0 here and everywhere"),
-        (replace(HERE, peers=(PEER, replace(OTHER, version="2.0"))), "versions", WARNING, "node-c has 2.0"),
+        (_clocks(0.0, 0.0, 500.0), "clock", WARNING, "but not with node-2 (+500.0 s)"),
+        (replace(HERE, peers=()), "versions", OK, "this node runs Gary 1.0"),
+        (replace(HERE, peers=(PEER, OTHER)), "versions", OK, "all live nodes run Gary 1.0"),
+        (replace(HERE, peers=(PEER, replace(OTHER, version="2.0"))), "versions", WARNING, "node-c runs 2.0"),
         (replace(HERE, peers=(replace(PEER, protocol=2), OTHER)), "versions", PROBLEM, "node-b (protocol 2)"),
-        (replace(HERE, unspoken=3), "versions", PROBLEM, "3 frames"),
-        (replace(HERE, peers=(replace(PEER, version="0.9", away_s=9.0),)), "versions", OK, "1.0 here"),
+        (replace(HERE, unspoken=3), "versions", PROBLEM, "3 messages"),
+        (replace(HERE, peers=(replace(PEER, version="0.9", away_s=9.0),)), "versions", OK, "this node runs Gary 1.0"),
         (HostFacts(health=HealthFacts(0, 0)), "health", OK, "in time"),
-        (HostFacts(health=HealthFacts(2, 3)), "health", OK, "stood still 3 times"),
-        (HostFacts(health=HealthFacts(7, 3)), "health", WARNING, "stood still 3 times"),
-        (_trust(), "certificate", OK, "good for 9 years"),
-        (_trust(age_s=9.5 * YEAR_S), "certificate", WARNING, "it ends in 183 days"),
+        (HostFacts(health=HealthFacts(2, 3)), "health", OK, "stalled 3 times"),
+        (HostFacts(health=HealthFacts(7, 3)), "health", WARNING, "stalled 3 times"),
+        (_trust(), "certificate", OK, "valid for 9 years"),
+        (_trust(age_s=9.5 * YEAR_S), "certificate", WARNING, "expires in 183 days"),
         (_trust(age_s=9.99 * YEAR_S), "certificate", PROBLEM, "gary rotate"),
-        (_trust(age_s=11 * YEAR_S), "certificate", PROBLEM, "it has ended"),
+        (_trust(age_s=11 * YEAR_S), "certificate", PROBLEM, "has expired"),
         (_trust(age_s=11 * YEAR_S), "certificate", PROBLEM, "gary invite"),
-        (_trust(is_present=False), "certificate", WARNING, "a root that was replaced"),
+        (_trust(is_present=False), "certificate", WARNING, "issued by an old root CA"),
         (_trust(is_refused=True), "certificate", PROBLEM, "gary invite"),
-        (_trust(), "roots", OK, "this node vouches"),
-        (_trust(vouches=False), "roots", OK, "does not vouch"),
+        (_trust(), "roots", OK, "this node holds the CA key"),
+        (_trust(vouches=False), "roots", OK, "does not hold the CA key"),
         (_trust(vouches=False, lacks_secret=True), "roots", WARNING, "gary invite"),
-        (_trust(others_until_s=(7200.0,)), "roots", OK, "trusted for 2 hours more"),
+        (_trust(others_until_s=(7200.0,)), "roots", OK, "trusted for another 2 hours"),
         (replace(_trust(others_until_s=(60.0,)), peers=(replace(PEER, away_s=9.0),)), "roots", WARNING, "node-b"),
-        (_trust(), "expulsions", OK, "none"),
-        (_trust(expelled=("node-x",)), "expulsions", OK, "out for ever: node-x"),
+        (_trust(), "expulsions", OK, "no node has been expelled"),
+        (_trust(expelled=("node-x",)), "expulsions", OK, "permanently expelled: node-x"),
         (_trust(contested=(("a", "b"),)), "expulsions", WARNING, "a and b have expelled each other"),
         (_trust(is_expelled=True), "expulsions", PROBLEM, "gary leave"),
         (_dials(), "address", OK, "no peer"),
-        (_dials((), ()), "address", OK, "10.0.0.1:7946 is reached by node-0, node-1"),
+        (_dials((), ()), "address", OK, "10.0.0.1:7946 is reachable from node-0, node-1"),
         (_dials((), REFUSED), "address", WARNING, "node-1 (10.0.0.1:7947: connection refused)"),
         (_dials(REFUSED, REFUSED), "address", PROBLEM, "--advertise"),
-        (HostFacts(peers=()), "members", OK, "cluster of one"),
-        (HostFacts(peers=(PEER,)), "members", OK, "the other one is alive"),
-        (HostFacts(peers=(PEER, OTHER)), "members", OK, "all 2 others are alive"),
+        (HostFacts(peers=()), "members", OK, "single-node cluster"),
+        (HostFacts(peers=(PEER,)), "members", OK, "the other node is alive"),
+        (HostFacts(peers=(PEER, OTHER)), "members", OK, "all 2 other nodes are alive"),
         (HostFacts(peers=(PEER, replace(OTHER, away_s=7200.0))), "members", WARNING, "node-c (for 2 hours)"),
         (HostFacts(peers=(replace(PEER, away_s=5.0),)), "members", PROBLEM, "node-b (for 5 s)"),
-        (HostFacts(network=NetworkFacts()), "network", OK, "as they ought to be"),
+        (HostFacts(network=NetworkFacts()), "network", OK, "set up correctly"),
         (HostFacts(network=NetworkFacts(("nft is not installed",))), "network", WARNING, "nft is not installed"),
         (HostFacts(network=NetworkFacts(failure="no tunnel")), "network", PROBLEM, "no tunnel"),
     ],
@@ -199,7 +199,7 @@ def test_the_words_of_another_version_are_shown_as_far_as_they_are_understood() 
     assert finding_from(told) == Finding("moon", WARNING, "it is dark")
 
 
-# What is seen of a host
+# Collecting facts about the host
 
 
 def test_an_open_state_directory_is_reported_and_the_advice_closes_it_without_changing_files(tmp_path: Path) -> None:
@@ -249,12 +249,12 @@ async def test_a_host_that_is_advertised_by_name_is_found_by_its_address() -> No
         assert await resolved(address) == address
 
 
-# What peers do for it
+# Requests to peers
 
 
 @dataclass
 class _Host:
-    """As much of a node as ``dial_back`` needs."""
+    """A fake node with only the parts that ``dial_back`` uses."""
 
     members: dict[str, Member]
     dialling: list[tuple[str, Callable[[Sequence[str]], None]]] = field(default_factory=list)
@@ -276,7 +276,7 @@ class _Host:
 
 @dataclass
 class _Responder:
-    """What became of the answers."""
+    """Records the replies to a command."""
 
     answers: list[object]
     is_cancelled: bool = False
@@ -315,7 +315,7 @@ def test_for_whoever_is_not_alive_nobody_is_dialled(asker: str) -> None:
         _Host({status.value: replace(_member("b", status), node=status.value) for status in Status}),
         list[object](),
     )
-    with pytest.raises(CommandError, match="only for a node that is alive"):
+    with pytest.raises(CommandError, match="not a live cluster member"):
         _ask(Doctor(cast(Any, host)), asker, answers)
     assert (host.dialling, answers) == ([], [])
 
@@ -325,14 +325,14 @@ def test_a_peer_dials_a_few_at_a_time() -> None:
     peer = Doctor(cast(Any, host))
     for _ in range(DIALS_MAX):
         _ask(peer, "a", answers)
-    with pytest.raises(CommandError, match="at the moment"):
+    with pytest.raises(CommandError, match="too many tests are in progress"):
         _ask(peer, "a", answers)
     host.dialling[0][1]([])
     _ask(peer, "a", answers)
     assert len(host.dialling) == DIALS_MAX + 1
 
 
-# How it is told
+# Output
 
 
 def _gary(socket_path: Path, *words: str, **variables: str) -> Result:

@@ -10,66 +10,81 @@ from gary.core.commands.node_names import listed
 
 CERTIFICATE_LOW_S = 365 * 86_400.0
 CERTIFICATE_MIN_S = 30 * 86_400.0
-_REINVITE = "'gary invite' on one of them, then 'gary join --token-file FILE' here: it keeps all that it has"
+_REINVITE = (
+    "run 'gary invite' on another node, then 'gary join --token-file FILE' here; this node keeps its deployments"
+)
 
 
 def certificate(facts: HostFacts) -> Iterable[Finding]:
-    seen = facts.trust
-    if seen is None:
+    """Check that peers accept this node's certificate, and that it is current and not about to expire."""
+    trust = facts.trust
+    if trust is None:
         return
-    left_s = seen.lasts_s - seen.age_s
-    if seen.is_refused:
+    left_s = trust.lasts_s - trust.age_s
+    if trust.is_refused:
         why = (
-            "the cluster's root was probably changed while this node was away, for longer than the old one was trusted"
-            "; or a clock, here or there, is days off: compare 'date' first"
+            "the root CA was probably rotated while this node was down, and the old one is no longer trusted; or the "
+            "clock of this host or of a peer is off by days, so compare 'date' first"
         )
-        yield Finding("certificate", Severity.PROBLEM, "the peers of this node refuse it", why, _REINVITE)
+        yield Finding("certificate", Severity.PROBLEM, "peers reject this node's certificate", why, _REINVITE)
     elif left_s < CERTIFICATE_LOW_S:
         verdict = Severity.PROBLEM if left_s < CERTIFICATE_MIN_S else Severity.WARNING
-        what = f"it ends in {format_duration(left_s)}" if left_s > 0 else "it has ended"
-        why = "peers refuse a certificate that has ended"
-        rotate = "while all nodes are alive, 'gary rotate' on a node that vouches renews all certificates"
+        what = f"the certificate expires in {format_duration(left_s)}" if left_s > 0 else "the certificate has expired"
+        why = "peers reject expired certificates"
+        rotate = "while all nodes are alive, run 'gary rotate' on a node with the CA key to renew all certificates"
         yield Finding("certificate", verdict, what, why, rotate if left_s > 0 else f"check 'date'; then {_REINVITE}")
-    elif not seen.is_present:
-        why = "it is refused once the old root is no longer trusted"
-        remedy = "nothing, if this is seconds old; else see that a node that vouches is alive: 'gary nodes'"
-        yield Finding("certificate", Severity.WARNING, "it is of a root that was replaced", why, remedy)
+    elif not trust.is_present:
+        why = "peers will reject the certificate once the old root CA is no longer trusted"
+        remedy = (
+            "wait a few seconds; if this persists, check with 'gary nodes' that a node that holds the CA key is alive"
+        )
+        yield Finding("certificate", Severity.WARNING, "the certificate was issued by an old root CA", why, remedy)
     else:
-        yield Finding("certificate", Severity.OK, f"of the cluster's present root, good for {format_duration(left_s)}")
+        yield Finding(
+            "certificate",
+            Severity.OK,
+            f"the certificate is from the current root CA and is valid for {format_duration(left_s)}",
+        )
 
 
 def roots(facts: HostFacts) -> Iterable[Finding]:
-    seen = facts.trust
-    if seen is None:
+    """Check that this node has not lost the CA key, and that no node is missing a rotation of the root CA."""
+    trust = facts.trust
+    if trust is None:
         return
-    if seen.lacks_secret:
-        what = "this node ought to vouch for the cluster and has lost the secret that it takes"
-        yield Finding("roots", Severity.WARNING, what, "one node less can let others in", _REINVITE)
+    if trust.lacks_secret:
+        what = "this node should hold the cluster's CA key, but the key is missing"
+        yield Finding("roots", Severity.WARNING, what, "this node cannot invite new nodes", _REINVITE)
         return
-    role = "this node vouches: it can let others in" if seen.vouches else "this node does not vouch"
-    if not seen.others_until_s:
-        yield Finding("roots", Severity.OK, f"one is trusted; {role}")
+    role = "this node holds the CA key and can invite nodes" if trust.vouches else "this node does not hold the CA key"
+    if not trust.others_until_s:
+        yield Finding("roots", Severity.OK, f"one root CA is trusted; {role}")
         return
-    what = f"an old one is trusted for {format_duration(max(seen.others_until_s))} more; {role}"
+    what = f"an old root CA is trusted for another {format_duration(max(trust.others_until_s))}; {role}"
     away = [peer.name for peer in facts.peers or () if peer.away_s is not None]
     if away:
-        why = "who is not back by then needs an invitation"
-        yield Finding("roots", Severity.WARNING, what, why, f"bring back those who are away: {listed(away)}")
+        why = "a node that is still down when the old root CA is no longer trusted needs a new invitation"
+        yield Finding("roots", Severity.WARNING, what, why, f"bring the unreachable nodes back online: {listed(away)}")
     else:
         yield Finding("roots", Severity.OK, what)
 
 
 def expulsions(facts: HostFacts) -> Iterable[Finding]:
-    seen = facts.trust
-    if seen is None:
+    """Check whether this node was expelled, and whether two nodes have expelled each other."""
+    trust = facts.trust
+    if trust is None:
         return
-    if seen.is_expelled:
-        why = "every other node refuses it; it keeps what it has, and takes on nothing"
-        remedy = "'gary leave' stops all of that and makes it a new node, which can be invited"
-        yield Finding("expulsions", Severity.PROBLEM, "this node was expelled", why, remedy)
-    for one, other in seen.contested:
-        why = "two sides of a partition did that; both stand"
-        remedy = "'gary leave' on either makes it a new node, which can be invited"
-        yield Finding("expulsions", Severity.WARNING, f"{one} and {other} have expelled each other", why, remedy)
-    if not seen.is_expelled and not seen.contested:
-        yield Finding("expulsions", Severity.OK, f"out for ever: {listed(seen.expelled)}" if seen.expelled else "none")
+    if trust.is_expelled:
+        why = "all other nodes reject this node; its containers keep running, but it gets no new replicas"
+        remedy = "run 'gary leave' to stop its containers and reset it to a new node, which can be invited again"
+        yield Finding("expulsions", Severity.PROBLEM, "this node was expelled from the cluster", why, remedy)
+    for first, second in trust.contested:
+        why = "each was expelled on the other side of a network partition, and both expulsions remain in effect"
+        remedy = "run 'gary leave' on either node to reset it to a new node, which can be invited again"
+        yield Finding("expulsions", Severity.WARNING, f"{first} and {second} have expelled each other", why, remedy)
+    if not trust.is_expelled and not trust.contested:
+        yield Finding(
+            "expulsions",
+            Severity.OK,
+            f"permanently expelled: {listed(trust.expelled)}" if trust.expelled else "no node has been expelled",
+        )

@@ -10,28 +10,38 @@ from gary.core.commands.node_names import listed
 
 
 def data(facts: HostFacts) -> Iterable[Finding]:
+    """Report each replica that cannot run because the host with its data is unreachable."""
     for held in facts.held:
-        what = f"{held.slot} does not run: its data is on {listed(held.hosts)}"
+        what = f"{held.slot} is not running: its data is on {listed(held.hosts)}"
         remedy = (
-            "bring that host back. Only if it is gone for good: restore a backup on another host and run "
+            "bring that host back online. Only if it is permanently lost: restore a backup on another host and run "
             f"'gary release {held.slot} --to HOST'; without --to the service starts EMPTY"
         )
         yield Finding("data", Severity.WARNING, what, "Gary does not start a service without its data", remedy)
 
 
 def transfers(facts: HostFacts) -> Iterable[Finding]:
-    """Only a warning: the firewall may be another host's, and public images need no such port."""
+    """Check that this node can connect to the port on which peers serve images and files.
+
+    A blocked port is only a warning: the firewall may be on another host, and public images do not need the port.
+    """
     if failed := [f"{peer} ({failure})" for peer, failure in facts.couriers if failure]:
-        what = f"the port for images and files cannot be reached at {listed(failed)}"
-        why = "a firewall is likely in the way: this node cannot take over a service whose image only they have"
-        remedy = "open that TCP port between the hosts, or name another there with the setting content_port"
+        what = f"cannot connect to the port for image and file transfers on {listed(failed)}"
+        why = (
+            "a firewall probably blocks the port; this node cannot take over a service whose image only those "
+            "nodes have"
+        )
+        remedy = "open that TCP port between the hosts, or set content_port on those hosts to an open port"
         yield Finding("transfers", Severity.WARNING, what, why, remedy)
     elif facts.couriers:
         peers = listed([peer for peer, _ in facts.couriers])
-        yield Finding("transfers", Severity.OK, f"no firewall drops connections for images and files to {peers}")
+        yield Finding("transfers", Severity.OK, f"no firewall blocks image and file transfers with {peers}")
 
 
 def content(facts: HostFacts) -> Iterable[Finding]:
-    why = "what needs it cannot start here, and this host keeps no copy for the others"
+    """Report each image or file that this host cannot download."""
+    why = (
+        "services that need this image or file cannot start on this host, and other hosts cannot download it from here"
+    )
     for lack in facts.lacks:
-        yield Finding("content", Severity.WARNING, lack, why, "mend what it names; the agent goes on trying")
+        yield Finding("content", Severity.WARNING, lack, why, "fix the reported error; the agent keeps retrying")

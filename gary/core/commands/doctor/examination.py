@@ -1,4 +1,4 @@
-"""``gary doctor``: gathers facts about this node's host, from the host itself and from peers, for ``diagnosis``."""
+"""Runs ``gary doctor`` on the agent: collects facts from this host and from peers, then runs the checks."""
 
 from __future__ import annotations
 
@@ -39,20 +39,22 @@ from gossip import Status
 
 CLOCKS_MAX = 5
 CLOCK_WAIT_S = 1.0
-"""A request is repeated after this time. Then it is not known to which of the two an answer is, or how old it is."""
+"""The timeout for reading a peer's clock. Requests are retried after this time, so a later reply could belong to either
+attempt and its round-trip time would be unknown.
+"""
 DIALS_ASKED_MAX = 3
 DIAL_WAIT_S = 4.0
 DIALS_MAX = 4
-"""How many nodes can have their address dialled at a time."""
+"""The maximum number of connection tests that this node runs for peers at the same time."""
 EXAMINATION_WAIT_S = 5.0
 PATHS_MAX = 32
-"""To how many peers the tunnel is tried."""
+"""The maximum number of peers to probe through the tunnel."""
 FAILURES_MAX = 4
 FAILURE_LENGTH_MAX = 200
 
 
 class Doctor:
-    """People ask for ``doctor``. That node then asks others for ``clock`` and ``dial_back``."""
+    """Handles ``gary doctor``, and the ``clock`` and ``dial_back`` requests that it sends to peers."""
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
@@ -62,17 +64,22 @@ class Doctor:
         _Examination(self._node, command.responder.end).begin()
 
     def clock(self, command: Command) -> None:
-        """The time, and the courier's port if that is known beforehand."""
+        """Reply with this host's wall-clock time, and with its file transfer port if a fixed one is configured."""
         port = self._node.settings.content_port
         command.responder.end({"at": self._node.clock.wall_s()} | ({"content_port": port} if port else {}))
 
     def dial_back(self, command: Command) -> None:
-        """Dial the node that asks, at the address that membership has for it. No other address can be asked for."""
+        """Test whether this node can connect to the requesting node, and reply with the errors.
+
+        The address comes from cluster membership, so a peer cannot make this node connect to an arbitrary address.
+        """
         asker = self._node.swim.member(command.asker)
         if asker is None or asker.status is not Status.ALIVE:
-            raise CommandError(ErrorCode.REFUSED, "only for a node that is alive, and at its own address")
+            raise CommandError(
+                ErrorCode.REFUSED, "cannot test the connection: the requesting node is not a live cluster member"
+            )
         if self._dialling >= DIALS_MAX:
-            raise CommandError(ErrorCode.UNAVAILABLE, "this node tries other addresses at the moment")
+            raise CommandError(ErrorCode.UNAVAILABLE, "cannot test the connection: too many tests are in progress")
         self._dialling += 1
 
         def dialled(failures: Sequence[str]) -> None:
@@ -83,42 +90,42 @@ class Doctor:
 
 
 class _Examination:
-    """Gathers facts, then calls ``done`` with the findings: when every question is answered, or when time is up."""
+    """One run of ``gary doctor``. Calls ``done`` with the findings once all facts are collected, or on timeout."""
 
     def __init__(self, here: CommandedNode, done: Callable[[Mapping[str, Any]], None]) -> None:
         self._node = here
         self._done = done
         self._others = sorted(node for node in here.cluster.alive if node != here.node)
-        self._disk = DiskFacts("the state directory", failure=f"it was not read within {EXAMINATION_WAIT_S:g} s")
+        self._disk = DiskFacts("the state directory", failure=f"reading timed out after {EXAMINATION_WAIT_S:g} s")
         self._clocks: list[ClockFacts] = []
         self._dials: list[DialFacts] = []
-        self._workers: dict[NodeId, tuple[str, str]] = {}
+        self._transfer_ports: dict[NodeId, tuple[str, str]] = {}
         self._tunnel: TunnelFacts | None = None
         self._ranges: RangeFacts | None = None
-        self._open = 0
-        self._is_over = False
+        self._pending_steps = 0
+        self._is_finished = False
 
     def begin(self) -> None:
         here = self._node
         self._deadline = here.clock.after(EXAMINATION_WAIT_S, lambda now: self._finish())
         asked = here.rng.sample(self._others, min(CLOCKS_MAX, len(self._others)))
-        self._open = 1 + len(asked) + len(asked[:DIALS_ASKED_MAX])
-        here.questions.ask(InspectDisk(), self._inspected)
+        self._pending_steps = 1 + len(asked) + len(asked[:DIALS_ASKED_MAX])
+        here.questions.ask(InspectDisk(), self._on_disk_facts)
         for node in asked:
-            self._ask(node, "clock", CLOCK_WAIT_S, self._told_time)
+            self._ask(node, "clock", CLOCK_WAIT_S, self._on_clock_reply)
         for node in asked[:DIALS_ASKED_MAX]:
-            self._ask(node, "dial_back", DIAL_WAIT_S, self._dialled_back)
+            self._ask(node, "dial_back", DIAL_WAIT_S, self._on_dial_reply)
         if here.networks.are_on:
-            self._open += 2
-            self._try_tunnel()
-            self._see_routes()
+            self._pending_steps += 2
+            self._probe_tunnel()
+            self._list_routes()
 
-    def _try_tunnel(self) -> None:
+    def _probe_tunnel(self) -> None:
         here, peers = self._node, self._node.networks.peers()
         live = [node for node in peers if node in here.cluster.alive]
         tried = {node: peers[node] for node in here.rng.sample(live, min(PATHS_MAX, len(live)))}
         facts = TunnelFacts(here.settings.tunnel_port, here.networks.mtu)
-        self._tunnel = replace(facts, failure=f"it took more than {EXAMINATION_WAIT_S:g} s")
+        self._tunnel = replace(facts, failure=f"timed out after {EXAMINATION_WAIT_S:g} s")
 
         def settle(sizes: Mapping[bytes, int], failure: str = "") -> None:
             paths = (
@@ -127,32 +134,32 @@ class _Examination:
                 if peer.key in sizes
             )
             self._tunnel = replace(facts, paths=tuple(sorted(paths, key=lambda path: path.peer)), failure=failure)
-            self._settled()
+            self._complete_step()
 
         question = ProbeTunnel(Wanted(here.networks.networks(), tuple(tried.values())))
         here.questions.ask(question, settle, lambda failure: settle({}, failure))
 
-    def _see_routes(self) -> None:
+    def _list_routes(self) -> None:
         networks = self._node.networks
-        self._ranges = RangeFacts(networks.space, failure=f"it took more than {EXAMINATION_WAIT_S:g} s")
+        self._ranges = RangeFacts(networks.space, failure=f"timed out after {EXAMINATION_WAIT_S:g} s")
 
         def settle(taken: Sequence[Taken], failure: str = "") -> None:
             used = tuple(IPv4Network(network.addresses) for network in networks.networks())
-            routes = tuple(one.addresses for one in taken if not one.network)
+            routes = tuple(route.addresses for route in taken if not route.network)
             self._ranges = RangeFacts(networks.space, used, routes, failure)
-            self._settled()
+            self._complete_step()
 
         self._node.questions.ask(ListRoutes(), settle, lambda failure: settle((), failure))
 
     def _ask(
         self, node: NodeId, operation: str, wait_s: float, heard: Callable[[NodeId, float, Mapping[str, Any]], None]
     ) -> None:
-        """Ask one node. ``heard`` gets the node, the time of the question and the answer."""
+        """Send a request to one peer, and call ``heard`` with the peer, the time of the request and the reply."""
         asked_at = self._node.clock.now
 
         def settle(item: Mapping[str, Any]) -> None:
             heard(node, asked_at, item)
-            self._settled()
+            self._complete_step()
 
         self._node.requests.ask(
             node,
@@ -161,48 +168,48 @@ class _Examination:
             asked_at,
             timeout_s=wait_s,
             heard=lambda item, last: settle(item),
-            failed=lambda error: self._settled(),
+            failed=lambda error: self._complete_step(),
         )
 
-    def _inspected(self, disk: DiskFacts) -> None:
+    def _on_disk_facts(self, disk: DiskFacts) -> None:
         self._disk = disk
-        self._settled()
+        self._complete_step()
 
-    def _told_time(self, node: NodeId, asked_at: float, item: Mapping[str, Any]) -> None:
+    def _on_clock_reply(self, node: NodeId, asked_at: float, item: Mapping[str, Any]) -> None:
         clock, at_s = self._node.clock, item.get("at")
         if isinstance(at_s, int | float) and isfinite(at_s):
-            way_s = (clock.now - asked_at) / 2
-            ahead_s = at_s + way_s - clock.wall_s()
-            self._clocks.append(ClockFacts(self._node.cluster.display_name(node), ahead_s, way_s))
-        self._try_worker(node, item.get("content_port"))
+            one_way_s = (clock.now - asked_at) / 2
+            ahead_s = at_s + one_way_s - clock.wall_s()
+            self._clocks.append(ClockFacts(self._node.cluster.display_name(node), ahead_s, one_way_s))
+        self._probe_transfer_port(node, item.get("content_port"))
 
-    def _try_worker(self, node: NodeId, port: object) -> None:
-        """At the host that membership has for the node."""
+    def _probe_transfer_port(self, node: NodeId, port: object) -> None:
+        """Test the connection to a peer's file transfer ``port``, at the peer's address in cluster membership."""
         member = self._node.swim.member(node)
         if member is None or type(port) is not int or not 0 < port < 2**16:
             return
 
         def tried(failure: str) -> None:
-            self._workers[node] = (self._node.cluster.display_name(node), failure)
-            self._settled()
+            self._transfer_ports[node] = (self._node.cluster.display_name(node), failure)
+            self._complete_step()
 
-        self._open += 1
+        self._pending_steps += 1
         self._node.questions.ask(ProbePort(member.address, port), tried, tried)
 
-    def _dialled_back(self, node: NodeId, asked_at: float, item: Mapping[str, Any]) -> None:
+    def _on_dial_reply(self, node: NodeId, asked_at: float, item: Mapping[str, Any]) -> None:
         failures = item.get("failures")
         if isinstance(failures, list):
             texts = tuple(str(failure)[:FAILURE_LENGTH_MAX] for failure in failures[:FAILURES_MAX])
             self._dials.append(DialFacts(self._node.cluster.display_name(node), texts))
 
-    def _settled(self) -> None:
-        self._open -= 1
-        if not self._open:
+    def _complete_step(self) -> None:
+        self._pending_steps -= 1
+        if not self._pending_steps:
             self._finish()
 
     def _finish(self) -> None:
-        if not self._is_over:
-            self._is_over = True
+        if not self._is_finished:
+            self._is_finished = True
             self._node.clock.forget(self._deadline)
             self._done({"findings": [finding.to_json() for finding in examine(self._facts())]})
 
@@ -221,29 +228,29 @@ class _Examination:
             unspoken=here.swim.counters().get("drop_version", 0),
             health=HealthFacts(here.swim.local_health, here.swim.counters().get("stalls", 0)),
             peers=tuple(self._peers()),
-            clocks=tuple(sorted(self._clocks, key=lambda seen: seen.peer)) if self._others else None,
+            clocks=tuple(sorted(self._clocks, key=lambda result: result.peer)) if self._others else None,
             clock_behind_s=here.trust.clock_behind_s,
             names=tuple(self._names()),
             address=here.swim.address,
-            dials=tuple(sorted(self._dials, key=lambda seen: seen.peer)),
+            dials=tuple(sorted(self._dials, key=lambda result: result.peer)),
             trust=self._trust(),
             upgrade=self._upgrade(),
             network=self._network(),
             tunnel=self._tunnel,
             ranges=self._ranges,
-            couriers=tuple(sorted(self._workers.values())),
-            lacks=tuple(sorted(set(self._lacks()))),
-            held=tuple(sorted(self._held(), key=lambda held: held.slot)),
+            couriers=tuple(sorted(self._transfer_ports.values())),
+            lacks=tuple(sorted(set(self._failed_downloads()))),
+            held=tuple(sorted(self._slots_waiting_for_data(), key=lambda held: held.slot)),
         )
 
-    def _held(self) -> Iterator[HeldSlot]:
+    def _slots_waiting_for_data(self) -> Iterator[HeldSlot]:
         for deployment in self._node.deployments.values():
             name = remembering(deployment.state, self._node.cluster.display_name)
-            for slot, keeping in deployment.situation().items():
-                if keeping.held and keeping.holder is None:
-                    yield HeldSlot(f"{deployment.name}/{slot}", tuple(map(name, sorted(keeping.places))))
+            for slot, assignment in deployment.situation().items():
+                if assignment.held and assignment.holder is None:
+                    yield HeldSlot(f"{deployment.name}/{slot}", tuple(map(name, sorted(assignment.places))))
 
-    def _lacks(self) -> Iterator[str]:
+    def _failed_downloads(self) -> Iterator[str]:
         for id, deployment in self._node.deployments.items():
             for item in self._node.supply.stock(id).items.values():
                 if (lack := item.lack()) and lack.is_failing:
@@ -266,8 +273,8 @@ class _Examination:
             others_until_s=tuple(until_s - wall_s for until_s in ledger.until_s() if until_s > wall_s),
             is_refused=here.trust.is_left_behind,
             is_expelled=here.node in expulsions,
-            expelled=tuple(sorted(said[0].name for said in expulsions.values())),
-            contested=tuple((one, other) for one, other in sorted(contested)),
+            expelled=tuple(sorted(statements[0].name for statements in expulsions.values())),
+            contested=tuple((first, other) for first, other in sorted(contested)),
         )
 
     def _network(self) -> NetworkFacts | None:
@@ -291,10 +298,10 @@ class _Examination:
             since = None if member.status.live else here.clock.now - here.cluster.missing_since(member.node)
             known = (here.settings.version, PROTOCOL) if profile is None else (profile.version, profile.protocol)
             found.append(PeerFacts(name, *known, since))
-        return sorted([*found, *self._lost()], key=lambda peer: peer.name)
+        return sorted([*found, *self._peers_unknown_to_gossip()], key=lambda peer: peer.name)
 
-    def _lost(self) -> Iterator[PeerFacts]:
-        """The peers that the disk remembers and gossip does not know."""
+    def _peers_unknown_to_gossip(self) -> Iterator[PeerFacts]:
+        """Yield the peers that are saved on disk but unknown to gossip."""
         here = self._node
         for node, address in here.enrolment.peers.items():
             if not here.cluster.knows(node) and node not in here.cluster.left:
@@ -302,7 +309,7 @@ class _Examination:
                 yield PeerFacts(here.enrolment.name_of(node), here.settings.version, PROTOCOL, away_s, address)
 
     def _names(self) -> Iterator[NameFacts]:
-        """Only of the living: a host that has lost its disk comes back as another node with the same name."""
+        """Yield the names of live nodes only, because a host that lost its disk rejoins under the same name."""
         cluster = self._node.cluster
         for member in self._node.swim.members():
             if member.node in cluster.alive:

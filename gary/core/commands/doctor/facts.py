@@ -11,7 +11,10 @@ from gary.core.io_requests import DiskFacts
 
 @dataclass(frozen=True, slots=True)
 class SocketFacts:
-    """Whether an agent answers there; ``what``: who, or what happened instead."""
+    """Whether an agent responds on the API socket.
+
+    ``what`` describes the agent or the connection error, and ``remedy`` says how to fix that error.
+    """
 
     answers: bool
     what: str
@@ -20,8 +23,10 @@ class SocketFacts:
 
 @dataclass(frozen=True, slots=True)
 class PeerFacts:
-    """Another node. ``away_s``: for how long it has not been alive; None: it is. ``lost_at``: where it was last seen,
-    if nothing has been heard of it since.
+    """The version and reachability of another node.
+
+    ``away_s`` is how long the node has been unreachable, or None if it is alive. ``lost_at`` is its last known address,
+    and is set only if the node is known from disk but not from gossip.
     """
 
     name: str
@@ -33,7 +38,10 @@ class PeerFacts:
 
 @dataclass(frozen=True, slots=True)
 class HeldSlot:
-    """A slot, as ``APP/SERVICE/INDEX``, that does not run because the ``hosts`` with its data are away."""
+    """A replica that is not running because the ``hosts`` that have its data are unreachable.
+
+    ``slot`` has the form ``APP/SERVICE/INDEX``.
+    """
 
     slot: str
     hosts: tuple[str, ...]
@@ -41,7 +49,7 @@ class HeldSlot:
 
 @dataclass(frozen=True, slots=True)
 class NameFacts:
-    """What a live node, this one or another, calls itself."""
+    """The name, ID and address of a live node, for finding duplicate names."""
 
     name: str
     node: str
@@ -50,7 +58,10 @@ class NameFacts:
 
 @dataclass(frozen=True, slots=True)
 class ClockFacts:
-    """By how much the clock of ``peer`` is ahead of this host's; ``error_s``: how much of that may be the way there."""
+    """The clock skew between a peer and this host.
+
+    ``ahead_s`` is how far the peer's clock is ahead. ``error_s`` is the measurement error: half the round-trip time.
+    """
 
     peer: str
     ahead_s: float
@@ -59,7 +70,7 @@ class ClockFacts:
 
 @dataclass(frozen=True, slots=True)
 class DialFacts:
-    """What became of the connections that ``peer`` made to this node's address; ``failures``: one for each port."""
+    """The result of a peer's attempt to connect to this node's address. ``failures`` has one error per failed port."""
 
     peer: str
     failures: tuple[str, ...]
@@ -67,10 +78,15 @@ class DialFacts:
 
 @dataclass(frozen=True, slots=True)
 class TrustFacts:
-    """How the node stands in its cluster. ``age_s``: of its certificate, which is good for ``lasts_s``. ``is_present``:
-    it is of the cluster's present root. ``others_until_s``: for how long other roots are trusted still. ``is_refused``:
-    no peer trusts it. ``contested``: pairs of names that have expelled each other. ``lacks_secret``: it ought to vouch
-    for the cluster, and its disk has lost what that takes.
+    """The state of this node's TLS certificate, of the cluster's root CA, and of expelled nodes.
+
+    - ``age_s``, ``lasts_s``: the age and the total lifetime of the certificate.
+    - ``is_present``: the current root CA issued the certificate.
+    - ``vouches``: this node holds the CA key.
+    - ``others_until_s``: how much longer each old root CA is trusted.
+    - ``is_refused``: every peer rejects the certificate.
+    - ``contested``: pairs of names of nodes that have expelled each other.
+    - ``lacks_secret``: this node is configured to hold the CA key, but the key is missing from its disk.
     """
 
     age_s: float
@@ -87,7 +103,11 @@ class TrustFacts:
 
 @dataclass(frozen=True, slots=True)
 class UpgradeFacts:
-    """``has_ended``: no node goes back to an older Gary. ``older``: nodes that have one; ``is_older``: so does this."""
+    """The progress of the cluster's upgrade to a new version of Gary.
+
+    ``has_ended``: the upgrade is finished, so no node can be downgraded. ``older``: the nodes that run an older
+    version. ``is_older``: this node is one of them.
+    """
 
     has_ended: bool
     older: tuple[str, ...] = ()
@@ -96,7 +116,10 @@ class UpgradeFacts:
 
 @dataclass(frozen=True, slots=True)
 class HealthFacts:
-    """How well the node finds itself (``gossip.Swim.local_health``, 0 is well), and how often it stood still."""
+    """The node's estimate of its own health.
+
+    ``score`` is ``gossip.Swim.local_health``, where 0 is best. ``stalls`` counts how often the agent has stalled.
+    """
 
     score: int
     stalls: int
@@ -104,7 +127,10 @@ class HealthFacts:
 
 @dataclass(frozen=True, slots=True)
 class NetworkFacts:
-    """``obstacles``: what the host lacks to have private networks. ``failure``: why they are not as they should be."""
+    """The state of private networks on this host.
+
+    ``obstacles`` lists the prerequisites that the host is missing. ``failure`` is the last error in setting them up.
+    """
 
     obstacles: tuple[str, ...] = ()
     failure: str = ""
@@ -112,7 +138,10 @@ class NetworkFacts:
 
 @dataclass(frozen=True, slots=True)
 class PathFacts:
-    """The largest packet that got to a live ``peer``, whose tunnel ends at ``port``, and back; 0: none did."""
+    """The result of an MTU probe through the WireGuard tunnel to a live peer, which listens on UDP ``port``.
+
+    ``size_bytes`` is the largest packet that made the round trip, or 0 if none did.
+    """
 
     peer: str
     port: str
@@ -121,7 +150,7 @@ class PathFacts:
 
 @dataclass(frozen=True, slots=True)
 class TunnelFacts:
-    """``port`` and ``mtu``: this host's settings. ``failure``: why no path could be tried."""
+    """This host's tunnel port and MTU, with the probe result for each peer. ``failure`` says why no probe was sent."""
 
     port: int
     mtu: int
@@ -131,8 +160,10 @@ class TunnelFacts:
 
 @dataclass(frozen=True, slots=True)
 class RangeFacts:
-    """``space``: the setting. ``used``: the ranges of the networks here. ``routes``: what the host has otherwise.
-    ``failure``: why those cannot be seen.
+    """The address ranges to check for conflicts between private networks and the host's routes.
+
+    ``space`` is the ``network_range`` setting, ``used`` the ranges of the private networks on this host, and ``routes``
+    the host's other routes. ``failure`` says why the routes could not be read.
     """
 
     space: IPv4Network
@@ -143,24 +174,24 @@ class RangeFacts:
 
 @dataclass(frozen=True, slots=True)
 class HostFacts:
-    """All that is known of a host. None: this fact is not known."""
+    """Everything that ``gary doctor`` knows about a host. A field is None if that fact is unknown."""
 
     socket: SocketFacts | None = None
     settings: tuple[str, ...] | None = None
-    """What is wrong with them."""
+    """The errors in the agent's settings."""
     disk: DiskFacts | None = None
     write_failure: str | None = None
-    """Why the last write failed; empty: it did not."""
+    """The error of the last disk write, or empty if the write succeeded."""
     engines: tuple[EngineFacts, ...] | None = None
     version: str = ""
     protocol: int = 0
     unspoken: int | None = None
-    """Frames of a protocol that this node does not speak."""
+    """The number of frames received with an unsupported protocol version."""
     peers: tuple[PeerFacts, ...] | None = None
     clocks: tuple[ClockFacts, ...] | None = None
-    """None: there is nobody to compare with."""
+    """None if there is no live peer to compare clocks with."""
     clock_behind_s: float = 0.0
-    """By how much the clock is before the making of the node's certificate, if that keeps the node alone."""
+    """How far the clock is behind the issue time of the node's certificate, if that isolates the node."""
     names: tuple[NameFacts, ...] = ()
     health: HealthFacts | None = None
     address: str = ""
@@ -168,12 +199,12 @@ class HostFacts:
     trust: TrustFacts | None = None
     upgrade: UpgradeFacts | None = None
     network: NetworkFacts | None = None
-    """None: the host is not to have any."""
+    """None if private networks are disabled on this host."""
     tunnel: TunnelFacts | None = None
     ranges: RangeFacts | None = None
     lacks: tuple[str, ...] = ()
-    """The images and files that this host fails to get, each with the reason."""
+    """The images and files that this host cannot download, each with the error."""
     couriers: tuple[tuple[str, str], ...] = ()
-    """The peers whose port for content was tried, each with why that failed, if it did."""
+    """The peers whose transfer port was probed, each with the error or an empty string."""
     held: tuple[HeldSlot, ...] = ()
-    """Only of the deployments that this node is a member of."""
+    """Covers only the deployments that this node is a member of."""

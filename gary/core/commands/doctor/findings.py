@@ -8,6 +8,8 @@ from enum import StrEnum
 
 
 class Severity(StrEnum):
+    """How serious a finding is. The members are listed from least to most serious."""
+
     OK = "ok"
     WARNING = "warning"
     PROBLEM = "problem"
@@ -15,7 +17,10 @@ class Severity(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """The result of ``check``. ``what``: what was found. ``why``: why it matters. ``remedy``: what to do about it."""
+    """One result of a ``gary doctor`` check.
+
+    ``what`` describes what the check found, ``why`` explains why it matters, and ``remedy`` says how to fix it.
+    """
 
     check: str
     verdict: Severity
@@ -34,11 +39,12 @@ class Finding:
 
 
 def worst(verdicts: Iterable[Severity]) -> Severity:
+    """Return the most serious of the severities, or ``OK`` if there are none."""
     return max(verdicts, key=list(Severity).index, default=Severity.OK)
 
 
 def finding_from(value: Mapping[str, object]) -> Finding:
-    """The inverse of ``Finding.to_json``, for the answer of an agent of any version."""
+    """Parse a finding that an agent of any version sent as JSON. An unknown severity becomes a warning."""
     check, verdict, what, why, remedy = (
         str(value.get(name, "")) for name in ("check", "verdict", "what", "why", "remedy")
     )
@@ -46,10 +52,12 @@ def finding_from(value: Mapping[str, object]) -> Finding:
 
 
 def severity_of(amount: float, low: float, minimum: float) -> Severity:
+    """Return ``PROBLEM`` if ``amount`` is below ``minimum``, ``WARNING`` if it is below ``low``, else ``OK``."""
     return Severity.PROBLEM if amount < minimum else Severity.WARNING if amount < low else Severity.OK
 
 
 def format_duration(seconds: float) -> str:
+    """Format a duration in the largest unit that fits at least twice, such as ``3 days``."""
     for unit, length in (("years", 31_557_600), ("days", 86_400), ("hours", 3_600), ("minutes", 60)):
         if seconds >= 2 * length:
             return f"{seconds / length:.0f} {unit}"

@@ -14,77 +14,94 @@ FREE_BYTES_LOW = 1024**3
 FREE_BYTES_MIN = 64 * 1024**2
 FREE_FILES_LOW = 10_000
 FREE_FILES_MIN = 1_000
-_MAKE_ROOM = "make room on it, but do not prune volumes: those of stopped services count as unused"
+_MAKE_ROOM = "free up disk space, but do not prune volumes: Docker counts the volumes of stopped services as unused"
 
 
 def agent(facts: HostFacts) -> Iterable[Finding]:
-    seen = facts.socket
-    if seen is not None and seen.answers:
-        yield Finding("agent", Severity.OK, seen.what)
-    elif seen is not None:
-        why = "without its agent a host runs on what it runs, and nobody looks after it"
-        yield Finding("agent", Severity.PROBLEM, seen.what, why, seen.remedy)
+    """Check that the agent responds on its API socket."""
+    socket = facts.socket
+    if socket is not None and socket.answers:
+        yield Finding("agent", Severity.OK, socket.what)
+    elif socket is not None:
+        why = "without an agent, the host's containers keep running but Gary does not manage them"
+        yield Finding("agent", Severity.PROBLEM, socket.what, why, socket.remedy)
 
 
 def settings(facts: HostFacts) -> Iterable[Finding]:
+    """Check that the agent's settings are valid."""
     if facts.settings:
-        why = "an agent that is started without flags will end at once"
-        yield Finding("settings", Severity.PROBLEM, "; ".join(facts.settings), why, "'gary agent --help' lists them")
+        why = "an agent that is started without flags will exit immediately"
+        yield Finding(
+            "settings", Severity.PROBLEM, "; ".join(facts.settings), why, "'gary agent --help' lists the valid settings"
+        )
     elif facts.settings is not None:
-        yield Finding("settings", Severity.OK, "they can be read")
+        yield Finding("settings", Severity.OK, "the settings are valid")
 
 
 def disk(facts: HostFacts) -> Iterable[Finding]:
-    seen = facts.disk
+    """Check that the state directory is writable and has enough free space and inodes."""
+    state_dir = facts.disk
     if facts.write_failure:
-        why = "what cannot be written is promised to nobody: this node takes on nothing and changes nothing"
-        remedy = "make room or repair the disk; the agent goes on by itself"
-        yield Finding("disk", Severity.PROBLEM, f"writing fails: {facts.write_failure}", why, remedy)
-    if seen is None:
+        why = "while this node cannot save its state, it accepts no new replicas and makes no changes"
+        remedy = "free up space or repair the disk; the agent recovers automatically"
+        yield Finding("disk", Severity.PROBLEM, f"cannot write to disk: {facts.write_failure}", why, remedy)
+    if state_dir is None:
         return
-    if seen.failure:
-        why = "the node's identity and its documents are there"
-        yield Finding("disk", Severity.PROBLEM, f"{seen.path}: {seen.failure}", why, "run this as the agent's user")
+    if state_dir.failure:
+        why = "the state directory holds the node's identity and its deployments"
+        remedy = "run 'gary doctor' as the user that runs the agent"
+        yield Finding("disk", Severity.PROBLEM, f"cannot read {state_dir.path}: {state_dir.failure}", why, remedy)
         return
-    files = "" if seen.free_files is None else f" and {seen.free_files} files"
-    what = f"{seen.path} has {_size(seen.free_bytes)}{files} free"
-    low = severity_of(seen.free_bytes, FREE_BYTES_LOW, FREE_BYTES_MIN)
-    few = Severity.OK if seen.free_files is None else severity_of(seen.free_files, FREE_FILES_LOW, FREE_FILES_MIN)
-    verdict = worst([low, few])
+    files = "" if state_dir.free_files is None else f" and {state_dir.free_files} inodes"
+    what = f"{state_dir.path} has {_size(state_dir.free_bytes)}{files} free"
+    by_bytes = severity_of(state_dir.free_bytes, FREE_BYTES_LOW, FREE_BYTES_MIN)
+    by_inodes = (
+        Severity.OK
+        if state_dir.free_files is None
+        else severity_of(state_dir.free_files, FREE_FILES_LOW, FREE_FILES_MIN)
+    )
+    verdict = worst([by_bytes, by_inodes])
     if verdict is Severity.OK:
         yield Finding("disk", verdict, what)
     else:
-        yield Finding("disk", verdict, what, "a node with a full disk takes on nothing", _MAKE_ROOM)
+        yield Finding("disk", verdict, what, "a node with a full disk accepts no new replicas", _MAKE_ROOM)
 
 
 def privacy(facts: HostFacts) -> Iterable[Finding]:
-    seen = facts.disk
-    if seen is None or seen.failure:
+    """Check that other users cannot access the state directory."""
+    state_dir = facts.disk
+    if state_dir is None or state_dir.failure:
         return
-    if not seen.exposed:
-        yield Finding("privacy", Severity.OK, f"{seen.path} is for the agent's user alone")
+    if not state_dir.exposed:
+        yield Finding("privacy", Severity.OK, f"only the agent's user can access {state_dir.path}")
         return
-    why = "whoever can read the node's keys can be this node, and read what its containers are told"
-    remedy = f"chmod go-rwx {shlex.quote(seen.path)} (without -R: containers need the modes of their mounted files)"
-    if len(seen.exposed) > 1:
+    why = "a user who can read the node's keys can impersonate the node and read its containers' settings and secrets"
+    remedy = (
+        f"chmod go-rwx {shlex.quote(state_dir.path)} (without -R: containers need the modes of their mounted files)"
+    )
+    if len(state_dir.exposed) > 1:
         remedy += "; if an untrusted user may have copied the keys, read 'Expel a node' in docs/operating/nodes.md"
-    yield Finding("privacy", Severity.PROBLEM, f"others may use {listed(seen.exposed)}", why, remedy)
+    yield Finding("privacy", Severity.PROBLEM, f"other users can access {listed(state_dir.exposed)}", why, remedy)
 
 
 def engines(facts: HostFacts) -> Iterable[Finding]:
+    """Check that each configured container engine responds."""
     answering = [engine for engine in facts.engines or () if engine.answers]
     for engine in facts.engines or ():
         check = f"engine {engine.name}"
         reason = f": {engine.reason}" if engine.reason else ""
         if engine.answers:
-            yield Finding(check, Severity.OK, "it answers")
+            yield Finding(check, Severity.OK, "the engine is responding")
         elif answering and not engine.has_answered:
-            why = f"this node runs only what {' or '.join(other.name for other in answering)} can run"
-            remedy = f"start it, or say which runtimes there are: --runtime {answering[0].name}"
-            yield Finding(check, Severity.WARNING, f"it does not answer{reason}", why, remedy)
+            why = (
+                "this node can only run services that work with the "
+                f"{' or '.join(other.name for other in answering)} runtime"
+            )
+            remedy = f"start the engine, or enable only the runtimes that this host has: --runtime {answering[0].name}"
+            yield Finding(check, Severity.WARNING, f"the engine is not responding{reason}", why, remedy)
         else:
-            why = "the node's slots there are given to others after 30 s"
-            yield Finding(check, Severity.PROBLEM, f"it does not answer{reason}", why, START_ENGINE)
+            why = "replicas that use this engine are moved to other nodes after 30 s"
+            yield Finding(check, Severity.PROBLEM, f"the engine is not responding{reason}", why, START_ENGINE)
 
 
 def _size(amount: int) -> str:

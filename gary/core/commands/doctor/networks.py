@@ -12,68 +12,87 @@ from gary.network.base import MTU_MIN
 
 
 def network(facts: HostFacts) -> Iterable[Finding]:
-    seen, why = facts.network, "containers here do not reach those on other hosts by name"
-    if seen is None:
+    """Check that this host supports private networks and has set them up."""
+    status, why = facts.network, "containers on this host cannot reach containers on other hosts by name"
+    if status is None:
         return
-    for obstacle in seen.obstacles:
-        remedy = "fix it and restart the agent; network_port = 0 turns private networks off on this host"
+    for obstacle in status.obstacles:
+        remedy = "fix this and restart the agent, or set network_port = 0 to disable private networks on this host"
         yield Finding("network", Severity.WARNING, obstacle, why, remedy)
-    if seen.failure:
-        yield Finding("network", Severity.PROBLEM, seen.failure, why, "the agent tries again every few seconds")
-    elif not seen.obstacles:
-        yield Finding("network", Severity.OK, "the private networks are as they ought to be")
+    if status.failure:
+        yield Finding("network", Severity.PROBLEM, status.failure, why, "the agent retries every few seconds")
+    elif not status.obstacles:
+        yield Finding("network", Severity.OK, "the private networks are set up correctly")
 
 
 def tunnel(facts: HostFacts) -> Iterable[Finding]:
-    seen = facts.tunnel
-    if seen is None:
+    """Check that packets of the configured MTU reach each probed peer through the WireGuard tunnel."""
+    probe = facts.tunnel
+    if probe is None:
         return
-    shut = [f"{path.peer} (UDP port {path.port})" for path in seen.paths if not path.size_bytes]
-    narrow = [path for path in seen.paths if 0 < path.size_bytes < seen.mtu]
-    if shut:
-        why = "the agents hear each other, but containers here do not reach those there"
-        remedy = f"open that port, and UDP port {seen.port} here, in the firewalls between them; 'gary doctor' there"
-        yield Finding("tunnel", Severity.PROBLEM, f"nothing comes back from {listed(shut)}", why, remedy)
-    if narrow:
-        what = f"packets of {seen.mtu} bytes are lost on the way to {listed([path.peer for path in narrow])}"
-        why = "connections open, and stall as soon as they carry much"
-        yield Finding("tunnel", Severity.PROBLEM, what, why, _mtu_remedy(min(path.size_bytes for path in narrow)))
-    if seen.failure:
-        why, remedy = "a port that is shut would not be noticed", "mend what 'network' says, and try again"
-        yield Finding("tunnel", Severity.WARNING, f"it was not tried: {seen.failure}", why, remedy)
-    elif not seen.paths:
-        yield Finding("tunnel", Severity.OK, "no other live host shares a network with this one, so it was not tried")
-    elif not shut and not narrow:
-        peers = listed([path.peer for path in seen.paths])
-        yield Finding("tunnel", Severity.OK, f"packets of {seen.mtu} bytes reach {peers}")
+    blocked = [f"{path.peer} (UDP port {path.port})" for path in probe.paths if not path.size_bytes]
+    low_mtu = [path for path in probe.paths if 0 < path.size_bytes < probe.mtu]
+    if blocked:
+        why = "the agents can communicate, but containers on this host cannot reach containers on those hosts"
+        remedy = (
+            f"open that UDP port, and UDP port {probe.port} of this host, in the firewalls between the hosts; also "
+            "run 'gary doctor' on those hosts"
+        )
+        yield Finding(
+            "tunnel", Severity.PROBLEM, f"no reply through the WireGuard tunnel from {listed(blocked)}", why, remedy
+        )
+    if low_mtu:
+        what = f"packets of {probe.mtu} bytes are lost on the way to {listed([path.peer for path in low_mtu])}"
+        why = "the MTU is too high: connections open, but stall when they send large packets"
+        yield Finding("tunnel", Severity.PROBLEM, what, why, _mtu_remedy(min(path.size_bytes for path in low_mtu)))
+    if probe.failure:
+        why, remedy = "a blocked tunnel port would go unnoticed", "fix what the 'network' check reports, and try again"
+        yield Finding("tunnel", Severity.WARNING, f"cannot test the WireGuard tunnel: {probe.failure}", why, remedy)
+    elif not probe.paths:
+        yield Finding(
+            "tunnel", Severity.OK, "the tunnel was not tested: no other live host shares a network with this one"
+        )
+    elif not blocked and not low_mtu:
+        peers = listed([path.peer for path in probe.paths])
+        yield Finding("tunnel", Severity.OK, f"packets of {probe.mtu} bytes reach {peers}")
 
 
 def _mtu_remedy(size_bytes: int) -> str:
     if size_bytes < MTU_MIN:
-        return f"mend the path, or let fragments pass: it does not carry the smallest network_mtu, {MTU_MIN}"
-    return f"set network_mtu = {size_bytes} at both ends and restart the agents"
+        return f"the path MTU is too low for the minimum network_mtu ({MTU_MIN}); raise it or allow IP fragments"
+    return f"set network_mtu = {size_bytes} on both hosts and restart their agents"
 
 
 def ranges(facts: HostFacts) -> Iterable[Finding]:
-    seen = facts.ranges
-    if seen is None:
+    """Check that the host's routes do not overlap the address range of private networks (``network_range``)."""
+    known = facts.ranges
+    if known is None:
         return
-    routes = list(collapse_addresses(seen.routes))
-    within = [str(route) for route in routes if route.overlaps(seen.space)]
-    clashing = [str(route) for route in routes if any(map(route.overlaps, seen.used))]
-    remedy = "set network_range on all hosts to addresses that none of them uses, and restart the agents"
-    if seen.failure:
-        what, why = f"this host's routes cannot be read: {seen.failure}", "a network may take addresses that it needs"
-        yield Finding("range", Severity.WARNING, what, why, "see that 'ip route show table all' works")
-    elif any(map(seen.space.subnet_of, routes)):
-        what = f"this host has routes to all of {seen.space}"
-        yield Finding("range", Severity.PROBLEM, what, "no range is left for a new private network", remedy)
+    routes = list(collapse_addresses(known.routes))
+    within = [str(route) for route in routes if route.overlaps(known.space)]
+    clashing = [str(route) for route in routes if any(map(route.overlaps, known.used))]
+    remedy = "on all hosts, set network_range to an address range that no host uses, and restart the agents"
+    if known.failure:
+        what, why = (
+            f"cannot read this host's routes: {known.failure}",
+            "a private network may take addresses that this host needs",
+        )
+        yield Finding("range", Severity.WARNING, what, why, "check that 'ip route show table all' works")
+    elif any(map(known.space.subnet_of, routes)):
+        what = f"this host's routes cover the whole network_range {known.space}"
+        yield Finding("range", Severity.PROBLEM, what, "no addresses are left for a new private network", remedy)
     elif clashing:
-        what = f"this host has routes to {listed(clashing)}, where a private network here has addresses"
-        yield Finding("range", Severity.PROBLEM, what, "one hides the other until the network has moved", remedy)
+        what = f"this host's routes to {listed(clashing)} overlap a private network"
+        yield Finding(
+            "range",
+            Severity.PROBLEM,
+            what,
+            "some of these addresses are unreachable until the private network moves to another range",
+            remedy,
+        )
     elif within:
-        what = f"this host has routes to {listed(within)}, within {seen.space}"
-        why = "it takes no part in a network that another host has put there, or makes that network move"
+        what = f"this host's routes to {listed(within)} overlap the network_range {known.space}"
+        why = "if another host creates a private network there, this host cannot join it or forces it to another range"
         yield Finding("range", Severity.WARNING, what, why, remedy)
     else:
-        yield Finding("range", Severity.OK, f"this host uses {seen.space} for nothing else")
+        yield Finding("range", Severity.OK, f"no route on this host conflicts with the network_range {known.space}")

@@ -11,101 +11,129 @@ from gary.core.commands.node_names import listed
 CLOCK_WARNING_S = 1.0
 CLOCK_PROBLEM_S = 60.0
 HEALTH_LOW = 2
-"""A lost packet or two are nothing to speak of."""
+"""The worst health score that is still OK. One or two lost packets are normal."""
 _REJOIN = (
-    "if addresses have changed, restart each agent that has a new one, then 'gary join HOST:PORT' on each host that "
-    "is alone, with the new address of one and the same node: it takes no token"
+    "if IP addresses have changed, restart each agent whose address changed, then run 'gary join HOST:PORT' on each "
+    "isolated host, using the new address of the same node every time; no token is needed"
 )
 
 
 def clock(facts: HostFacts) -> Iterable[Finding]:
+    """Check the clock against the node's certificate, and for skew from the peers' clocks."""
     if facts.clock_behind_s:
         behind = format_duration(facts.clock_behind_s)
-        what = f"it is at least {behind} behind: it shows a time before this node was certified"
-        why = "by this clock the cluster's certificates are not valid yet, so this node can talk to no peer"
-        remedy = "set it, and the node rejoins by itself: timedatectl set-ntp true"
+        what = f"the clock is at least {behind} behind: it shows a time before this node's certificate was issued"
+        why = "by this clock the cluster's certificates are not valid yet, so this node cannot connect to any peer"
+        remedy = "set the clock, and the node will rejoin automatically: timedatectl set-ntp true"
         yield Finding("clock", Severity.PROBLEM, what, why, remedy)
     if facts.clocks is None:
         return
     if not facts.clocks:
-        yield Finding("clock", Severity.OK, "no peer has told its time, so it cannot be compared")
+        yield Finding("clock", Severity.OK, "cannot compare clocks: no peer reported its time")
         return
-    median = sorted(facts.clocks, key=lambda seen: seen.ahead_s)[len(facts.clocks) // 2]
-    off, error_s = median.ahead_s, median.error_s
-    verdict = severity_of(-max(0.0, abs(off) - error_s), -CLOCK_WARNING_S, -CLOCK_PROBLEM_S)
+    median = sorted(facts.clocks, key=lambda sample: sample.ahead_s)[len(facts.clocks) // 2]
+    skew_s, error_s = median.ahead_s, median.error_s
+    verdict = severity_of(-max(0.0, abs(skew_s) - error_s), -CLOCK_WARNING_S, -CLOCK_PROBLEM_S)
     if verdict is not Severity.OK:
-        way = "behind" if off > 0 else "ahead of"
-        what = f"it is {abs(off):.1f} s {way} the clocks of {_listed_peers(facts.clocks)}"
-        why = "of specs deployed at the same time the later clock wins, and certificates and invitations have times"
-        yield Finding("clock", verdict, what, why, "let it be set by a time server: timedatectl set-ntp true")
+        direction = "behind" if skew_s > 0 else "ahead of"
+        what = f"the clock is {abs(skew_s):.1f} s {direction} the clocks of {_listed_peers(facts.clocks)}"
+        why = "timestamps decide which of two concurrent deploys wins, and when certificates and invitations expire"
+        yield Finding("clock", verdict, what, why, "synchronize the clock with NTP: timedatectl set-ntp true")
         return
-    strays = [seen for seen in facts.clocks if abs(seen.ahead_s) - seen.error_s > CLOCK_WARNING_S]
-    if strays:
-        what = f"right, but those of {listed([f'{seen.peer} ({seen.ahead_s:+.1f} s)' for seen in strays])} are not"
+    outliers = [sample for sample in facts.clocks if abs(sample.ahead_s) - sample.error_s > CLOCK_WARNING_S]
+    if outliers:
+        what = "this host's clock agrees with most peers, but not with " + listed(
+            [f"{sample.peer} ({sample.ahead_s:+.1f} s)" for sample in outliers]
+        )
         yield Finding(
-            "clock", Severity.WARNING, what, "theirs may be the ones that win", "'gary doctor' on those hosts"
+            "clock",
+            Severity.WARNING,
+            what,
+            "a wrong clock can make the wrong one of two concurrent deploys win",
+            "run 'gary doctor' on those hosts",
         )
         return
-    yield Finding("clock", verdict, f"within {max(0.1, abs(off)):.1f} s of {_listed_peers(facts.clocks)}")
+    yield Finding(
+        "clock", verdict, f"the clock is within {max(0.1, abs(skew_s)):.1f} s of {_listed_peers(facts.clocks)}"
+    )
 
 
 def health(facts: HostFacts) -> Iterable[Finding]:
-    seen = facts.health
-    if seen is None:
+    """Check whether this node is overloaded or losing packets, based on the health score from gossip."""
+    local = facts.health
+    if local is None:
         return
-    often = f"the agent stood still {_times(seen.stalls)} since its start" if seen.stalls else ""
-    if seen.score > HEALTH_LOW:
-        what = "peers do not answer, or suspect this node, where others are fine" + (f"; {often}" if often else "")
-        why = "it is slower to notice deaths, and its word alone does not count"
-        remedy = "is the host short of CPU, or its network lossy? top, ping; 'gary doctor' on another node"
+    stalls = f"the agent has stalled {_times(local.stalls)} since it started" if local.stalls else ""
+    if local.score > HEALTH_LOW:
+        what = "this node gets no replies from healthy peers, or they suspect that it is down" + (
+            f"; {stalls}" if stalls else ""
+        )
+        why = "this node detects failed peers more slowly, and cannot declare a peer dead on its own"
+        remedy = "check for CPU overload (top) and packet loss (ping), and run 'gary doctor' on another node"
         yield Finding("health", Severity.WARNING, what, why, remedy)
     else:
-        yield Finding("health", Severity.OK, f"peers answer in time{f'; {often}' if often else ''}")
+        yield Finding("health", Severity.OK, "peers respond in time" + (f"; {stalls}" if stalls else ""))
 
 
 def address(facts: HostFacts) -> Iterable[Finding]:
+    """Check that peers can connect to the address that this node advertises."""
     if facts.dials is None:
         return
     if not facts.dials:
-        yield Finding("address", Severity.OK, f"{facts.address}; there was no peer to try whether it can be reached")
+        yield Finding("address", Severity.OK, f"no peer was available to test whether {facts.address} is reachable")
         return
-    failed = [seen for seen in facts.dials if seen.failures]
+    failed = [dial for dial in facts.dials if dial.failures]
     if not failed:
-        yield Finding("address", Severity.OK, f"{facts.address} is reached by {_listed_peers(facts.dials)}")
+        yield Finding("address", Severity.OK, f"{facts.address} is reachable from {_listed_peers(facts.dials)}")
         return
-    told = listed([f"{seen.peer} ({'; '.join(seen.failures)})" for seen in failed])
-    what = f"{facts.address} cannot be reached by {told}"
-    why = "peers that cannot connect hold this node dead, and replace what it runs"
-    remedy = (
-        "open the ports of agents in the firewalls between them; is it the address that others should use? --advertise"
-    )
+    failures = listed([f"{dial.peer} ({'; '.join(dial.failures)})" for dial in failed])
+    what = f"{facts.address} is not reachable from {failures}"
+    why = "peers that cannot connect consider this node dead, and start its replicas elsewhere"
+    remedy = "open the agent's ports in the firewalls between the hosts; if the address is wrong, set --advertise"
     verdict = Severity.PROBLEM if len(failed) == len(facts.dials) else Severity.WARNING
     yield Finding("address", verdict, what, why, remedy)
 
 
 def members(facts: HostFacts) -> Iterable[Finding]:
+    """Check that all other nodes of the cluster are alive."""
     if facts.peers is None:
         return
     if not facts.peers:
-        yield Finding("members", Severity.OK, "this node is a cluster of one")
+        yield Finding("members", Severity.OK, "this is a single-node cluster")
         return
     away = [peer for peer in facts.peers if peer.away_s is not None]
-    here = len(facts.peers) - len(away)
+    alive_count = len(facts.peers) - len(away)
     if not away:
-        yield Finding("members", Severity.OK, f"all {here} others are alive" if here > 1 else "the other one is alive")
+        yield Finding(
+            "members",
+            Severity.OK,
+            f"all {alive_count} other nodes are alive" if alive_count > 1 else "the other node is alive",
+        )
         return
-    what = f"away: {listed([_absence(peer) for peer in away])}"
-    if here:
-        remedy = "bring them back: services whose data they have stay down until then, see 'gary ps'"
-        moved = f"; {_REJOIN}" if any(peer.lost_at for peer in away) else ""
-        yield Finding("members", Severity.WARNING, what, f"{here} others are alive", remedy + moved)
+    what = f"unreachable nodes: {listed([_absence(peer) for peer in away])}"
+    if alive_count:
+        remedy = "bring these nodes back online; services with data on them stay down until then, see 'gary ps'"
+        rejoin = f"; {_REJOIN}" if any(peer.lost_at for peer in away) else ""
+        yield Finding(
+            "members",
+            Severity.WARNING,
+            what,
+            f"only {alive_count} of {len(facts.peers)} other nodes can be reached",
+            remedy + rejoin,
+        )
     elif cause := _cause_of_isolation(facts):
-        yield Finding("members", Severity.PROBLEM, what, "this node is alone", f"mend what '{cause}' says first")
+        yield Finding(
+            "members",
+            Severity.PROBLEM,
+            what,
+            "this node cannot reach any other node",
+            f"fix the problem that the '{cause}' check reports first",
+        )
     else:
-        why = "this node is alone: it replaces what it can, and nobody takes over from it"
+        why = "this node is isolated: it starts the replicas that it can, but no node can take over if it fails"
         remedy = (
-            f"is this host's network up? 'gary doctor' on another node; {_REJOIN}. Only if you know that a host is "
-            "gone for good: 'gary expel NODE', which cannot be undone"
+            f"check this host's network, and run 'gary doctor' on another node; {_REJOIN}. Only if you know that a "
+            "host is permanently lost: run 'gary expel NODE', which cannot be undone"
         )
         yield Finding("members", Severity.PROBLEM, what, why, remedy)
 
@@ -116,7 +144,7 @@ def _absence(peer: PeerFacts) -> str:
 
 
 def _cause_of_isolation(facts: HostFacts) -> str:
-    """The check that has found what can keep a node from all its peers; empty if none has."""
+    """Return the name of the check whose finding explains why the node cannot reach any peer, or an empty string."""
     causes = {
         "disk": facts.write_failure,
         "clock": facts.clock_behind_s,
@@ -127,23 +155,24 @@ def _cause_of_isolation(facts: HostFacts) -> str:
 
 
 def names(facts: HostFacts) -> Iterable[Finding]:
-    bearers: dict[str, list[str]] = {}
-    for seen in facts.names:
-        bearers.setdefault(seen.name, []).append(f"{seen.node[:8]} at {seen.address}")
-    for name, nodes in sorted(bearers.items()):
+    """Check that no two live nodes have the same name."""
+    by_name: dict[str, list[str]] = {}
+    for entry in facts.names:
+        by_name.setdefault(entry.name, []).append(f"{entry.node[:8]} at {entry.address}")
+    for name, nodes in sorted(by_name.items()):
         if len(nodes) > 1:
-            why = "tables, events and constraints do not tell them apart, and commands need their ids"
+            why = "tables, events and constraints cannot distinguish these nodes, and commands need their IDs"
             remedy = (
-                "give each its own host name, or set 'name' in its settings, and restart its agent; "
-                "constraints on node.hostname then need the new name"
+                "give each node a unique host name, or set 'name' in its settings, and restart its agent; then "
+                "update any constraints on node.hostname"
             )
             yield Finding(
-                "names", Severity.WARNING, f"{len(nodes)} nodes are called {name}: {listed(nodes)}", why, remedy
+                "names", Severity.WARNING, f"{len(nodes)} nodes are named {name}: {listed(nodes)}", why, remedy
             )
 
 
-def _listed_peers(seen: Sequence[ClockFacts] | Sequence[DialFacts]) -> str:
-    return listed([one.peer for one in seen])
+def _listed_peers(results: Sequence[ClockFacts] | Sequence[DialFacts]) -> str:
+    return listed([result.peer for result in results])
 
 
 def _times(count: int) -> str:

@@ -8,43 +8,65 @@ from gary.core.commands.doctor.facts import HostFacts
 from gary.core.commands.doctor.findings import Finding, Severity
 from gary.core.commands.node_names import listed
 
-_UPGRADE_OLDER = "upgrade the older nodes, one at a time: 'gary upgrade' lists them"
+_UPGRADE_OLDER = "upgrade the older nodes one at a time; 'gary upgrade' lists them"
 
 
 def versions(facts: HostFacts) -> Iterable[Finding]:
+    """Check that all live nodes run the same version of Gary and of the protocol."""
     if facts.unspoken:
-        what = f"{facts.unspoken} frames came in a protocol that is not spoken here"
-        why = "nodes of different protocols do not understand each other"
+        what = f"received {facts.unspoken} messages with an unsupported protocol version"
+        why = "nodes with different protocol versions cannot communicate"
         yield Finding("versions", Severity.PROBLEM, what, why, _UPGRADE_OLDER)
     if facts.peers is None:
         return
-    here = [peer for peer in facts.peers if peer.away_s is None]
-    others = [peer for peer in here if peer.protocol != facts.protocol]
+    alive = [peer for peer in facts.peers if peer.away_s is None]
+    others = [peer for peer in alive if peer.protocol != facts.protocol]
     if others:
-        what = f"{listed([f'{peer.name} (protocol {peer.protocol})' for peer in others])}, here {facts.protocol}"
-        why = "nodes of different protocols may misunderstand each other"
+        what = f"this node uses protocol {facts.protocol}, unlike " + listed(
+            [f"{peer.name} (protocol {peer.protocol})" for peer in others]
+        )
+        why = "nodes with different protocol versions may not work together correctly"
         yield Finding("versions", Severity.PROBLEM, what, why, _UPGRADE_OLDER)
         return
-    others = [peer for peer in here if peer.version != facts.version]
+    others = [peer for peer in alive if peer.version != facts.version]
     if others:
-        what = f"{listed([f'{peer.name} has {peer.version}' for peer in others])}, this node {facts.version}"
-        yield Finding("versions", Severity.WARNING, what, "fine during an upgrade only", "upgrade one node at a time")
+        what = f"this node runs Gary {facts.version}, but " + listed(
+            [f"{peer.name} runs {peer.version}" for peer in others]
+        )
+        yield Finding(
+            "versions",
+            Severity.WARNING,
+            what,
+            "versions should differ only during an upgrade",
+            "upgrade one node at a time",
+        )
     elif not facts.unspoken:
-        yield Finding("versions", Severity.OK, f"{facts.version} here" + (" and everywhere" if here else ""))
+        yield Finding(
+            "versions",
+            Severity.OK,
+            f"all live nodes run Gary {facts.version}" if alive else f"this node runs Gary {facts.version}",
+        )
 
 
 def upgrade(facts: HostFacts) -> Iterable[Finding]:
-    seen = facts.upgrade
-    if seen is None:
+    """Check for an upgrade of Gary that has not been finished with ``gary upgrade --finish``."""
+    progress = facts.upgrade
+    if progress is None:
         return
-    if seen.is_older:
-        why = "it is told nothing of deployments that use what is new"
-        what = "this node has an older Gary than others"
-        yield Finding("upgrade", Severity.WARNING, what, why, "upgrade it: 'gary upgrade' on another node shows which")
-    elif seen.has_ended:
-        yield Finding("upgrade", Severity.OK, "none is under way")
+    if progress.is_older:
+        why = "this node does not receive deployments that use newer features"
+        what = "this node runs an older version of Gary than other nodes"
+        yield Finding(
+            "upgrade",
+            Severity.WARNING,
+            what,
+            why,
+            "upgrade this node; 'gary upgrade' on another node shows the versions",
+        )
+    elif progress.has_ended:
+        yield Finding("upgrade", Severity.OK, "no upgrade is in progress")
     else:
-        why = "until it has, nothing is used that an older Gary does not know"
-        first = f"upgrade {listed(seen.older)}, then " if seen.older else ""
-        remedy = f"{first}'gary upgrade --finish'; after that no node can go back to the older version"
-        yield Finding("upgrade", Severity.WARNING, "it has not ended", why, remedy)
+        why = "features that the older version does not support stay disabled until the upgrade is finished"
+        first = f"upgrade {listed(progress.older)}, then " if progress.older else ""
+        remedy = f"{first}run 'gary upgrade --finish'; after that, no node can be downgraded"
+        yield Finding("upgrade", Severity.WARNING, "the upgrade of Gary is not finished", why, remedy)
