@@ -1,1 +1,4 @@
-"""What operators ask of a node, and how it is answered: here if this node holds the document, else by one that does."""
+"""The agent's handlers for API commands, such as deploy, status, logs, join and doctor.
+
+A command about a deployment is handled by a node that holds that deployment's document.
+"""

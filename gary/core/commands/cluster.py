@@ -1,4 +1,4 @@
-"""The cluster's nodes, and how this one joins and leaves."""
+"""Handles the cluster membership commands: version, nodes, join and leave."""
 
 from __future__ import annotations
 
@@ -23,19 +23,22 @@ from gossip import JoinFailure, Member, Status
 
 JOIN_WAIT_S = 15.0
 LEAVE_WAIT_S = 120.0
-LOOK_S = 0.25
-_ASK_AGAIN = "'gary invite' on a node of the cluster makes another invitation"
+POLL_S = 0.25
+_REINVITE_HINT = "run 'gary invite' on a node of the cluster to create a new invitation"
 
 
 class ClusterCommands:
-    """``join`` and ``leave`` can be given only at this node's own socket."""
+    """Lists the cluster's nodes, and joins or leaves a cluster.
+
+    ``join`` and ``leave`` are accepted only on this node's own API socket.
+    """
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
         self._joining: tuple[Responder, int] | None = None
         self._leaving: Responder | None = None
 
-    # Who is there
+    # Listing nodes
 
     def version(self, command: Command) -> None:
         settings = self._node.settings
@@ -47,8 +50,8 @@ class ClusterCommands:
         names = self._node.cluster.display_name
         members = sorted(self._node.swim.members(), key=lambda member: (names(member.node), member.node))
         expelled = [
-            {"node": node, "name": said[0].name, "status": "expelled"}
-            for node, said in self._node.standing.ledger.expulsions.items()
+            {"node": node, "name": statements[0].name, "status": "expelled"}
+            for node, statements in self._node.standing.ledger.expulsions.items()
         ]
         command.responder.end({"nodes": [*(self._describe(member) for member in members), *expelled]})
 
@@ -74,32 +77,38 @@ class ClusterCommands:
             "containers": 0 if profile is None else profile.containers,
             "containers_max": 0 if profile is None else profile.containers_max,
             "deployments": 0 if advertisement is None else len(advertisement.names),
-            **_what_it_runs(room or AvailableResources(member.node)),
+            **_capabilities(room or AvailableResources(member.node)),
         }
 
     # Joining
 
     def join(self, command: Command) -> None:
-        """Join a cluster: with a token, or without one if this node has a certificate of that cluster."""
+        """Join a cluster with an invitation token, or without one if this node already has a certificate for it."""
         here, token = self._node, self._token(command)
         peer = command.text("peer") if command.arguments.get("peer") else ""
         if self._joining is not None:
-            raise CommandError(ErrorCode.CONFLICT, "this agent is joining already", "wait for that to end")
+            raise CommandError(
+                ErrorCode.CONFLICT, "this agent is already joining a cluster", "wait for the current attempt to finish"
+            )
         if not peer and token is None:
-            raise CommandError(ErrorCode.BAD_REQUEST, "neither a node nor an invitation", "'gary join --help'")
-        self._may_join(peer, token)
-        if token is not None and self._is_in_already(token):
+            raise CommandError(
+                ErrorCode.BAD_REQUEST,
+                "cannot join: no node address or invitation token was given",
+                "see 'gary join --help'",
+            )
+        self._check_can_join(peer, token)
+        if token is not None and self._is_already_member(token):
             command.responder.end({**self._membership(), "already": True})
             return
         addresses = (peer,) if peer else token.addresses if token is not None else ()
         deadline = here.clock.after(
-            JOIN_WAIT_S, lambda now: self.join_failed(addresses[0], JoinFailure.TIMEOUT, "nobody answered")
+            JOIN_WAIT_S, lambda now: self.join_failed(addresses[0], JoinFailure.TIMEOUT, "no response")
         )
         self._joining = (command.responder, deadline)
         if token is None:
             here.join(peer)
         else:
-            here.trust.applicant.enter(token, addresses, self._entered, self._not_entered, self._unanswered)
+            here.trust.applicant.enter(token, addresses, self._on_admitted, self._on_rejected, self._on_unreachable)
 
     def _token(self, command: Command) -> Token | None:
         given = command.arguments.get("token")
@@ -108,78 +117,83 @@ class ClusterCommands:
         try:
             token = tokens.read(str(given))
         except BadToken as error:
-            raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary invite' on a node of the cluster") from error
+            raise CommandError(
+                ErrorCode.BAD_REQUEST, str(error), "run 'gary invite' on a node of the cluster to get a token"
+            ) from error
         if token.issuer == self._node.node:
             hint = (
-                "use it on another host. If this is a clone of that host, stop the clone's agent and start it with "
-                "an empty state directory; never empty the original's, which holds its identity and deployments"
+                "use the invitation on another host. If this is a clone of that host, stop the clone's agent and "
+                "start it with an empty state directory; never empty the original's, which holds its identity and "
+                "deployments"
             )
-            raise CommandError(ErrorCode.REFUSED, "this node has issued that invitation itself", hint)
+            raise CommandError(ErrorCode.REFUSED, "cannot join: this node issued the invitation itself", hint)
         return token
 
-    def _may_join(self, peer: str, token: Token | None) -> None:
+    def _check_can_join(self, peer: str, token: Token | None) -> None:
         here = self._node
         if token is not None and token.cluster == here.standing.ledger.cluster:
-            return  # It returns to its own cluster, whose root was replaced while it was away.
+            return  # The node is rejoining its own cluster, whose root CA was rotated while it was down.
         if peer == here.swim.address:
-            message, hint = _why_not_joined(peer, JoinFailure.SELF, "")
+            message, hint = _join_error(peer, JoinFailure.SELF, "")
             raise CommandError(ErrorCode.REFUSED, message, hint)
         is_peer = token is None and any(m.address == peer and m.status is not Status.LEFT for m in here.swim.members())
-        # A missing peer may be at any address by now. Without a token only a node of this cluster lets this one in.
+        # An unreachable peer may have a new address. Without a token, only a node of the same cluster accepts the join.
         seeks_peer = token is None and any(node not in here.cluster.alive for node in here.enrolment.peers)
         obstacle = None if is_peer or seeks_peer else here.why_not_join()
         if obstacle is not None:
             raise obstacle
 
-    def _is_in_already(self, token: Token) -> bool:
-        """Whether this node is in good standing with the one that it is to join, so that joining would gain nothing."""
+    def _is_already_member(self, token: Token) -> bool:
+        """Whether this node is already a full member of the token's cluster, so that joining would change nothing."""
         here = self._node
         if here.settings.vouches and not here.standing.vouches:
-            return False  # The invitation may bring it the root's secret.
+            return False  # The invitation may give this node the CA key.
         is_present = here.standing.is_certified and token.root_certificate == here.standing.ledger.present.certificate
         return is_present and token.issuer in here.cluster.alive and not here.is_expelled
 
     def _membership(self) -> Json:
-        """``namesakes``: the addresses of other live nodes that have this one's name."""
+        """Build the reply to a successful join. ``namesakes`` has the addresses of other live nodes with this name."""
         here, name = self._node, self._node.settings.name
-        others = [one for one in here.swim.members() if one.node != here.node and one.node in here.cluster.alive]
-        namesakes = sorted(one.address for one in others if here.cluster.display_name(one.node) == name)
+        others = [
+            member for member in here.swim.members() if member.node != here.node and member.node in here.cluster.alive
+        ]
+        namesakes = sorted(member.address for member in others if here.cluster.display_name(member.node) == name)
         taken = {"name": name, "namesakes": namesakes} if namesakes else {}
         return {"joined": True, "nodes": len(here.cluster.alive), **taken}
 
-    def _entered(self, address: str) -> None:
-        """This node has a certificate of the cluster; now it becomes a member."""
+    def _on_admitted(self, address: str) -> None:
+        """Join the gossip membership at ``address``, now that this node has received a certificate for the cluster."""
         self._node.join(address)
 
-    def _not_entered(self, reason: str) -> None:
-        responder = self._joining_ended()
+    def _on_rejected(self, reason: str) -> None:
+        responder = self._end_join_attempt()
         if responder is not None:
-            self._node.events.tell("invitation", f"not let in: {reason}")
-            responder.fail(CommandError(ErrorCode.REFUSED, f"not let in: {reason}", _ASK_AGAIN))
+            self._node.events.tell("invitation", f"the join request was rejected: {reason}")
+            responder.fail(CommandError(ErrorCode.REFUSED, f"the join request was rejected: {reason}", _REINVITE_HINT))
 
-    def _unanswered(self, reason: str) -> None:
-        responder = self._joining_ended()
+    def _on_unreachable(self, reason: str) -> None:
+        responder = self._end_join_attempt()
         if responder is not None:
-            message = f"the node that made the invitation cannot be reached: {reason}"
-            hint = "is the agent there running? Once it is, the same invitation will do"
+            message = f"cannot reach the node that issued the invitation: {reason}"
+            hint = "check that the agent on that node is running, then retry with the same invitation"
             responder.fail(CommandError(ErrorCode.UNAVAILABLE, message, hint))
 
     def joined(self) -> None:
-        responder = self._joining_ended()
+        responder = self._end_join_attempt()
         if responder is not None:
             count = len(self._node.cluster.alive)
-            self._node.events.tell("member", f"joined a cluster of {count}")
+            self._node.events.tell("member", f"joined a cluster of {_count(count, 'node')}")
             responder.end(self._membership())
 
     def join_failed(self, address: str, reason: JoinFailure, detail: str) -> None:
-        responder = self._joining_ended()
+        responder = self._end_join_attempt()
         if responder is not None:
-            message, hint = _why_not_joined(address, reason, detail)
+            message, hint = _join_error(address, reason, detail)
             code = ErrorCode.REFUSED if reason is JoinFailure.SELF else ErrorCode.UNAVAILABLE
             responder.fail(CommandError(code, message, hint))
 
-    def _joining_ended(self) -> Responder | None:
-        """The attempt is over. Returns the responder that waits for it, if there is one."""
+    def _end_join_attempt(self) -> Responder | None:
+        """End the current join attempt, and return the responder of the waiting client, if any."""
         if self._joining is None:
             return None
         (responder, deadline), self._joining = self._joining, None
@@ -191,28 +205,37 @@ class ClusterCommands:
     def leave(self, command: Command) -> None:
         here = self._node
         if self._leaving is not None:
-            raise CommandError(ErrorCode.CONFLICT, "this node is leaving already", "wait for that to end")
+            raise CommandError(
+                ErrorCode.CONFLICT, "this node is already leaving the cluster", "wait for the current attempt to finish"
+            )
         if here.cluster.is_isolated and not here.is_expelled:
             known = len(here.swim.members()) > 1
-            message = "no other node is reachable, so nobody could take over" if known else "this node is in no cluster"
-            hint = "bring a peer back first, or just stop the agent: its containers run on"
+            message = (
+                "cannot leave: no other node is reachable to take over this node's replicas"
+                if known
+                else "cannot leave: this node is not in a cluster"
+            )
+            hint = "bring another node back online first, or just stop the agent, which leaves its containers running"
             raise CommandError(ErrorCode.REFUSED, message, hint)
         if not here.is_expelled:
-            self._part_with_data(command)
+            self._release_data(command)
         timeout = command.arguments.get("timeout_s")
         until = here.clock.now + (float(timeout) if isinstance(timeout, int | float) else LEAVE_WAIT_S)
         self._leaving = command.responder
         here.drain(is_draining=True)
         if here.is_expelled:
-            # The others have replaced what it kept, and take nothing over from it.
-            here.events.tell("leave", "stopping what this node keeps")
+            # The other nodes have already replaced this node's replicas, and accept no handover from it.
+            here.events.tell("leave", "stopping this node's replicas")
             here.abandon()
         else:
-            here.events.tell("leave", "handing over what this node keeps")
+            here.events.tell("leave", "moving this node's replicas to other nodes")
         self._watch_leaving(command.responder, until, "")
 
-    def _part_with_data(self, command: Command) -> None:
-        """Raises ``CommandError`` if services would go on without their data, and the operator did not say so."""
+    def _release_data(self, command: Command) -> None:
+        """Release the replicas whose data is on this node, so that they can start elsewhere.
+
+        Without ``--abandon-data``, raise ``CommandError`` instead if there are any such replicas.
+        """
         here = self._node
         if not command.says("abandon_data"):
             check_that_nothing_stays_behind(here.deployments.values(), here.node)
@@ -221,72 +244,77 @@ class ClusterCommands:
             draft = deployment.document.draft()
             for slot in slots_at_home(deployment, here.node):
                 release(draft, deployment.state, slot)
-                here.events.tell("leave", "its data stay behind on this host", deployment=deployment.name, slot=slot)
+                here.events.tell(
+                    "leave", "the replica's data is left behind on this host", deployment=deployment.name, slot=slot
+                )
             deployment.write(draft, here.clock.now)
 
     def cancel(self, responder: Responder) -> None:
-        """The command to leave was cancelled: the node stays."""
+        """Stop draining and stay in the cluster, if ``responder`` belongs to a cancelled leave command."""
         if self._leaving is responder:
             self._leaving = None
             self._node.drain(is_draining=False)
 
-    def _watch_leaving(self, responder: Responder, until: float, said: str) -> None:
-        """Look at what is left here, again and again: leave once nothing is, and stay if that takes too long.
+    def _watch_leaving(self, responder: Responder, until: float, last_message: str) -> None:
+        """Poll until this node is drained, then leave the cluster. Give up and stay at the deadline ``until``.
 
-        ``said``: what the operator was last told.
+        ``last_message`` is the progress message that the client received last.
         """
         here = self._node
         if responder.is_cancelled or self._leaving is not responder:
             return
-        rest = self._rest()
-        if not rest:
+        remaining = self._remaining_work()
+        if not remaining:
             here.leave_cluster(lambda: responder.end({"left": True, "message": "left the cluster"}))
         elif here.clock.now >= until:
-            self._give_up(responder, rest)
+            self._give_up(responder, remaining)
         else:
-            if rest != said:
-                responder.item({"message": rest})
-            here.clock.after(LOOK_S, lambda now: self._watch_leaving(responder, until, rest))
+            if remaining != last_message:
+                responder.item({"message": remaining})
+            here.clock.after(POLL_S, lambda now: self._watch_leaving(responder, until, remaining))
 
-    def _rest(self) -> str:
-        """What is left to be done before this node can leave, in words; empty if nothing is."""
+    def _remaining_work(self) -> str:
+        """Describe what this node still has to move or stop before it can leave. Empty if nothing is left."""
         here = self._node
         if here.deployments:
             slots, documents = len(self._promises()), len(here.deployments)
             if not slots and any(
-                one.is_held for id in here.deployments for one in here.supply.stock(id).items.values()
+                item.is_held for id in here.deployments for item in here.supply.stock(id).items.values()
             ):
-                return f"{_count(documents, 'document')} with images to hand over"
-            return f"{_count(slots, 'slot')} and {_count(documents, 'document')} to hand over"
-        # There may be containers of deployments that this node has lost. Other nodes say whether they are to stop.
+                return f"{_count(documents, 'deployment')} with images to hand over"
+            return f"{_count(slots, 'replica')} and {_count(documents, 'deployment')} to hand over"
+        # Containers may remain from deployments that this node has lost. Other nodes decide whether they must stop.
         containers = here.engines.containers()
         if containers:
             return f"{_count(len(containers), 'container')} to stop"
-        # What is not on the disk yet was told to nobody: others may not know it.
-        return "the disk has something to write down" if len(here.write_queue) else ""
+        # Changes are sent to other nodes only after they are on disk, so pending writes would be lost.
+        return "waiting for disk writes to finish" if len(here.write_queue) else ""
 
     def _promises(self) -> list[Promise]:
         here = self._node
         return [promise for held in here.deployments.values() for promise in held.state.promises_of(here.node)]
 
-    def _give_up(self, responder: Responder, rest: str) -> None:
-        """Time is up: stay, and say why."""
+    def _give_up(self, responder: Responder, remaining: str) -> None:
+        """Abort a leave that has timed out, and report which replicas could not be moved and why."""
         here = self._node
         containers = [] if here.deployments else here.engines.containers()
         slots = [promise.slot for promise in self._promises()] or [container.labels.slot for container in containers]
-        message = f"not everything was taken over in time ({rest}{': ' + listed(slots) if slots else ''})"
+        message = f"timed out leaving the cluster ({remaining}{': ' + listed(slots) if slots else ''})"
         if containers:
-            hint = "if they are no longer needed, remove these containers with 'docker rm --force'; volumes stay"
+            hint = (
+                "if these containers are no longer needed, remove them with 'docker rm --force', which keeps "
+                "their volumes"
+            )
             self._stay(responder, message, hint)
             return
         stuck = [held for held in here.deployments.values() if held.state.promises_of(here.node)]
-        hint = "'gary status' shows what is where"
-        self._ask_why(stuck[:NAMED_MAX], lambda why: self._stay(responder, message + why, hint))
+        hint = "'gary status' shows where each replica runs"
+        self._collect_refusals(stuck[:NAMED_MAX], lambda why: self._stay(responder, message + why, hint))
 
-    def _ask_why(self, stuck: Sequence[Deployment], done: Callable[[str], None]) -> None:
-        """Find a slot of ``stuck`` that nodes have declined to take over, and call ``done`` with their reasons.
+    def _collect_refusals(self, stuck: Sequence[Deployment], done: Callable[[str], None]) -> None:
+        """Find a replica in the ``stuck`` deployments that other nodes declined, and call ``done`` with their reasons.
 
-        Members remember the reasons only while this node hands over. If there are none, the text is empty.
+        Members keep these reasons only while this node is draining. ``done`` gets an empty string if there are none.
         """
         if not stuck:
             done("")
@@ -300,26 +328,26 @@ class ClusterCommands:
             for slot in slots:
                 refusals = sorted(views.refusals(slot, reports).items())
                 if refusals:
-                    done(f"; nobody takes {slot}: {', '.join(f'{reason} ({count})' for reason, count in refusals)}")
+                    done(f"; no node can take {slot}: {', '.join(f'{reason} ({count})' for reason, count in refusals)}")
                     return
-            self._ask_why(stuck[1:], done)
+            self._collect_refusals(stuck[1:], done)
 
-        fellows = [node for node in state.holders if node in here.cluster.alive and node != here.node]
-        gather(here, fellows, "report", {"deployment": deployment.id}, answered)
+        peers = [node for node in state.holders if node in here.cluster.alive and node != here.node]
+        gather(here, peers, "report", {"deployment": deployment.id}, answered)
 
     def _stay(self, responder: Responder, why: str, hint: str) -> None:
         if self._leaving is responder:
             self._leaving = None
             self._node.drain(is_draining=False)
-            message = f"{why}; this node stays"
-            responder.fail(CommandError(ErrorCode.TIMEOUT, message, f"{hint}; or allow more --timeout"))
+            message = f"{why}; this node stays in the cluster"
+            responder.fail(CommandError(ErrorCode.TIMEOUT, message, f"{hint}; or use a longer --timeout"))
 
 
 def _count(number: int, what: str) -> str:
     return f"{number} {what}" if number == 1 else f"{number} {what}s"
 
 
-def _what_it_runs(room: AvailableResources) -> Json:
+def _capabilities(room: AvailableResources) -> Json:
     return {
         "platform": room.abilities.platform,
         "emulates": list(room.abilities.emulates),
@@ -331,22 +359,25 @@ def _what_it_runs(room: AvailableResources) -> Json:
     }
 
 
-def _why_not_joined(address: str, reason: JoinFailure, detail: str) -> tuple[str, str]:
-    """Why joining failed, and what to do about it."""
+def _join_error(address: str, reason: JoinFailure, detail: str) -> tuple[str, str]:
+    """Return the error message and the hint for a failed attempt to join the node at ``address``."""
     because = f" ({detail})" if detail else ""
     match reason:
         case JoinFailure.SELF:
-            return f"{address} is this very node", "give the address of another one"
+            return f"cannot join {address}: that is this node's own address", "use the address of another node"
         case JoinFailure.UNREACHABLE:
             return (
-                f"{address} cannot be reached{because}",
-                "check the address, and that an agent runs there: 'gary version'",
+                f"cannot reach {address}{because}",
+                "check the address, and run 'gary version' on that host to check that its agent is running",
             )
         case JoinFailure.TIMEOUT:
-            return f"{address} did not answer in time{because}", "check the address, its firewall and its agent's log"
+            return (
+                f"timed out joining {address}{because}",
+                "check the address, and the firewall and agent log on that host",
+            )
     if reason is JoinFailure.NOT_TRUSTED:
         return (
             f"{address} and this node do not trust each other{because}",
-            "an invitation is needed: 'gary invite' on a node of the cluster, then 'gary join --token-file FILE'",
+            "use an invitation: run 'gary invite' on a node of the cluster, then 'gary join --token-file FILE' here",
         )
-    return f"{address} did not let this node in{because}", "see the log of the agent there"
+    return f"{address} rejected the join request{because}", "see the agent's log on that host"

@@ -1,4 +1,4 @@
-"""One command: the operation, its arguments, and where the answer goes."""
+"""The ``Command`` type that every handler receives, and the responder for the local API socket."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ TEXT_SIZE_MAX = 512
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """``asker``: the node that asks, if it is another one. ``operator``: the public key of the operator that has
-    ordered it. A command that was given at this node's own socket has neither.
+    """One request to the agent: an operation, its arguments, and the responder that sends the reply.
+
+    ``asker`` is the requesting node, if the request came from another node. ``operator`` is the public key of the
+    operator who signed the command. A command from this node's own API socket has neither.
     """
 
     operation: str
@@ -28,21 +30,25 @@ class Command:
     operator: bytes = b""
 
     def text(self, key: str) -> str:
-        """The argument ``key``; raises ``CommandError`` if it is no text, empty, too long or not to be printed."""
+        """Return the string argument ``key``. Raises ``CommandError`` if it is missing, empty, too long or not
+        printable.
+        """
         value = self.arguments.get(key)
         if not isinstance(value, str) or not _is_text(value):
-            raise CommandError(ErrorCode.BAD_REQUEST, f"{key!r} is missing or is no text", "see 'gary --help'")
+            raise CommandError(
+                ErrorCode.BAD_REQUEST, f"missing or invalid argument {key!r}: expected a string", "see 'gary --help'"
+            )
         return value
 
     @property
     def deployment(self) -> str:
-        """The name of the deployment that it is about; empty: it gives none."""
+        """The name of the deployment that the command refers to, or an empty string if there is none."""
         spec = self.arguments.get("spec")
         name = spec.get("name") if isinstance(spec, dict) else self.arguments.get("app")
         return name if isinstance(name, str) and _is_text(name) else ""
 
     def says(self, key: str) -> bool:
-        """Whether the flag ``key`` is set."""
+        """Whether the boolean argument ``key`` is true."""
         return self.arguments.get(key) is True
 
 
@@ -51,7 +57,7 @@ def _is_text(value: str) -> bool:
 
 
 class LocalResponder:
-    """Answers a command that was given at this node's own socket."""
+    """Sends the reply to a command that arrived on this node's own API socket."""
 
     def __init__(self, emit: Callable[[Sequence[Reply]], None], command: int) -> None:
         self._emit = emit

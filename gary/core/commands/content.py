@@ -1,4 +1,4 @@
-"""What a member tells of a deployment's content: to its fellows, who may fetch it, and in ``status``."""
+"""Reports which images and files of a deployment this node has, to peers that download them and to ``gary status``."""
 
 from __future__ import annotations
 
@@ -23,16 +23,20 @@ from gary.transfer.base import Image, Ticket
 
 
 class ContentCommands:
-    """``operations``: for fellows only. They are about nothing but what the deployment's own document names."""
+    """Handles peers' requests to list and download a deployment's images and files.
+
+    ``operations`` are only for other members of the deployment, and cover only content that its document refers to.
+    """
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
         self.operations = {HOLDINGS: self.holdings, TICKET: self.ticket}
 
     def holdings(self, command: Command, deployment: Deployment) -> None:
+        """Reply with the local state of each image or file in ``keys``."""
         keys = command.arguments.get("keys")
         if not isinstance(keys, list):
-            raise CommandError(ErrorCode.BAD_REQUEST, "'keys' is missing or is no list")
+            raise CommandError(ErrorCode.BAD_REQUEST, "missing or invalid argument 'keys': expected a list")
         stock = self._node.supply.stock(deployment.id)
         if command.says("recount"):
             stock.doubt_copies()
@@ -50,9 +54,10 @@ class ContentCommands:
             command.responder.end(answer)
 
     def ticket(self, command: Command, deployment: Deployment) -> None:
+        """Reply with a ticket that lets the requesting peer download one image or file from this node."""
         item = self._node.supply.stock(deployment.id).items.get(command.text("key"))
         if item is None or not item.can_be_fetched:
-            raise CommandError(ErrorCode.NOT_FOUND, "it is not there")
+            raise CommandError(ErrorCode.NOT_FOUND, "this node does not have the requested image or file")
         before = item.enqueue(command.asker)
 
         def issued(ticket: Ticket) -> None:
@@ -66,29 +71,38 @@ class ContentCommands:
 
 
 def report(stock: DeploymentContent) -> Json:
-    """This member's part of ``images`` and ``large_files``. It looks how far its transfers are, for the next report."""
-    said: Json = {}
+    """Return the state of this node's images and large files for a status report.
+
+    Also refreshes the progress of running downloads, for the next report.
+    """
+    by_key: Json = {}
     for key, item in stock.items.items():
         stored_bytes = 0 if item.presence is None else item.presence.stored_bytes
-        said[key] = {"held": item.is_held, "stored_bytes": stored_bytes, "reason": item.trouble}
+        by_key[key] = {"held": item.is_held, "stored_bytes": stored_bytes, "reason": item.trouble}
         if item.presence is not None and item.presence.engine_id:
-            said[key]["engine_id"] = item.presence.engine_id
+            by_key[key]["engine_id"] = item.presence.engine_id
         if item.holding is Holding.COMING:
             item.look()
-    return {"content": said} if said else {}
+    return {"content": by_key} if by_key else {}
 
 
 def images(
     state: State, view: ClusterView, names: Callable[[NodeId], str], reports: Mapping[NodeId, Json]
 ) -> list[Json]:
-    """Who has each image of the effective spec. Of a public one any variant counts, of the others only all."""
+    """Return a status row for each image of the current spec, with the nodes that have the image.
+
+    A node has a public image if it has any platform variant. For other images, it must have all variants.
+    """
     return _copies(state, view, names, reports, of_images=True)
 
 
 def large_files(
     state: State, view: ClusterView, names: Callable[[NodeId], str], reports: Mapping[NodeId, Json]
 ) -> list[Json]:
-    """Likewise, of the secrets, configs and paths that are too large for the document."""
+    """Return a status row for each secret, config or bind mount that is too large to embed in the document.
+
+    Each row lists the nodes that have the file.
+    """
     return _copies(state, view, names, reports, of_images=False)
 
 
@@ -98,22 +112,32 @@ def _copies(
     def row(artifact: Artifact) -> Json:
         is_public = artifact.origin is Origin.PUBLIC
         counts = any if is_public else all
-        said = {node: [one.get("content", {}).get(key, {}) for key in artifact.keys] for node, one in reports.items()}
-        reasons = {f"{names(node)}: {one['reason']}" for node in said for one in said[node] if one.get("reason")}
-        ids = {names(node): _engine_ids(artifact, said[node]) for node in said}
+        by_node = {
+            node: [entry.get("content", {}).get(key, {}) for key in artifact.keys] for node, entry in reports.items()
+        }
+        reasons = {
+            f"{names(node)}: {entry['reason']}" for node in by_node for entry in by_node[node] if entry.get("reason")
+        }
+        ids = {names(node): _engine_ids(artifact, by_node[node]) for node in by_node}
         return {
             "name": artifact.name,
             "origin": artifact.origin.value,
-            "held_by": sorted(names(node) for node in said if counts(one.get("held") for one in said[node])),
+            "held_by": sorted(names(node) for node in by_node if counts(entry.get("held") for entry in by_node[node])),
             "wanted": 0 if is_public else resilience(state, view),
             "reason": min(reasons, default=""),
-            "stored_bytes": sum(one.get("stored_bytes", 0) for node in said for one in said[node]),
+            "stored_bytes": sum(entry.get("stored_bytes", 0) for node in by_node for entry in by_node[node]),
         } | ({"engine_ids": {name: ids[name] for name in sorted(ids) if ids[name]}} if of_images else {})
 
-    return [] if state.spec is None else [row(one) for one in artifacts_of(state.spec) if one.is_image is of_images]
+    return (
+        []
+        if state.spec is None
+        else [row(artifact) for artifact in artifacts_of(state.spec) if artifact.is_image is of_images]
+    )
 
 
-def _engine_ids(artifact: Artifact, said: list[Json]) -> dict[str, str]:
-    """By platform, the ids that one member's engine has for an image. ``said``: its report of each variant."""
-    variants = zip(artifact.contents, said, strict=True)
-    return {image.platform: id for image, one in variants if isinstance(image, Image) and (id := one.get("engine_id"))}
+def _engine_ids(artifact: Artifact, variant_reports: list[Json]) -> dict[str, str]:
+    """Return the image ID that one node's engine has for each platform, given its report on each variant."""
+    variants = zip(artifact.contents, variant_reports, strict=True)
+    return {
+        image.platform: id for image, entry in variants if isinstance(image, Image) and (id := entry.get("engine_id"))
+    }

@@ -1,4 +1,4 @@
-"""What an operator is told of a spec before it runs: what will not fit, and what will not move. Pure."""
+"""Builds the warnings of ``gary deploy`` about replicas that will not fit or cannot fail over. No IO."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ from gary.spec.files import written
 
 
 def room_at_best(profile: Profile, kept: Iterable[Service]) -> AvailableResources:
-    """The most that a node can have to offer, without one replica of each of ``kept``.
+    """Return the most free capacity that a node could have if one replica of each service in ``kept`` were stopped.
 
-    Nodes round down what they advertise. That is undone here, so that nobody is warned of what fits.
+    Nodes round down the capacity that they advertise. This rounds it up again, to avoid false warnings.
     """
     room, needs = profile.room, [requirement(service) for service in kept]
     cpus = room.free_cpus + CPU_STEP + sum(needed.cpus for needed in needs)
@@ -40,9 +40,9 @@ def room_at_best(profile: Profile, kept: Iterable[Service]) -> AvailableResource
 
 
 def too_many(spec: Spec, rooms: Sequence[AvailableResources]) -> list[str]:
-    """A sentence for each service whose replicas would not fit even if it had ``rooms`` to itself.
+    """Return a warning for each service whose replicas would not fit even if it had all the capacity in ``rooms``.
 
-    A global service does not fit on the nodes that satisfy its constraints and do not run it.
+    For a global service, warn about each node that matches its constraints but cannot run it.
     """
     found = []
     for service in _replicated(spec):
@@ -50,14 +50,23 @@ def too_many(spec: Spec, rooms: Sequence[AvailableResources]) -> list[str]:
         fitting = sum(count for count, _ in limits)
         if fitting < service.replicas:
             found.append(
-                f"{service.name}: at most {fitting} of {service.replicas} fit on the nodes that are there "
-                f"({listed(sorted({why for _, why in limits}))}); what does not fit waits for room"
+                f"{service.name}: at most {fitting} of {service.replicas} replicas fit on the available nodes "
+                f"({listed(sorted({why for _, why in limits}))}); the rest will wait for free capacity"
             )
-    found += [said for one in spec.services if one.mode is Mode.GLOBAL for said in _left_out(one, rooms)]
-    return found + [f"{one.name}: {said}" for one in spec.services for said in case_mismatches(one.constraints, rooms)]
+    found += [
+        warning
+        for checked in spec.services
+        if checked.mode is Mode.GLOBAL
+        for warning in _global_service_warnings(checked, rooms)
+    ]
+    return found + [
+        f"{checked.name}: {warning}"
+        for checked in spec.services
+        for warning in case_mismatches(checked.constraints, rooms)
+    ]
 
 
-def _left_out(service: Service, rooms: Sequence[AvailableResources]) -> list[str]:
+def _global_service_warnings(service: Service, rooms: Sequence[AvailableResources]) -> list[str]:
     needed, by_reason = requirement(service), dict[str, list[str]]()
     for room in rooms:
         if not unmet_constraint(service.constraints, room) and (reason := objection(needed, room)):
@@ -68,64 +77,67 @@ def _left_out(service: Service, rooms: Sequence[AvailableResources]) -> list[str
 
 
 def _limit(service: Service, room: AvailableResources) -> tuple[int, str]:
-    """How many replicas a node has room for, and why not for more."""
+    """Return how many replicas of the service fit on a node, and the resource that limits that number."""
     needed = requirement(service)
     if reason := refusal(needed, room):
         return 0, reason
     limits = [
-        (room.free_containers, "no room for another container"),
+        (room.free_containers, "container limit reached"),
         (int(min(room.free_containers + 1, (room.free_cpus + 1e-9) / needed.cpus)), "not enough CPU"),
         (room.free_memory_bytes // needed.memory_bytes, "not enough memory"),
     ]
     if needed.ports:
-        limits.append((1, f"each host has port {needed.ports[0][0]} once"))
+        limits.append((1, f"only one replica per host can publish port {needed.ports[0][0]}"))
     if service.replicas_per_node_max:
         limits.append((service.replicas_per_node_max, "max_replicas_per_node"))
     return min(limits)
 
 
 def immovable(spec: Spec, rooms: Sequence[AvailableResources]) -> list[str]:
-    """A sentence for each service that no other host takes over when its own dies."""
-    new = {one.path for one in spec.new_directories}
-    ties = {service.name: _tie(service, rooms, new) for service in _replicated(spec)}
+    """Return a warning for each service that cannot fail over to another host if its host goes down."""
+    new = {directory.path for directory in spec.new_directories}
+    bindings = {service.name: _why_bound_to_host(service, rooms, new) for service in _replicated(spec)}
     sharing, found = specs.sharing(spec), []
-    for name, tie in ties.items():
-        partners = sorted(other for other in sharing.get(name, ()) if ties.get(other))
-        if tie or partners:
-            why = tie or f"it has to run beside {listed(partners)}"
-            found.append(f"{name} will not move if its host dies: {why}")
+    for name, binding in bindings.items():
+        partners = sorted(other for other in sharing.get(name, ()) if bindings.get(other))
+        if binding or partners:
+            why = binding or f"it must run on the same host as {listed(partners)}"
+            found.append(f"{name} will not move if its host fails: {why}")
     return found
 
 
-def _tie(service: Service, rooms: Sequence[AvailableResources], new: Set[str]) -> str:
-    """What binds the service to its host; empty if nothing does. ``new``: paths that no host has yet."""
+def _why_bound_to_host(service: Service, rooms: Sequence[AvailableResources], new: Set[str]) -> str:
+    """Return why the service is bound to one host, or an empty string. ``new`` are paths that no host has yet."""
     if specs.has_home(service):
-        return _data_tie(service, new)
+        return _why_bound_by_data(service, new)
     if service.partition is Partition.HOLD:
-        return "the file says partition: hold"
+        return "the Compose file sets partition: hold"
     fitting = [room.name for room in rooms if unmet_constraint(service.constraints, room) is None]
     if service.constraints and len(fitting) == 1:
-        return f"only {fitting[0]} satisfies its constraints"
+        return f"only {fitting[0]} matches its placement constraints"
     taking = [room.name for room in rooms if suits(service, room, is_kept=False)]
-    return f"all but {taking[0]} decline it" if len(taking) == 1 < len(fitting) else ""
+    return f"only {taking[0]} can run it" if len(taking) == 1 < len(fitting) else ""
 
 
-def _data_tie(service: Service, new: Set[str]) -> str:
-    """Many Compose files mount their configuration without ``:ro``. Gary has to take that for data."""
+def _why_bound_by_data(service: Service, new: Set[str]) -> str:
+    """Explain which data binds the service to its host, and suggest ``:ro`` where that could help.
+
+    Many Compose files mount configuration without ``:ro``, and Gary has to treat such a mount as data.
+    """
     sources = specs.sources(service)
-    uploaded = {one.source: one for one in service.mounts if is_seeded(service, one)}
+    uploaded = {mount.source: mount for mount in service.mounts if is_seeded(service, mount)}
     files, trees = (
-        [written(one.beside) for _, one in sorted(uploaded.items()) if one.imprint.startswith(kind)]
+        [written(mount.beside) for _, mount in sorted(uploaded.items()) if mount.imprint.startswith(kind)]
         for kind in (FILE, TREE)
     )
-    data = [one for one in sources if one not in uploaded or not uploaded[one].imprint.startswith(FILE)]
-    causes = [f"its data {'will be' if set(data) <= new else 'are'} there ({listed(data)})"] if data else []
+    data = [source for source in sources if source not in uploaded or not uploaded[source].imprint.startswith(FILE)]
+    causes = [f"its data {'will be' if set(data) <= new else 'is'} on that host ({listed(data)})"] if data else []
     causes += [f"it may write to {listed(files)}"] if files else []
     if not files and not trees:
         return causes[0]
-    # Without a path that it writes, a service heals by default.
-    gain = "it can move" if len(files + trees) == len(sources) else "each deploy brings your version"
-    return f"{' and '.join(causes)}; if it only reads {listed(files + trees)}, add ':ro', and {gain}"
+    # A service without writable mounts fails over by default.
+    gain = "it can fail over" if len(files + trees) == len(sources) else "each deploy uploads your version"
+    return f"{' and '.join(causes)}; if it only reads {listed(files + trees)}, add ':ro' so that {gain}"
 
 
 def _replicated(spec: Spec) -> list[Service]:

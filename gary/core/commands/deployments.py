@@ -1,4 +1,4 @@
-"""Deploying, scaling, restarting and removing."""
+"""Handles the deploy, scale, restart and remove commands."""
 
 from __future__ import annotations
 
@@ -43,42 +43,49 @@ from gary.spec.revisions import with_versions_of
 DURABLE_WAIT_S = 20.0
 MEMBERS_MAX = 128
 INSTANCE_SIZE_BYTES = 16
-"""Enough that nobody guesses one: whoever knows it has seen the document."""
+"""Large enough that an instance ID cannot be guessed, so knowing it proves access to the deployment's document."""
 MARK_SIZE_BYTES = 6
 VERSION_SIZE_BYTES = 8
-_PINS = "the pins of its images"
+_DIGESTS = "the image digests"
 
 
 class DeploymentCommands:
-    """``deploy`` may create a deployment. The others change one whose document this node holds."""
+    """Handles the commands that create, change or remove a deployment.
+
+    Only ``deploy`` can create one. The other commands require this node to hold the deployment's document.
+    """
 
     def __init__(self, here: CommandedNode, lookup: DeploymentLookup) -> None:
         self._node = here
         self._lookup = lookup
 
     def deploy(self, command: Command) -> None:
-        """A deploy that was given at this node's own socket."""
+        """Create or update a deployment, for a client on this node's own API socket."""
         spec = self._spec(command)
         self._deploy(spec, self._lookup.to_deploy(spec.name), command)
 
     def update(self, command: Command, deployment: Deployment) -> None:
-        """A deploy that an operator has sent to a member."""
+        """Update a deployment, for an operator whose signed command was relayed through another node."""
         self._deploy(self._spec(command, deployment), deployment, command)
 
     def _deploy(self, given: Spec, deployment: Deployment | None, command: Command, found: Found | None = None) -> None:
-        """``found``: what hosts have at the paths that its services write; None: they have not been asked."""
+        """Plan the bind mounts of the spec, then create or update the deployment.
+
+        ``found`` is what the hosts have at the mounted paths. If it is None and those paths matter, the hosts are
+        searched first and this method is called again.
+        """
         id, spec = self._lookup.id_of(given.name), given
         state = State() if deployment is None else deployment.state
         if deployment is not None:
             check_succession(deployment, spec, command)
             spec = with_sources(spec, former_sources(state, spec), state.spec)
-            spec = with_host_paths(state, spec, partial(self._completed, state))
+            spec = with_host_paths(state, spec, partial(self._with_carried_over, state))
         is_dry_run, may_create = command.says("dry_run"), self._node.upgrade.settled >= NEW_DIRECTORIES_SINCE
         absolute = host_paths_to_search(state, spec, is_dry_run=is_dry_run) if may_create else []
         if found is None and (mounts := to_search(state.spec, spec) + absolute):
-            _check_seeds(mounts, command)
-            done = partial(self._searched, given, state.effective, command)
-            PathSearch(self._node, id, spec, mounts, done).begin(self._to_ask(state, mounts))
+            _check_contents_included(mounts, command)
+            done = partial(self._on_search_done, given, state.effective, command)
+            PathSearch(self._node, id, spec, mounts, done).begin(self._nodes_to_search(state, mounts))
             return
         seeding = Seeding()
         if seeds_of(spec):
@@ -90,15 +97,18 @@ class DeploymentCommands:
             spec = replace(spec, new_directories=())
         tell_of_host_paths(state, given, spec, seeding)
         if deployment is None:
-            self._create(id, self._completed(state, spec), command, seeding)
+            self._create(id, self._with_carried_over(state, spec), command, seeding)
         else:
-            self._write(deployment, self._completed(state, spec), command, seeding)
+            self._write(deployment, self._with_carried_over(state, spec), command, seeding)
 
-    def _completed(self, state: State, spec: Spec) -> Spec:
-        """``spec`` with the versions of secrets, the pins and the marks of restarts that earlier generations have."""
-        latest_first = [state.specs[one] for one in sorted(state.specs, key=lambda one: one.order, reverse=True)]
+    def _with_carried_over(self, state: State, spec: Spec) -> Spec:
+        """Return ``spec`` with the secret versions, image digests and restart labels of earlier deploys."""
+        latest_first = [
+            state.specs[generation]
+            for generation in sorted(state.specs, key=lambda generation: generation.order, reverse=True)
+        ]
         earlier = [] if state.spec is None else [state.spec, *latest_first]
-        with _refusing_bad_specs(_PINS):
+        with _refusing_bad_specs(_DIGESTS):
             spec = with_versions_of(earlier, spec, partial(self._node.random_hex, VERSION_SIZE_BYTES))
             spec = with_pins_of(earlier, spec)
             specs.encode(spec)
@@ -108,14 +118,17 @@ class DeploymentCommands:
                 specs.encode(spec)
         return spec
 
-    def _to_ask(self, state: State, mounts: Sequence[Mount]) -> list[NodeId]:
-        """Any other host may have a path that is new. One that is not matters on members only."""
+    def _nodes_to_search(self, state: State, mounts: Sequence[Mount]) -> list[NodeId]:
+        """Return the other live nodes to search for the host paths of ``mounts``.
+
+        A path that is new to the deployment could be on any host. For known paths, only its members are searched.
+        """
         cluster, known = self._node.cluster, seeds_of(state.spec)
         nodes = state.holders if all(mount.beside in known for mount in mounts) else sorted(cluster.alive)
         others = (node for node in nodes if node != self._node.node and node in cluster.alive)
         return [node for node in others if cluster.reads(node) >= HOMES_SINCE]
 
-    def _searched(self, spec: Spec, before: Generation | None, command: Command, found: Found) -> None:
+    def _on_search_done(self, spec: Spec, before: Generation | None, command: Command, found: Found) -> None:
         if command.responder.is_cancelled:
             return
         try:
@@ -123,7 +136,10 @@ class DeploymentCommands:
             if before == (None if deployment is None else deployment.state.effective):
                 self._deploy(spec, deployment, command, found)
             else:
-                message = f"{spec.name} has changed while the hosts were asked for its paths"
+                message = (
+                    f"cannot deploy {spec.name}: the deployment changed while the hosts were checked for its bind "
+                    "mounts"
+                )
                 command.responder.fail(CommandError(ErrorCode.CONFLICT, message, "nothing was deployed; try again"))
         except CommandError as error:
             command.responder.fail(error)
@@ -140,23 +156,27 @@ class DeploymentCommands:
         spec = spec_in(command, deployment)
         nodes = len(self._node.cluster.alive)
         if any(service.mode is Mode.GLOBAL for service in spec.services) and nodes > MEMBERS_MAX:
-            message = f"a global service would make {nodes} members; a document has at most {MEMBERS_MAX}"
-            raise CommandError(ErrorCode.REFUSED, message, "use replicas, or constraints that fewer nodes satisfy")
+            message = f"cannot deploy a global service to {nodes} nodes: a deployment can span at most {MEMBERS_MAX}"
+            raise CommandError(
+                ErrorCode.REFUSED, message, "use a replicated service, or constraints that match fewer nodes"
+            )
         for network in spec.networks:
             if network.external_name and not network.key and not command.says("dry_run"):
-                message = f"the spec has no key for the shared network {network.external_name!r}"
-                hint = f"'gary deploy' gets it; others ask for /v1/deployments/{network.external_name}/network"
+                message = f"invalid spec: missing the key of the shared network {network.external_name!r}"
+                hint = f"use 'gary deploy', or get the key from /v1/deployments/{network.external_name}/network"
                 raise CommandError(ErrorCode.BAD_REQUEST, message, hint)
         for file in (file for service in spec.services for file in service.files):
             if file.payload is None and not file.external:
-                message = f"the spec has no value for the {file.kind} {file.name!r}"
-                raise CommandError(ErrorCode.BAD_REQUEST, message, "'gary deploy' reads it")
+                message = f"invalid spec: missing the value of the {file.kind} {file.name!r}"
+                raise CommandError(
+                    ErrorCode.BAD_REQUEST, message, "use 'gary deploy', which adds the value to the spec"
+                )
         return specs.within(spec, self._node.upgrade.settled)
 
     def scale(self, command: Command, deployment: Deployment) -> None:
         counts = command.arguments.get("services")
         if not isinstance(counts, dict) or not counts or not all(isinstance(service, str) for service in counts):
-            raise CommandError(ErrorCode.BAD_REQUEST, "nothing to scale", "say SERVICE=N")
+            raise CommandError(ErrorCode.BAD_REQUEST, "no services to scale were given", "specify SERVICE=N")
         assert deployment.state.spec is not None
         try:
             spec = specs.scaled(deployment.state.spec, counts)
@@ -165,20 +185,22 @@ class DeploymentCommands:
         self._write(deployment, spec, command, Seeding())
 
     def restart(self, command: Command, deployment: Deployment) -> None:
-        """Replace the containers of one service, or of all but the jobs that have finished, as an update does."""
+        """Replace the containers of one service, or of all services except finished jobs, like a rolling update."""
         state = deployment.state
         assert state.spec is not None
         if deployment.pending_deploy is not None:
-            message = f"a deploy of {state.name} waits for an upgrade, and a restart would drop it"
-            raise CommandError(ErrorCode.CONFLICT, message, f"'gary status {state.name}' says for whose")
+            message = (
+                f"cannot restart {state.name}: that would discard a deploy that is waiting for nodes to be upgraded"
+            )
+            raise CommandError(ErrorCode.CONFLICT, message, f"'gary status {state.name}' lists the nodes to upgrade")
         finished = {service_of(promise.slot) for promise in state.promises if _has_completed(state, promise)}
         names = {command.text("service")} if command.arguments.get("service") else state.services.keys() - finished
         if unknown := names - state.services.keys():
-            message = f"there is no service {min(unknown)!r} in {state.name}"
-            raise CommandError(ErrorCode.NOT_FOUND, message, f"there are: {listed(list(state.services))}")
+            message = f"no such service {min(unknown)!r} in {state.name}"
+            raise CommandError(ErrorCode.NOT_FOUND, message, f"available services: {listed(list(state.services))}")
         if not names:
-            hint = f"a job that has finished runs again when it is named: gary restart {state.name}/SERVICE"
-            raise CommandError(ErrorCode.CONFLICT, f"nothing of {state.name} runs", hint)
+            hint = f"to run a finished job again, name it: gary restart {state.name}/SERVICE"
+            raise CommandError(ErrorCode.CONFLICT, f"cannot restart {state.name}: it has no running services", hint)
         with _refusing_bad_specs():
             spec = specs.restarted(
                 state.spec, with_followers(state.spec, names), self._node.random_hex(MARK_SIZE_BYTES)
@@ -192,8 +214,12 @@ class DeploymentCommands:
         present = len(views.present_guests(state, deployment.view()))
         if present:
             containers = f"{present} container{'s' if present > 1 else ''}"
-            message = f"{name!r} is a network that applications use, with {containers}"
-            raise CommandError(ErrorCode.REFUSED, message, "remove them first, or deploy them without it")
+            message = f"cannot remove network {name!r}: it is in use by {containers}"
+            raise CommandError(
+                ErrorCode.REFUSED,
+                message,
+                "first remove the applications that use the network, or deploy them without it",
+            )
         now, draft = self._node.clock.now, deployment.document.draft()
         for instance in sorted(state.instances):
             draft.remove(instance)
@@ -201,31 +227,36 @@ class DeploymentCommands:
         deployment.evaluate(now)
 
     def network(self, command: Command, deployment: Deployment) -> None:
-        """What an application's spec has to say to use that network: whoever may command the network may do that."""
+        """Reply with the key that a spec needs to join this shared network, and the services already on it.
+
+        Any operator of the network may attach applications to it.
+        """
         state = deployment.state
         if not state.is_network or state.effective is None:
-            message = f"{deployment.name!r} is an application, and no network"
+            message = f"{deployment.name!r} is an application, not a network"
             raise CommandError(ErrorCode.CONFLICT, message, "'gary network ls' lists the networks")
         services = networks.shared_services(state, deployment.view())
         command.responder.end({"name": deployment.name, "key": state.effective.instance, "services": services})
 
-    # Writing a generation. It is told to others once it is durable.
+    # Writing a new generation. It is sent to other nodes only after it is on disk.
 
     def _create(self, id: DeploymentId, spec: Spec, command: Command, seeding: Seeding) -> None:
-        """The first deploy of a name: this node becomes its first member and sponsor."""
+        """Create a new deployment, with this node as its first member."""
         here, now = self._node, self._node.clock.now
-        self._check_way_back(spec, formats.FIRST, command)
+        self._check_downgrade_possible(spec, formats.FIRST, command)
         planned = _planned(spec.name, id, None, spec)
         planned["without_network"] = self._hosts_without_network(spec)
         planned["warnings"] = self._warnings(spec, None, command)
-        planned["notes"] += self._on_data_that_are_away(id)
-        _tell_of(seeding, planned)
+        planned["notes"] += self._notes_on_unreachable_data(id)
+        _add_mount_notes(seeding, planned)
         if command.says("dry_run"):
             command.responder.end(planned)
             return
         check_not_expelled(self._node)
         if here.advertising.is_draining:
-            raise CommandError(ErrorCode.REFUSED, "this node is leaving", "deploy through another node")
+            raise CommandError(
+                ErrorCode.REFUSED, "cannot deploy: this node is leaving the cluster", "deploy through another node"
+            )
         operator = credential_in(command) if command.arguments.get("operator") else None
         document = self._first_document(id, spec, operator, seeding)
         change = document.replica.heads()[0]
@@ -236,11 +267,17 @@ class DeploymentCommands:
         deployment.evaluate(now)
 
     def _hosts_without_network(self, spec: Spec) -> list[str]:
-        """Of all live ones: who will run it is not known yet."""
+        """Return the names of the hosts without private networks, if the services of ``spec`` need such a network.
+
+        All live hosts are considered, because the replicas have not been placed yet.
+        """
         return networks.hosts_without(spec.services, self._node.cluster.alive, self._node.cluster)
 
     def _warnings(self, spec: Spec, state: State | None, command: Command) -> list[str]:
-        """What will not fit, and at a deploy what will not move. What ``state`` keeps counts as room."""
+        """Return warnings about replicas that will not fit, cannot update start-first, or cannot fail over.
+
+        The resources that the deployment already uses, according to ``state``, count as free.
+        """
         cluster, rooms = self._node.cluster, []
         for node in sorted(cluster.alive):
             if (profile := cluster.profile(node)) is not None:
@@ -252,7 +289,10 @@ class DeploymentCommands:
         return warnings + (deploy_warnings.immovable(spec, rooms) if command.operation == "deploy" else [])
 
     def _first_document(self, id: DeploymentId, spec: Spec, operator: Credential | None, seeding: Seeding) -> Document:
-        """A document with the first generation and this node as its only member. ``operator`` may command it."""
+        """Create the document of a new deployment, with its first spec and this node as the only member.
+
+        ``operator``, if given, is granted access to the deployment.
+        """
         here = self._node
         document = here.blank_document()
         draft = document.draft()
@@ -262,28 +302,33 @@ class DeploymentCommands:
         if here.upgrade.settled > formats.FIRST:
             draft.raise_format(here.upgrade.settled)
         draft.deploy(generation, spec, here.upgrade.settled)
-        _send_home(seeding, draft)
+        _record_home_nodes(seeding, draft)
         if operator is not None:
             draft.grant(generation.instance, operator.key, operator.watchword)
         draft.stay(here.node)
         document.commit(draft)
         return document
 
-    def _on_data_that_are_away(self, id: DeploymentId) -> list[str]:
+    def _notes_on_unreachable_data(self, id: DeploymentId) -> list[str]:
         here = self._node
         away = sorted(
             here.cluster.display_name(node) for node in here.cluster.owners(id) if node not in here.cluster.alive
         )
         if not away:
             return []
-        return [f"{listed(away)}, away now, has data of an earlier deployment of that name: what they belong to waits"]
+        return [
+            (
+                f"data of an earlier deployment with this name is on {listed(away)} (unreachable); the replicas that "
+                "own that data will wait"
+            )
+        ]
 
     def _write(self, deployment: Deployment, spec: Spec, command: Command, seeding: Seeding) -> None:
-        """The next generation, unless it would be the same again."""
+        """Save ``spec`` as the deployment's next generation (version), unless nothing changed or this is a dry run."""
         here, state, now, responder = self._node, deployment.state, self._node.clock.now, command.responder
         assert state.spec is not None
         assert state.effective is not None
-        # Who deploys the same again wants what fails, or has failed for good, to be tried again.
+        # Deploying an unchanged spec retries the replicas that are failing or have failed permanently.
         spec = without_used_directories(state, spec)
         is_new = _differs(state.spec, spec) or state.is_failing
         number = state.number(state.effective) + is_new
@@ -291,8 +336,8 @@ class DeploymentCommands:
         planned["without_network"] = self._hosts_without_network(spec)
         planned["warnings"] = self._warnings(spec, state, command)
         planned["replicas_before"] = {service.name: service.replicas for service in state.spec.services}
-        _tell_of(seeding, planned)
-        self._check_way_back(spec, state.format, command)
+        _add_mount_notes(seeding, planned)
+        self._check_downgrade_possible(spec, state.format, command)
         if command.says("dry_run") or not is_new:
             responder.end(planned)
             return
@@ -302,32 +347,35 @@ class DeploymentCommands:
         if unable:
             names = sorted(map(here.cluster.display_name, unable))
             if seeding.homes:
-                message = f"hosts have data of {listed(sorted(seeding.homes))}, and {listed(names)} cannot be told that"
-                raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary there, and deploy again")
+                message = (
+                    f"cannot pin {listed(sorted(seeding.homes))} to the hosts that have their data: Gary is too "
+                    f"old on {listed(names)}"
+                )
+                raise CommandError(ErrorCode.REFUSED, message, "upgrade Gary on those nodes, and deploy again")
             answer = {**planned, "waits_for": names, "needs": list(specs.needs(spec, state.format))}
             deployment.defer(PendingDeploy(generation, spec), lambda at: responder.end(answer))
             return
         draft = deployment.document.draft()
         draft.deploy(generation, spec, state.format)
-        _send_home(seeding, draft)
+        _record_home_nodes(seeding, draft)
         change = deployment.write(draft, now)
         here.events.tell("deploy", f"generation {number} was deployed by {here.settings.name}", deployment=spec.name)
         self._answer_when_durable(deployment, change, {**planned, "stamp": views.stamp(generation)}, responder)
         deployment.evaluate(now)
 
-    def _check_way_back(self, spec: Spec, format: int, command: Command) -> None:
-        """Raises ``CommandError`` if nodes with ``spec`` could not go back to an older Gary, unless that is allowed."""
+    def _check_downgrade_possible(self, spec: Spec, format: int, command: Command) -> None:
+        """Raise ``CommandError`` if ``spec`` would prevent a downgrade of Gary, unless ``--no-way-back`` was given."""
         usable = max(format, self._node.upgrade.settled)
         if specs.needed_format(spec) <= usable or command.says("no_way_back"):
             return
         entries, older = ", ".join(specs.needs(spec, usable)), formats.last_version_without(usable + 1)
-        message = f"{entries}: Gary {older} does not know that, and the upgrade has not ended"
-        hint = "upgrade all nodes and run 'gary upgrade --finish', after which no node can go back; "
-        hint += f"or add --no-way-back, after which the nodes that hold {spec.name} cannot"
+        message = f"cannot use {entries}: not supported by Gary {older}, and the upgrade is not finished"
+        hint = "upgrade all nodes and run 'gary upgrade --finish', after which no node can be downgraded; "
+        hint += f"or add --no-way-back, after which the nodes that hold {spec.name} cannot be downgraded"
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
     def _answer_when_durable(self, deployment: Deployment, change: bytes, answer: Json, responder: Responder) -> None:
-        """Answer once enough live members have ``change`` on disk; say how far it got if that takes too long."""
+        """Send ``answer`` once enough live members have saved ``change`` to disk, or fail with a timeout error."""
         here = self._node
 
         def enough() -> int:
@@ -335,11 +383,11 @@ class DeploymentCommands:
 
         def late(now: float) -> None:
             deployment.replication.wait_no_longer(durable)
-            message = f"it is not yet durable on {enough()} nodes; this node goes on trying"
+            message = f"the change is not saved on {enough()} nodes yet; this node keeps trying"
             hint = f"'gary status {deployment.name}' shows what is missing"
             if deployment.replication.failure:
                 message = f"this node cannot write to its disk: {deployment.replication.failure}"
-                hint = "make room on the disk; it goes on by itself"
+                hint = "free up disk space; the agent retries automatically"
             responder.fail(CommandError(ErrorCode.TIMEOUT, "\n".join([message, *answer["warnings"]]), hint))
 
         def durable(nodes: tuple[NodeId, ...]) -> None:
@@ -351,50 +399,61 @@ class DeploymentCommands:
 
 
 def spec_in(command: Command, deployment: Deployment | None = None) -> Spec:
-    """``deployment``: the one that an order is about. Raises ``CommandError``."""
+    """Parse the spec in the command's arguments.
+
+    Raises ``CommandError`` if the spec is invalid, or if ``deployment`` is given and has a different name.
+    """
     try:
         spec = specs.from_json(command.arguments.get("spec"))
     except SpecError as error:
-        message = f"the spec is refused: {error}"
-        raise CommandError(ErrorCode.BAD_REQUEST, message, "'gary deploy' checks the file") from error
+        message = f"invalid spec: {error}"
+        raise CommandError(
+            ErrorCode.BAD_REQUEST, message, "use 'gary deploy', which validates the Compose file"
+        ) from error
     if deployment is not None and spec.name != deployment.name:
-        message = f"the order is about {deployment.name!r}, and its spec about {spec.name!r}"
+        message = f"invalid spec: it is named {spec.name!r}, but the command is for deployment {deployment.name!r}"
         raise CommandError(ErrorCode.BAD_REQUEST, message)
     return spec
 
 
 def check_succession(deployment: Deployment, spec: Spec, command: Command) -> None:
-    """Raises ``CommandError`` if ``spec`` is of something else than what has its name."""
+    """Raise ``CommandError`` if the name of ``spec`` is taken by a shared network or an unrelated application.
+
+    An application is unrelated if it has no service name in common with ``spec``. ``--replace`` overrides that.
+    """
     old = deployment.state.spec
     assert old is not None
     if old.is_network or spec.is_network:
-        what = "a network that applications share" if old.is_network else "an application"
+        what = "a shared network" if old.is_network else "an application"
         message = f"the name {spec.name!r} is taken by {what}"
-        hint = "choose another name: 'gary ps' and 'gary network ls' list those in use"
+        hint = "choose another name; 'gary ps' and 'gary network ls' list the names in use"
         raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
     shared = {service.name for service in old.services} & {service.name for service in spec.services}
     if not shared and not command.says("replace"):
         running = ", ".join(service.name for service in old.services)
         message = f"the name {spec.name!r} is taken by another application (its services: {running})"
-        hint = "choose another with --name; or add --replace, which stops and removes those services"
+        hint = "choose another name with --name; or add --replace, which stops and removes those services"
         raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
 
 
-def _check_seeds(mounts: Sequence[Mount], command: Command) -> None:
-    """Raises ``CommandError`` if the user has something at one of these paths, and the deploy does not bring it."""
+def _check_contents_included(mounts: Sequence[Mount], command: Command) -> None:
+    """Raise ``CommandError`` if a bind mount has content on the user's machine that the deploy does not include."""
     for mount in mounts:
         if mount.payload is None and mount.imprint.startswith((FILE, TREE)) and not command.says("dry_run"):
-            message = f"the spec lacks what lies at {written(mount.beside)}"
-            raise CommandError(ErrorCode.BAD_REQUEST, message, "deploy again: 'gary deploy' packs it")
+            message = f"invalid spec: missing the contents of the bind mount {written(mount.beside)}"
+            raise CommandError(ErrorCode.BAD_REQUEST, message, "run 'gary deploy' again to upload the contents")
 
 
 def _differs(old: Spec, new: Spec) -> bool:
-    """That a directory is not new any more is no reason for a generation. That one may be created now is."""
-    allowed = {one for one in new.new_directories if one.may_create}
+    """Whether ``new`` differs enough from ``old`` to need a new generation of the deployment.
+
+    In ``new_directories``, a removed entry does not count as a change, but a new permission to create a directory does.
+    """
+    allowed = {directory for directory in new.new_directories if directory.may_create}
     return replace(new, new_directories=old.new_directories) != old or not allowed.issubset(old.new_directories)
 
 
-def _tell_of(seeding: Seeding, planned: Json) -> None:
+def _add_mount_notes(seeding: Seeding, planned: Json) -> None:
     planned["notes"] += seeding.notes
     planned["warnings"] += seeding.warnings
     if seeding.needless:
@@ -403,7 +462,7 @@ def _tell_of(seeding: Seeding, planned: Json) -> None:
         planned["host_paths"] = seeding.host_paths
 
 
-def _send_home(seeding: Seeding, draft: Draft) -> None:
+def _record_home_nodes(seeding: Seeding, draft: Draft) -> None:
     for slot, node in sorted(seeding.homes.items()):
         draft.move(Move(slot, HEARSAY, node))
 
@@ -414,12 +473,12 @@ def _has_completed(state: State, promise: Promise) -> bool:
 
 
 @contextlib.contextmanager
-def _refusing_bad_specs(added: str = "the label of a restart") -> Iterator[None]:
-    """A spec at its limits has no room for what is ``added``."""
+def _refusing_bad_specs(added: str = "the restart label") -> Iterator[None]:
+    """Turn a ``SpecError`` into a ``CommandError``, for a spec that exceeds a size limit once ``added`` is added."""
     try:
         yield
     except SpecError as error:
-        message = f"with {added} the spec is refused: {error}"
+        message = f"the spec is invalid after adding {added}: {error}"
         raise CommandError(ErrorCode.BAD_REQUEST, message, "nothing was changed") from error
 
 

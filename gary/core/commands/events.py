@@ -1,4 +1,4 @@
-"""What happened, and what happens, on this node and on all others."""
+"""Handles ``gary events``: collects past events from all nodes, and streams new ones."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from gary.identity import NodeId
 
 @dataclass(frozen=True, slots=True)
 class _Follower:
-    """Somebody who is told each new event about ``app``, or about everything if that is empty."""
+    """A client or node that subscribes to new events of the deployment ``app``, or to all events if that is empty."""
 
     responder: Responder
     asker: NodeId
@@ -29,26 +29,26 @@ class _Follower:
 
 
 class Events:
-    """People ask for ``events`` and ``of_deployment``. The node that they ask gets ``local_events`` from the others.
+    """Serves events to users (``events``, ``of_deployment``) and to the nodes that collect them (``local_events``).
 
-    A node tells another one the events of a deployment only if both are its members. All other events it tells anybody.
+    A deployment's events are shared only between its members. All other events are sent to any node.
     """
 
     def __init__(self, here: CommandedNode, streams: Streams) -> None:
         self._node = here
         self._streams = streams
         self._followers: list[_Follower] = []
-        here.events.listen(self._told)
+        here.events.listen(self._on_event)
 
     def events(self, command: Command) -> None:
-        """The past events of all live nodes, in the order of their clocks; then, with ``follow``, new ones."""
+        """Send the past events of all live nodes, sorted by timestamp. With ``follow``, keep sending new events."""
         self._gather(command, sorted(node for node in self._node.cluster.alive if node != self._node.node), "")
 
     def of_deployment(self, command: Command, deployment: Deployment) -> None:
-        """The same for one deployment and its members."""
+        """Send the past events of one deployment from its members. With ``follow``, keep sending new events."""
         here = self._node
-        fellows = [node for node in deployment.state.holders if node in here.cluster.alive and node != here.node]
-        self._gather(command, fellows, deployment.name)
+        peers = [node for node in deployment.state.holders if node in here.cluster.alive and node != here.node]
+        self._gather(command, peers, deployment.name)
 
     def _gather(self, command: Command, others: Sequence[NodeId], app: str) -> None:
         own = self._past("", app)
@@ -69,7 +69,7 @@ class Events:
         gather(self._node, others, "local_events", {"app": app}, past)
 
     def local_events(self, command: Command) -> None:
-        """The past events of this node, or with ``follow`` new ones, as far as the node that asks may know them."""
+        """Send a peer this node's past events, or with ``follow`` its new ones, omitting those the peer may not see."""
         app = str(command.arguments.get("app") or "")
         if command.says("follow"):
             self._follow(command.responder, command.asker, app)
@@ -84,16 +84,16 @@ class Events:
     def cancel(self, responder: Responder) -> None:
         self._followers = [follower for follower in self._followers if follower.responder is not responder]
 
-    def _told(self, event: Event) -> None:
+    def _on_event(self, event: Event) -> None:
         for follower in list(self._followers):
-            if self._is_for(event, follower.asker, follower.app):
+            if self._should_send(event, follower.asker, follower.app):
                 follower.responder.item(self._item(event))
 
     def _past(self, asker: NodeId, app: str) -> list[Json]:
-        return [self._item(event) for event in self._node.events.past if self._is_for(event, asker, app)]
+        return [self._item(event) for event in self._node.events.past if self._should_send(event, asker, app)]
 
-    def _is_for(self, event: Event, asker: NodeId, app: str) -> bool:
-        """Whether ``asker`` may know of ``event`` and wants to. An empty ``asker`` is an operator, who may."""
+    def _should_send(self, event: Event, asker: NodeId, app: str) -> bool:
+        """Whether ``event`` matches the ``app`` filter, and the requesting node ``asker``, if any, may see it."""
         if app and event.deployment != app:
             return False
         if not asker or not event.deployment:
@@ -119,14 +119,14 @@ def _events_in(node: NodeId, answer: Mapping[str, Any]) -> list[Json]:
     return [event for event in found if event is not None and "at" in event]
 
 
-def _event_in(node: NodeId, said: object) -> Json | None:
-    """An event as ``node`` reports it; None if it is malformed."""
-    if not isinstance(said, Mapping):
+def _event_in(node: NodeId, event: object) -> Json | None:
+    """Validate an event that ``node`` sent. Return None if it is malformed."""
+    if not isinstance(event, Mapping):
         return None
-    if isinstance(said.get("lost"), int):
-        return {"lost": said["lost"]}
-    at_s = said.get("at")
-    texts = {key: said.get(key) for key in ("node_name", "kind", "deployment", "slot", "message")}
+    if isinstance(event.get("lost"), int):
+        return {"lost": event["lost"]}
+    at_s = event.get("at")
+    texts = {key: event.get(key) for key in ("node_name", "kind", "deployment", "slot", "message")}
     if not isinstance(at_s, float) or not isfinite(at_s) or not all(isinstance(text, str) for text in texts.values()):
         return None
     return {"at": at_s, "node": node, **texts}

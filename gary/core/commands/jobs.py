@@ -1,6 +1,7 @@
-"""How far the jobs of a deployment are. Pure.
+"""Computes the status of jobs (services that run to completion). No IO.
 
-The promise of a job is healthy while it runs and when it has completed: that is what every version reads.
+A job's promise is in the healthy state both while the job runs and after it completes, because every version of Gary
+understands that state.
 """
 
 from __future__ import annotations
@@ -17,55 +18,59 @@ from gary.spec import Mode, RestartCondition
 
 
 def names(state: State) -> set[str]:
-    """The services that are meant to end. A restart policy does not tell: many servers have ``on-failure``."""
+    """Return the names of the services that are jobs.
+
+    The restart policy does not identify a job, because many servers use ``on-failure`` too.
+    """
     spec = state.spec
     return set() if spec is None else {service.name for service in spec.services if is_job(spec, service)}
 
 
 def has_completed(state: State, promise: Promise) -> bool:
-    """Whether the promised container has ended well, and for good."""
+    """Whether the replica's container has exited successfully and will not be restarted."""
     ending = state.ending(promise)
     return promise.reason_code is ReasonCode.COMPLETED if ending is None else not ending.reason
 
 
-def needs_no_keeper(state: State, keeping: SlotAssignment) -> bool:
-    """Whether nobody keeps the slot, and nothing is missing: it has completed, and no data are away with its host."""
-    ending = state.last_endings.get(keeping.slot)
-    if ending is None or keeping.holder is not None or keeping.held or state.has_data(keeping.slot):
+def needs_no_keeper(state: State, assignment: SlotAssignment) -> bool:
+    """Whether the slot is unassigned only because it has completed, and it has no data on an unreachable host."""
+    ending = state.last_endings.get(assignment.slot)
+    if ending is None or assignment.holder is not None or assignment.held or state.has_data(assignment.slot):
         return False
-    return state.has_completed(keeping.slot, ending.node)
+    return state.has_completed(assignment.slot, ending.node)
 
 
 def exited(state: State, situation: Iterable[SlotAssignment]) -> list[Slot]:
-    """The slots whose container has exited with 0 and stays so, although the file does not declare a job."""
+    """Return the slots whose container exited with code 0 and is not restarted, although the service is not a job."""
     declared = names(state)
     return [
-        keeping.slot
-        for keeping in situation
-        if service_of(keeping.slot) not in declared
-        if needs_no_keeper(state, keeping) or (keeping.holder is not None and has_completed(state, keeping.holder))
+        assignment.slot
+        for assignment in situation
+        if service_of(assignment.slot) not in declared
+        if needs_no_keeper(state, assignment)
+        or (assignment.holder is not None and has_completed(state, assignment.holder))
     ]
 
 
 def hint(state: State, promise: Promise) -> str:
-    """What to do about a container that is restarted each time it exits with 0; empty if it is not."""
+    """Return advice for a container that keeps exiting with code 0. Empty unless the policy always restarts it."""
     service = state.service(promise.slot)
     if service is None or service.restart.condition is not RestartCondition.ANY:
         return ""
     mode = "global-job" if service.mode is Mode.GLOBAL else "replicated-job"
-    return f"to run it only once, set 'mode: {mode}' under 'deploy'; a server must stay in the foreground"
+    return f"to run the container only once, set 'mode: {mode}' under 'deploy'; a server must stay in the foreground"
 
 
-def progress(state: State, keeping: SlotAssignment, jobs: set[str]) -> Json:
-    """``job`` and ``exit_code`` of a slot in a status, where they apply. ``jobs``: see ``names``."""
-    promise = keeping.holder
-    if needs_no_keeper(state, keeping) or (promise is not None and has_completed(state, promise)):
+def progress(state: State, assignment: SlotAssignment, jobs: set[str]) -> Json:
+    """Return the ``job`` and ``exit_code`` status fields of a slot, if any. ``jobs`` names the job services."""
+    promise = assignment.holder
+    if needs_no_keeper(state, assignment) or (promise is not None and has_completed(state, promise)):
         return {"job": "completed", "exit_code": 0}
     if promise is None or service_of(promise.slot) not in jobs:
         return {}
     if promise.state is PromiseState.HEALTHY:
         return {"job": "running"}
-    # What has failed at an earlier generation is about to be tried again.
+    # A failure from an earlier generation is about to be retried.
     if promise.state is not PromiseState.FAILING or promise.generation != state.effective:
         return {}
     return {"job": "failed" if state.ending(promise) else "failing", "exit_code": exit_code_of(promise.reason)}

@@ -1,4 +1,4 @@
-"""The output of containers, line by line, from all nodes that run them."""
+"""Handles ``gary logs``: streams container output line by line from all nodes that run the containers."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from gary.identity import DeploymentId, NodeId, Slot, index_of, service_of
 from gary.runtime.base import Container, ContainerState
 
 LINE_SIZE_BYTES_MAX = 65536
-"""A longer line is passed on as several."""
-LOOK_AGAIN_S = 1.0
-"""How often new containers are looked for. What they have written until then is read as well."""
+"""Longer log lines are split into several lines."""
+POLL_S = 1.0
+"""How often to check for new containers when following logs. Their earlier output is read too."""
 
 
 @dataclass(slots=True)
 class _Output:
-    """The output of one container. ``partial``: for stdout and stderr, the beginning of a line that has not ended."""
+    """The log output of one container. ``partial`` buffers the unfinished last line of stdout and of stderr."""
 
     stream: AnswerStream
     slot: Slot
@@ -35,13 +35,14 @@ class _Output:
 
 
 @dataclass(slots=True)
-class _Reading:
-    """What one command reads. With ``follow``, it also reads containers and members that come later.
+class _LogSession:
+    """The state of one ``gary logs`` command. With ``follow``, it also reads containers and members that appear later.
 
-    ``tail``: how many of the lines that are there already are read of a new source; None: all. ``is_everywhere``: other
-    members are asked, too. ``runs``: the containers of this node that are read, and when each was started; None: its
-    engine has gone away since. ``members``: those of the deployment when it was last looked at. ``missed``:
-    those of which the reader was told that their lines are left out, and from which none has come since.
+    - ``tail``: how many existing lines to read from a new source, or None for all.
+    - ``is_everywhere``: logs are also requested from the other members.
+    - ``runs``: the start time of each local container being read, or None if its engine has since gone down.
+    - ``members``: the deployment's members at the last check.
+    - ``missed``: the members that were reported as not responding, and have sent no line since.
     """
 
     command: Command
@@ -55,9 +56,9 @@ class _Reading:
 
 
 class Logs:
-    """People ask for ``logs``. The node that they ask gets ``local_logs`` from the others.
+    """Serves container logs to users (``logs``) and to the node that collects them (``local_logs``).
 
-    ``previous`` answers instead when the command asks for the output of failed containers.
+    ``previous`` is the handler for ``--previous``, which shows the output of failed containers.
     """
 
     def __init__(self, here: CommandedNode, streams: Streams, previous: Callable[[Command, Deployment], None]) -> None:
@@ -74,11 +75,15 @@ class Logs:
         if not any(
             promise.node in self._node.cluster.alive and _is_asked_for(promise.slot, command) for promise in kept
         ):
-            raise CommandError(ErrorCode.NOT_FOUND, "nothing runs there", f"see 'gary status {deployment.name}'")
+            raise CommandError(
+                ErrorCode.NOT_FOUND,
+                "cannot read logs: no matching replica is running",
+                f"see 'gary status {deployment.name}'",
+            )
         self._begin(command, deployment, is_everywhere=True)
 
     def local_logs(self, command: Command, deployment: Deployment) -> None:
-        """The output of this node's own containers, for a fellow member."""
+        """Stream the logs of this node's containers to another member of the deployment."""
         if command.says("follow"):
             command.responder.item({})
         self._begin(command, deployment, is_everywhere=False)
@@ -86,22 +91,23 @@ class Logs:
     def _begin(self, command: Command, deployment: Deployment, *, is_everywhere: bool) -> None:
         tail = command.arguments.get("tail")
         lines = tail if isinstance(tail, int) and not isinstance(tail, bool) else None
-        stream = self._streams.begin(command.responder, sources=1)  # The search for new containers is a source, too.
+        stream = self._streams.begin(command.responder, sources=1)  # Polling for new containers counts as a source.
         stream.is_paced = True
         responder = command.responder
-        # Batches come so fast that a reader who cannot say stop would lose most of them.
+        # Batches arrive so fast that a reader without flow control would lose most of them.
         if command.says(BATCHES) and isinstance(responder, RemoteResponder) and responder.is_paced:
             stream.packer = Packer()
-            responder.item(stream.packer.take())  # The engine may take longer for the first line than the asker waits.
-        self._look(_Reading(command, deployment.id, stream, lines, is_everywhere))
+            # An empty batch keeps the request from timing out if the engine is slow.
+            responder.item(stream.packer.take())
+        self._poll(_LogSession(command, deployment.id, stream, lines, is_everywhere))
 
-    def _look(self, reading: _Reading) -> None:
-        """Read new containers and members. With ``follow``, look again in a while, until the deployment is removed."""
+    def _poll(self, reading: _LogSession) -> None:
+        """Start reading logs from new containers and members. With ``follow``, repeat while the deployment exists."""
         responder = reading.command.responder
         if responder.is_cancelled:
             return
         try:
-            is_there = self._take_up(reading)
+            is_there = self._add_new_sources(reading)
         except CommandError as error:
             self._streams.flush(reading.stream)
             responder.fail(error)
@@ -109,28 +115,30 @@ class Logs:
             self.cancel(responder)
             return
         if is_there and reading.command.says("follow"):
-            self._node.clock.after(LOOK_AGAIN_S, lambda now: self._look(reading))
+            self._node.clock.after(POLL_S, lambda now: self._poll(reading))
         else:
             self._streams.close(reading.stream)
 
-    def _take_up(self, reading: _Reading) -> bool:
-        """Read what is new. Returns whether the deployment is still there.
+    def _add_new_sources(self, reading: _LogSession) -> bool:
+        """Start reading logs from any new containers and members. Return whether the deployment still exists.
 
-        Raises ``CommandError`` if this node has left the deployment, and so does not know its members any more.
+        Raises ``CommandError`` if this node has left the deployment, and so no longer knows its members.
         """
         deployment = self._node.deployments.get(reading.deployment)
         if deployment is not None:
-            self._read_here(reading)
+            self._read_local(reading)
             if reading.is_everywhere:
                 self._ask_members(reading, deployment.state)
-            reading.tail = None  # Of containers that come later, every line is read.
+            reading.tail = None  # Containers that start later are read from their first line.
         elif reading.is_everywhere and reading.deployment not in self._node.tombstones:
-            message = "this node has let go of the deployment, and cannot follow it any longer"
-            raise CommandError(ErrorCode.UNAVAILABLE, message, "give the command again: another node will answer")
+            message = "cannot follow the logs: this node is no longer a member of the deployment"
+            raise CommandError(
+                ErrorCode.UNAVAILABLE, message, "run the command again to get the logs from another node"
+            )
         return deployment is not None
 
-    def _read_here(self, reading: _Reading) -> None:
-        """Let the output of this node's containers flow into the stream."""
+    def _read_local(self, reading: _LogSession) -> None:
+        """Start streaming the logs of each matching local container that is not being read yet."""
         here, command, runs = self._node, reading.command, reading.runs
         present = here.engines.containers(reading.deployment)
         for gone in runs.keys() - {container.id for container in present}:
@@ -144,46 +152,46 @@ class Logs:
             if is_read or container.state is ContainerState.CREATED or not _is_asked_for(slot, command):
                 continue
             assert runtime is not None
-            number, (tail, since_s) = here.next_number(), _beginning(reading, container)
+            number, (tail, since_s) = here.next_number(), _start_position(reading, container)
             runs[container.id] = container.started_at_s
             reading.stream.open += 1
             self._outputs[number] = _Output(reading.stream, slot)
             here.emit([ReadLogs(number, runtime, container.id, command.says("follow"), tail, since_s)])
 
-    def _ask_members(self, reading: _Reading, state: State) -> None:
-        """Ask the other members for the output of their containers. One that was asked before does not begin anew."""
+    def _ask_members(self, reading: _LogSession, state: State) -> None:
+        """Request container logs from the other members. A member that was asked before sends only new lines."""
         here = self._node
         members = frozenset(node for node, membership in state.members.items() if membership.role is Role.MEMBER)
-        # A batch that is passed on as a frame for each line would overflow the transport's queue.
+        # Forwarding a batch as one frame per line would overflow the transport's queue.
         takes_batches = reading.stream.packer is not None or not isinstance(reading.command.responder, RemoteResponder)
         for node in sorted(members - reading.stream.asked.keys() - {here.node}):
             if node not in here.cluster.alive:
-                self._miss(reading, node)
+                self._report_missing(reading, node)
                 continue
             tail = 0 if node in reading.members else reading.tail
             body = {**reading.command.arguments, "deployment": reading.deployment, "tail": tail, BATCHES: takes_batches}
-            read, missed = partial(_line_from, reading, node), partial(self._miss, reading, node)
+            read, missed = partial(_line_from, reading, node), partial(self._report_missing, reading, node)
             self._streams.feed(reading.stream, node, "local_logs", body, read, missed)
         reading.members = members
 
-    def _miss(self, reading: _Reading, node: NodeId) -> None:
-        """Say once, for each slot that ``node`` keeps, that its lines are left out."""
+    def _report_missing(self, reading: _LogSession, node: NodeId) -> None:
+        """Add a notice to the log of each replica on ``node`` that lines are missing. Do so once per outage."""
         deployment = self._node.deployments.get(reading.deployment)
         if deployment is None or deployment.state.is_removed or node in reading.missed:
             return
         name = self._node.cluster.display_name(node)
-        words = f"gary: lines are left out: {name} does not answer; see 'gary nodes'"
+        notice = f"gary: some log lines are missing: {name} is not responding; see 'gary nodes'"
         for slot, promises in sorted(deployment.state.standing.items()):
             if _is_asked_for(slot, reading.command) and any(promise.node == node for promise in promises):
                 reading.missed.add(node)
-                self._streams.put(reading.stream, {"slot": slot, "node_name": name, "stream": "stderr", "line": words})
+                self._streams.put(reading.stream, {"slot": slot, "node_name": name, "stream": "stderr", "line": notice})
 
     def is_held(self, number: int) -> bool:
-        """Whether the reader of that output lags."""
+        """Whether reading the log stream ``number`` should pause because the client cannot keep up."""
         return number in self._outputs and self._outputs[number].stream.responder.is_full
 
     def logged(self, number: int, chunk: tuple[str, bytes] | None) -> None:
-        """A container has written ``chunk``: whole lines are passed on, the rest waits. None: the output has ended."""
+        """Forward the complete lines in a ``chunk`` of container output and buffer the rest. None ends the output."""
         output = self._outputs.get(number)
         if output is None:
             return
@@ -209,14 +217,14 @@ class Logs:
         self._streams.put(output.stream, item)
 
     def cancel(self, responder: Responder) -> None:
-        """Nobody listens any more: stop reading."""
+        """Stop reading container logs for a client that has disconnected."""
         for number in [number for number, out in self._outputs.items() if out.stream.responder is responder]:
             del self._outputs[number]
             self._node.emit([StopLogs(number)])
 
 
-def _beginning(reading: _Reading, container: Container) -> tuple[int | None, float]:
-    """How many of the old lines are to be read (None: all), and since which start of the container (0: the first)."""
+def _start_position(reading: _LogSession, container: Container) -> tuple[int | None, float]:
+    """Return the ``tail`` (None for all lines) and ``since`` time (0 for no limit) for reading a container's logs."""
     if container.id not in reading.runs:
         return reading.tail, 0.0
     return (0, 0.0) if reading.runs[container.id] is None else (None, container.started_at_s)
@@ -227,10 +235,10 @@ def _is_asked_for(slot: Slot, command: Command) -> bool:
     return (not service or service_of(slot) == service) and (not index or index_of(slot) == str(index))
 
 
-def _line_from(reading: _Reading, node: NodeId, said: Mapping[str, Any]) -> Json | None:
-    """A line as a fellow member sends it; None if it is malformed."""
+def _line_from(reading: _LogSession, node: NodeId, item: Mapping[str, Any]) -> Json | None:
+    """Validate a log line that another node sent. Return None if it is malformed."""
     reading.missed.discard(node)
-    if isinstance(said.get("lost"), int):
-        return {"lost": said["lost"]}
-    line = {key: said.get(key) for key in ("slot", "node_name", "stream", "line")}
+    if isinstance(item.get("lost"), int):
+        return {"lost": item["lost"]}
+    line = {key: item.get(key) for key in ("slot", "node_name", "stream", "line")}
     return line if all(isinstance(text, str) for text in line.values()) else None

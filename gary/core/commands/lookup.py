@@ -1,4 +1,4 @@
-"""Which deployment a command is about, and which other nodes hold it if this one does not."""
+"""Finds the deployment that a command refers to, or the other nodes that store it if this node does not."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import PSEUDONYM_MARK, DeploymentId, NodeId, service_of
 
 INTRODUCTIONS_S = 5.0
-"""So long a node may take to say what it holds. What it says later comes too late."""
+"""How long a command waits for newly started nodes to advertise their deployments."""
 
 
 class DeploymentLookup:
-    """Finds deployments by their names, pseudonyms or ids."""
+    """Finds deployments by name, by ID, or by the pseudonym that hides a name from relaying nodes."""
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
@@ -25,7 +25,7 @@ class DeploymentLookup:
         return self._node.enrolment.id_of(app)
 
     def deployment(self, app: str) -> Deployment:
-        """The deployment called ``app``. Raises ``CommandError`` if this node does not hold it; see ``elsewhere``."""
+        """Return the deployment named ``app``. Raises ``CommandError`` if this node does not store it."""
         id = self._node.enrolment.id_of(app)
         found = self.held(id)
         if found is None and id not in self._node.deployments:
@@ -35,20 +35,23 @@ class DeploymentLookup:
         return found
 
     def to_deploy(self, name: str) -> Deployment | None:
-        """What a deploy at this node would update; None: it is new. Raises ``CommandError`` if it can do neither."""
+        """Return the deployment that a deploy of ``name`` would update, or None if the deploy would create it.
+
+        Raises ``CommandError`` if the deployment is being removed, or if only other nodes store it.
+        """
         id = self.id_of(name)
         deployment = self._node.deployments.get(id)
         if deployment is not None and deployment.state.is_removed:
-            message = f"{name!r} is being removed and still stops its containers here"
+            message = f"cannot deploy {name!r}: it is being removed and its containers are still stopping"
             raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment")
         if deployment is None and (elsewhere := self.elsewhere(name, id)).code is not ErrorCode.NOT_FOUND:
             raise elsewhere
         return deployment
 
     def may_be_held(self, id: DeploymentId) -> bool:
-        """Whether a live node may hold the deployment unknown to this one: one of the two has just started.
+        """Whether a live node might store the deployment without this node knowing yet.
 
-        Once a node has introduced itself it is known what it holds.
+        That is possible when either node has just started, until the other node's advertisement arrives.
         """
         cluster = self._node.cluster
         others = self._others(id)
@@ -58,15 +61,16 @@ class DeploymentLookup:
         return is_starting or any(cluster.profile(node) is None for node in cluster.alive)
 
     def held(self, id: DeploymentId) -> Deployment | None:
-        """The deployment with this id, if this node holds it and it was not removed."""
+        """Return the deployment with this ID, or None if this node does not store it or it was removed."""
         found = self._node.deployments.get(id)
         return None if found is None or found.state.is_removed or found.state.spec is None else found
 
     def holders(self, command: Command) -> None:
-        """Who holds the deployment: this node (``here``) or others (``holders``). If neither, nobody does.
+        """Reply with the nodes that store a deployment: this node (``here``), other nodes (``holders``), or none.
 
-        Raises ``CommandError`` if there are holders and none is alive. Otherwise the operator would deploy it here, and
-        this node, which is no member, would see the spec. A holder of a removed deployment adds how far that has come.
+        Raises ``CommandError`` if all nodes that store it are down. Otherwise the operator would deploy it again here,
+        and reveal the spec to a node that is not a member. For a removed deployment, the reply includes the progress of
+        the removal.
         """
         app = command.text("app")
         id = self._node.enrolment.id_of(app)
@@ -84,7 +88,9 @@ class DeploymentLookup:
                 raise elsewhere
 
     def elsewhere(self, app: str, id: DeploymentId) -> CommandError:
-        """The error for a deployment that is not held here. It names the nodes to ask, or says why there are none."""
+        """Return the error for a deployment that is not on this node. It lists the nodes to ask, or says why there are
+        none.
+        """
         here = self._node
         others = self._others(id)
         alive = [node for node in others if node in here.cluster.alive]
@@ -92,19 +98,23 @@ class DeploymentLookup:
             return no_such(app)
         if not alive:
             names = ", ".join(here.cluster.display_name(node) for node in others)
-            message = f"{_named(app)} is held by {names} alone, and none of them is reachable"
-            hint = "bring one of them back; if all are gone for good, 'gary expel NODE' for each one frees the name"
+            message = f"{_named(app)} is stored only on unreachable nodes: {names}"
+            hint = (
+                "bring one of these nodes back online; if all are permanently lost, run 'gary expel NODE' for "
+                "each to free the name"
+            )
             return CommandError(ErrorCode.UNAVAILABLE, message, hint)
-        message = (
-            f"this node does not hold {_named(app)}: {', '.join(map(here.cluster.display_name, alive))} can answer"
+        message = f"{_named(app)} is not stored on this node, but on {', '.join(map(here.cluster.display_name, alive))}"
+        hint = (
+            "the 'gary' CLI forwards commands automatically; other clients must send the command to one of those "
+            "nodes in an encrypted envelope, relayed by this node"
         )
-        hint = "'gary' asks them by itself; other programs send them what they ask in an envelope, by way of this node"
         return CommandError(ErrorCode.ELSEWHERE, message, hint, self.whereabouts(id))
 
     def whereabouts(self, id: DeploymentId) -> Json:
-        """The live nodes that claim to hold the deployment; see ``addressees``.
+        """Return the live nodes that advertise the deployment, in the format of ``addressees``.
 
-        ``removed``: this node knows that the deployment was removed. They may not have heard of it.
+        ``removed`` is true if this node knows that the deployment was removed. Those nodes may not know it yet.
         """
         holders = addressees(self._node, self._others(id))
         return {"deployment": id, "holders": holders, "removed": id in self._node.tombstones}
@@ -114,9 +124,9 @@ class DeploymentLookup:
 
 
 def addressees(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Json]:
-    """Those of ``nodes`` that are alive, each with what is needed to seal an order to it.
+    """Return the live ``nodes``, each with the public key and boot epoch needed to encrypt a command to it.
 
-    Nodes with a later Gary come first, since they may know operations that others do not. Else the order is random.
+    Nodes with a newer Gary come first, since they may support more operations. Otherwise the order is random.
     """
     alive = [node for node in nodes if node in here.cluster.alive]
     here.rng.shuffle(alive)
@@ -135,14 +145,14 @@ def addressees(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Json]:
 
 
 def _progress(removal: Removal) -> list[Json]:
-    """The services that still have containers, each with the dependents that have to exit before it is stopped."""
+    """Return the services of a removed deployment that still have containers, each with the dependents it waits for."""
     services = sorted({service_of(promise.slot) for promise in removal.remaining})
     return [{"service": service, "waits_for": removal.awaited(service)} for service in services]
 
 
 def no_such(app: str) -> CommandError:
-    called = "of that name" if app.startswith(PSEUDONYM_MARK) else repr(app)
-    return CommandError(ErrorCode.NOT_FOUND, f"there is no deployment {called}", "'gary ps' lists what there is")
+    called = "" if app.startswith(PSEUDONYM_MARK) else f" {app!r}"
+    return CommandError(ErrorCode.NOT_FOUND, f"no such deployment{called}", "'gary ps' lists the deployments")
 
 
 def _named(app: str) -> str:

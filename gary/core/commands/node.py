@@ -1,4 +1,4 @@
-"""What commands need of the node that carries them out. ``gary.core.node.Node`` has it."""
+"""The interface through which command handlers use the local node. ``gary.core.node.Node`` implements it."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class CommandedNode(Protocol):
 
     @property
     def is_expelled(self) -> bool:
-        """The cluster has expelled it, and nobody listens to it any more."""
+        """Whether this node was expelled from the cluster, so that all other nodes reject it."""
 
     def next_number(self) -> int: ...
 
@@ -80,30 +80,30 @@ class CommandedNode(Protocol):
     def emit(self, effects: Sequence[Effect]) -> None: ...
 
     def persist(self, writes: Sequence[Write], after: After = ...) -> None:
-        """Make ``writes`` durable, then call ``after``."""
+        """Save ``writes`` to disk, then call ``after``."""
 
     def blank_document(self) -> Document: ...
 
     def adopt(self, id: DeploymentId, document: Document) -> Deployment:
-        """Take up a deployment whose document is in memory; the caller makes it durable."""
+        """Start managing a deployment whose document is only in memory. The caller must save the document to disk."""
 
     def volume_is_gone(self, deployment: DeploymentId, application: str, name: str) -> None:
-        """Forget that this host has the volume ``name``, if the deployment is one that this node does not hold."""
+        """Forget a deleted volume in the records of data that remains from deployments this node no longer stores."""
 
     def settle(self, format: int) -> None:
-        """End the cluster's upgrade to ``format``."""
+        """Finish the cluster's upgrade to the data format version ``format``."""
 
     def why_not_join(self) -> CommandError | None:
-        """Why this node cannot go into another cluster; None if it can."""
+        """Return the error that prevents this node from joining another cluster, or None if it can join."""
 
     def join(self, address: str) -> None:
-        """It ends in ``ClusterCommands.joined`` or ``join_failed``."""
+        """Start joining the node at ``address``. The result goes to ``ClusterCommands.joined`` or ``join_failed``."""
 
     def drain(self, *, is_draining: bool) -> None:
-        """Hand over everything that this node keeps, or stop doing so."""
+        """Start or stop moving all replicas and deployments from this node to other nodes."""
 
     def abandon(self) -> None:
-        """Drop every deployment, and stop what runs of it."""
+        """Drop all deployments from this node and stop their containers, without a handover."""
 
     def leave_cluster(self, left: Callable[[], None]) -> None:
-        """Say goodbye and forget the cluster; ``left`` is called once that is durable."""
+        """Announce that this node leaves, and forget the cluster. Call ``left`` once that is saved to disk."""

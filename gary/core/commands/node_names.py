@@ -1,4 +1,4 @@
-"""Names of nodes as operators type them, and lists of names that are short enough to read."""
+"""Looks up nodes by name or ID prefix, and formats short lists of names for messages."""
 
 from __future__ import annotations
 
@@ -12,13 +12,15 @@ ID_LENGTH_MIN = 4
 
 
 def listed(names: Sequence[str], count_max: int = NAMED_MAX) -> str:
-    """The first ``count_max`` names, and how many there are besides."""
+    """Join the first ``count_max`` names with commas, and append "and N more" if there are others."""
     more = f" and {len(names) - count_max} more" if len(names) > count_max else ""
     return f"{', '.join(names[:count_max])}{more}"
 
 
 def node_called(wanted: str, names: Mapping[NodeId, str]) -> NodeId:
-    """The node whose name is ``wanted``, or whose id begins so. Raises ``CommandError`` unless there is exactly one."""
+    """Return the node whose name is ``wanted`` or whose ID starts with it. Raises ``CommandError`` unless exactly one
+    matches.
+    """
     prefix = wanted if len(wanted) >= ID_LENGTH_MIN else None
     found = sorted(
         node for node, name in names.items() if name == wanted or (prefix is not None and node.startswith(prefix))
@@ -26,6 +28,6 @@ def node_called(wanted: str, names: Mapping[NodeId, str]) -> NodeId:
     if len(found) == 1:
         return found[0]
     if not found:
-        raise CommandError(ErrorCode.NOT_FOUND, f"there is no node {wanted!r}", "'gary nodes' lists what there is")
+        raise CommandError(ErrorCode.NOT_FOUND, f"no such node {wanted!r}", "'gary nodes' lists the nodes")
     ids = ", ".join(found[:NAMED_MAX])
-    raise CommandError(ErrorCode.CONFLICT, f"{len(found)} nodes are called {wanted!r}", f"say which id: {ids}")
+    raise CommandError(ErrorCode.CONFLICT, f"{len(found)} nodes match {wanted!r}", f"use one of these node IDs: {ids}")

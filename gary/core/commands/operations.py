@@ -1,4 +1,4 @@
-"""All operations by name, for each of those who may ask for them, and the inputs that go to operations under way."""
+"""Dispatches each command to its handler by operation name, and decides which callers may run which operations."""
 
 from __future__ import annotations
 
@@ -35,17 +35,18 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gossip import JoinFailure
 
-LOOK_AGAIN_S = 0.1
-_ABOUT_HEALTH = ("ps", "status", "promises", "endpoints")
+POLL_S = 0.1
+_HEALTH_OPERATIONS = ("ps", "status", "promises", "endpoints")
 
 
 class Commands:
-    """The operations of one node. Three may ask for them:
+    """The command dispatcher of one node. There are three kinds of callers:
 
-    - Whoever uses this node's own socket may ask for everything. If another node holds the deployment, the answer says
-      which one.
-    - Operators may order, in envelopes that come by way of other nodes, what they are allowed to.
-    - Other nodes may ask for what has nothing to do with deployments; fellow members also for reports and logs.
+    - A client on this node's own API socket may run any command. If only other nodes store the deployment, the reply
+      names them.
+    - An operator may send signed commands that other nodes relay, for whatever the operator has been granted.
+    - Another node may request operations that involve no deployment. Members of a deployment may also request its
+      reports and logs.
     """
 
     def __init__(self, here: CommandedNode) -> None:
@@ -68,7 +69,7 @@ class Commands:
         resolve = ResolveCommands(here, lookup, engines)
         operators = OperatorCommands(here)
         self._status = status = StatusCommands(here, lookup)
-        self._of_socket: Mapping[str, ClusterOperation] = {
+        self._for_socket: Mapping[str, ClusterOperation] = {
             "version": cluster.version,
             "nodes": cluster.nodes,
             "join": cluster.join,
@@ -91,21 +92,21 @@ class Commands:
             "deploy": secrets.deploy,
             "relay": self._relays.relay,
         }
-        self._of_any_node: Mapping[str, ClusterOperation] = {
+        self._for_any_node: Mapping[str, ClusterOperation] = {
             "version": cluster.version,
             "clock": doctor.clock,
             "dial_back": doctor.dial_back,
             SEARCH_PATHS: partial(answer_search, here),
             "local_events": events.local_events,
         }
-        self._of_peers: Mapping[str, DeploymentOperation] = {
+        self._for_members: Mapping[str, DeploymentOperation] = {
             ASK_ENGINE: engines.answer,
             "report": status.report,
             "local_logs": logs.local_logs,
             LOCAL_PREVIOUS_LOGS: previous.of_this_node,
             **ContentCommands(here).operations,
         }
-        self._of_deployments: Mapping[str, DeploymentOperation] = {
+        self._on_deployments: Mapping[str, DeploymentOperation] = {
             "status": status.status,
             "promises": status.promises,
             "endpoints": status.endpoints,
@@ -119,7 +120,7 @@ class Commands:
             "logs": logs.logs,
         }
         ordered = {
-            **self._of_deployments,
+            **self._on_deployments,
             "resolve": resolve.ordered,
             "deploy": secrets.update,
             "events": events.of_deployment,
@@ -128,20 +129,20 @@ class Commands:
             "summary": status.summary,
         }
         ordered_of_cluster = {"expel": trust.expel, "rotate": trust.rotate, "admit": trust.admit}
-        self._orders = SignedCommands(here, lookup, SignedOperations(ordered, ordered_of_cluster))
+        self._signed_commands = SignedCommands(here, lookup, SignedOperations(ordered, ordered_of_cluster))
 
     # Requests
 
     def local(self, number: int, operation: str, arguments: Mapping[str, Any]) -> None:
-        """A command of this node's own API; the answer is emitted as ``Reply`` effects."""
+        """Run a command from this node's own API socket. The reply is emitted as ``Reply`` effects."""
         responder = self._local[number] = LocalResponder(self._node.emit, number)
         until_s = self._node.clock.now + INTRODUCTIONS_S
-        self._answer(Command(operation, arguments, responder), partial(self._run_once_introduced, until_s))
+        self._answer(Command(operation, arguments, responder), partial(self._run_when_ready, until_s))
         self._local = {number: known for number, known in self._local.items() if not known.is_cancelled}
 
     def remote(self, asker: NodeId, operation: str, arguments: Mapping[str, Any], responder: RemoteResponder) -> None:
-        """A request of another node."""
-        self._answer(Command(operation, arguments, responder, asker), self._run_for_another)
+        """Run an operation that the node ``asker`` requested, and reply through ``responder``."""
+        self._answer(Command(operation, arguments, responder, asker), self._run_for_peer)
 
     def _answer(self, command: Command, run: Callable[[Command], None]) -> None:
         try:
@@ -149,62 +150,63 @@ class Commands:
         except CommandError as error:
             command.responder.fail(error)
 
-    def _run_once_introduced(self, until_s: float, command: Command) -> None:
-        """Run it as soon as the live nodes have said what they hold, if it is about a deployment of which nobody has.
+    def _run_when_ready(self, until_s: float, command: Command) -> None:
+        """Run the command once this node knows enough about its peers, or at ``until_s`` at the latest.
 
-        A name that another node holds would be deployed anew, without its data. Likewise, an agent that has just
-        started would say that nothing is healthy.
+        A command about an unknown deployment waits for live nodes to advertise theirs. Otherwise a deployment that
+        exists on another node would be created again, without its data. A status command waits while the agent is
+        starting, since it would report every replica as unhealthy.
         """
         clock, name = self._node.clock, command.deployment
         is_unknown = bool(name) and self._lookup.may_be_held(self._lookup.id_of(name))
-        is_early = command.operation in _ABOUT_HEALTH and self._status.is_catching_up()
+        is_early = command.operation in _HEALTH_OPERATIONS and self._status.is_catching_up()
         if clock.now >= until_s or not (is_unknown or is_early):
             self._run(command)
         elif not command.responder.is_cancelled:
-            run = partial(self._run_once_introduced, until_s)
-            clock.after(LOOK_AGAIN_S, lambda now: self._answer(command, run))
+            run = partial(self._run_when_ready, until_s)
+            clock.after(POLL_S, lambda now: self._answer(command, run))
 
     def _run(self, command: Command) -> None:
-        if command.operation in self._of_socket:
-            self._of_socket[command.operation](command)
+        if command.operation in self._for_socket:
+            self._for_socket[command.operation](command)
         elif command.operation == "events" and not command.arguments.get("app"):
             self._events.events(command)
         elif command.operation == "events":
             self._events.of_deployment(command, self._lookup.deployment(command.text("app")))
-        elif command.operation in self._of_deployments:
+        elif command.operation in self._on_deployments:
             deployment = self._lookup.deployment(command.text("app"))
-            self._of_deployments[command.operation](command, deployment)
+            self._on_deployments[command.operation](command, deployment)
         else:
-            message = f"there is no operation {command.operation!r}"
-            raise CommandError(ErrorCode.BAD_REQUEST, message, "is this agent older?")
+            message = f"unknown operation {command.operation!r}"
+            raise CommandError(ErrorCode.BAD_REQUEST, message, "the agent may be older than the client")
 
-    def _run_for_another(self, command: Command) -> None:
+    def _run_for_peer(self, command: Command) -> None:
         responder = command.responder
         if command.operation == ORDER:
             assert isinstance(responder, RemoteResponder)
-            self._orders.carry_out(command.arguments.get("envelope"), responder)
-        elif command.operation in self._of_any_node:
-            self._of_any_node[command.operation](command)
-        elif command.operation in self._of_peers:
+            self._signed_commands.carry_out(command.arguments.get("envelope"), responder)
+        elif command.operation in self._for_any_node:
+            self._for_any_node[command.operation](command)
+        elif command.operation in self._for_members:
             deployment = held_deployment(self._node, command)
             if not is_peer(deployment, command.asker):
-                raise self._refused(f"{command.operation} is for the fellow members of a deployment")
-            self._of_peers[command.operation](command, deployment)
+                raise self._refused(f"only members of the deployment may request {command.operation}")
+            self._for_members[command.operation](command, deployment)
         else:
-            raise self._refused(f"{command.operation!r} is not for other nodes to ask")
+            raise self._refused(f"other nodes may not request the operation {command.operation!r}")
 
     def _refused(self, message: str) -> CommandError:
         self._node.counters["requests_refused"] += 1
         return CommandError(ErrorCode.REFUSED, message)
 
     def cancel(self, number: int) -> None:
-        """Nobody waits for the answer to the local command with that number any more."""
+        """Cancel the local command with this ``number``, because its client no longer waits for the reply."""
         responder = self._local.pop(number, None)
         if responder is not None:
             self.cancel_responder(responder)
 
     def cancel_responder(self, responder: Responder) -> None:
-        """Nobody listens to ``responder`` any more: stop everything that feeds it."""
+        """Stop all streams, relays and other work for ``responder``, because its client has disconnected."""
         responder.is_cancelled = True
         self._streams.cancel(responder)
         self._logs.cancel(responder)
@@ -212,7 +214,7 @@ class Commands:
         self._events.cancel(responder)
         self._cluster.cancel(responder)
 
-    # What happened meanwhile
+    # Inputs for commands in progress
 
     def logged(self, stream: int, chunk: tuple[str, bytes] | None) -> None:
         self._logs.logged(stream, chunk)

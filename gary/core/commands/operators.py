@@ -1,4 +1,7 @@
-"""Who may command a deployment by way of any node: grants, and how a member proves itself to an operator."""
+"""Handles ``gary grant``, which lets an operator's key manage a deployment from any node.
+
+Also handles the handshake in which a node proves to an operator that it stores the deployment.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +14,11 @@ from gary.errors import CommandError, ErrorCode
 
 OPERATORS_MAX = 64
 GRANTS_MAX = 256
-"""Keys that were revoked count as well: the document remembers them as long as the instance lives."""
+"""The most keys that can ever be granted. Revoked keys count too: they are stored until the deployment is removed."""
 
 
 class OperatorCommands:
-    """Every member can write a grant into the document, and every operator of a deployment can order one."""
+    """Grants and revokes access to a deployment. Any of its members or operators may do so."""
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
@@ -27,58 +30,64 @@ class OperatorCommands:
         now, draft, instance = self._node.clock.now, deployment.document.draft(), state.effective.instance
         if command.says("revoke"):
             key = _key(command.text("operator"))
-            self._may_revoke(command, deployment, key)
+            self._check_can_revoke(command, deployment, key)
             for granted_in, operator in state.grants:
                 if operator == key and granted_in not in state.removed:
                     draft.revoke(granted_in, key)
         else:
             credential = credential_in(command)
             key = credential.key
-            _has_room(deployment, key)
+            _check_grant_limits(deployment, key)
             draft.grant(instance, key, credential.watchword)
-        self._node.events.tell("grant", f"{_done(command)} the key {key.hex()}", deployment=deployment.name)
+        self._node.events.tell("grant", f"{_past_tense(command)} the key {key.hex()}", deployment=deployment.name)
         answer = {"name": deployment.name, "operator": key.hex(), "granted": not command.says("revoke")}
         deployment.write(draft, now, lambda at: command.responder.end(answer))
         deployment.evaluate(now)
 
-    def _may_revoke(self, command: Command, deployment: Deployment, key: bytes) -> None:
+    def _check_can_revoke(self, command: Command, deployment: Deployment, key: bytes) -> None:
         operators = deployment.state.operators
         if key not in operators:
-            message = f"the key {key.hex()} may not command {deployment.name!r} anyway"
-            raise CommandError(ErrorCode.NOT_FOUND, message, "'gary status' lists the keys that may")
+            message = f"cannot revoke the key {key.hex()}: it is not authorized for {deployment.name!r}"
+            raise CommandError(ErrorCode.NOT_FOUND, message, "'gary status' lists the authorized keys")
         if len(operators) == 1 and command.operator:
-            message = f"{key.hex()} is the only key that may command {deployment.name!r}: nobody could grant another"
-            hint = "grant another one first; or give the command on a node that holds the deployment"
+            message = f"cannot revoke the key {key.hex()}: it is the only key authorized for {deployment.name!r}"
+            hint = "grant another key first, or run the command on a node that is a member of the deployment"
             raise CommandError(ErrorCode.REFUSED, message, hint)
 
     def hello(self, command: Command, deployment: Deployment) -> None:
-        """Prove to the operator, by its watchword, that this node holds the deployment. Orders follow after that."""
+        """Prove to an operator that this node stores the deployment, by replying with their verification secret.
+
+        The operator sends further commands only after this handshake.
+        """
         watchword = deployment.state.operators[command.operator].watchword
         command.responder.end({"name": deployment.name, "watchword": watchword})
 
 
-def _done(command: Command) -> str:
+def _past_tense(command: Command) -> str:
     return "revoked" if command.says("revoke") else "granted"
 
 
-def _has_room(deployment: Deployment, key: bytes) -> None:
+def _check_grant_limits(deployment: Deployment, key: bytes) -> None:
     state = deployment.state
     known = {operator for _, operator in state.grants}
     if key not in state.operators and (len(state.operators) >= OPERATORS_MAX or len(known | {key}) > GRANTS_MAX):
-        message = f"{deployment.name!r} has {len(state.operators)} operators, and {len(known)} keys ever had a say"
+        message = (
+            f"cannot grant another key: {deployment.name!r} has {len(state.operators)} operators, and "
+            f"{len(known)} keys have been granted in total"
+        )
         hint = (
-            f"at most {OPERATORS_MAX} and {GRANTS_MAX} are kept; several people can share one key, "
-            "which can then be revoked only for all of them"
+            f"the limits are {OPERATORS_MAX} operators and {GRANTS_MAX} keys in total, including revoked ones; "
+            "several people can share one key, but it can then be revoked only for all of them"
         )
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
 def credential_in(command: Command) -> Credential:
-    """The credential that a command gives. Raises ``CommandError``."""
+    """Parse the operator's public key and verification secret in the command. Raises ``CommandError`` if invalid."""
     try:
         return read_credential(command.text("operator"))
     except BadCredential as error:
-        hint = "its owner gets what can be granted from 'gary key APP'"
+        hint = "ask the key's owner for the output of 'gary key APP'"
         raise CommandError(ErrorCode.BAD_REQUEST, str(error), hint) from error
 
 
@@ -86,4 +95,4 @@ def _key(text: str) -> bytes:
     try:
         return read_key(text)
     except BadCredential as error:
-        raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary status' lists the keys that may") from error
+        raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary status' lists the authorized keys") from error

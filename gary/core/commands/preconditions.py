@@ -1,4 +1,4 @@
-"""What has to be true before a command is carried out."""
+"""Checks that several commands run first: this node holds the deployment, and has not been expelled."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from gary.identity import NodeId
 
 
 def held_deployment(here: CommandedNode, command: Command) -> Deployment:
-    """The deployment whose id the command gives. Raises ``CommandError`` if this node does not hold it."""
+    """Return the deployment whose ID is in the command. Raises ``CommandError`` if this node does not store it."""
     deployment = here.deployments.get(command.text("deployment"))
     if deployment is None:
         raise not_held()
@@ -18,16 +18,16 @@ def held_deployment(here: CommandedNode, command: Command) -> Deployment:
 
 
 def is_peer(deployment: Deployment, node: NodeId) -> bool:
-    """Whether ``node`` may know what the document says: the document lists its holders."""
+    """Whether ``node`` is listed as a member of the deployment, and so may read its spec and state."""
     return node in deployment.state.holders
 
 
 def not_held() -> CommandError:
-    return CommandError(ErrorCode.NOT_FOUND, "this node does not hold that deployment")
+    return CommandError(ErrorCode.NOT_FOUND, "this node is not a member of that deployment")
 
 
 def check_not_expelled(here: CommandedNode) -> None:
-    """Raises ``CommandError`` if the node was expelled. What it writes would reach no other node."""
+    """Raise ``CommandError`` if this node was expelled from the cluster, so that no node would get its changes."""
     if here.is_expelled:
-        message = "this node was expelled from its cluster: nobody would hear of it"
-        raise CommandError(ErrorCode.REFUSED, message, "give the command on another node")
+        message = "this node was expelled from its cluster, so the change would not reach any other node"
+        raise CommandError(ErrorCode.REFUSED, message, "run the command on another node")

@@ -1,4 +1,4 @@
-"""What members show of the failures that they keep: briefly in a status, and in full for ``gary logs --previous``."""
+"""Reports the saved output of failed containers: as a summary in ``gary status``, and in ``gary logs --previous``."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ from gary.reasons import ReasonCode
 
 LOCAL_PREVIOUS_LOGS = "local_previous_logs"
 FAILURES_SINCE = 3
-"""Nodes that read this format keep failures."""
+"""The first data format version whose nodes save the output of failed containers."""
 REPORTED_MAX = 5
-"""A member's report has only its latest failures."""
+"""The maximum number of failures in one node's status report. The most recent ones are included."""
 _ITEM: Json = {**views.FAILURE, "node_name": str, "lines": [{"stream": str, "line": str}]}
 
 
 def unresolved(here: CommandedNode, deployment: Deployment) -> list[Json]:
-    """For this node's report: the failures that explain why a slot is not as the last deploy asked."""
+    """Summarize the container failures on this node that explain why a replica is unhealthy or was rolled back."""
     state = deployment.state
-    found = [one for one in _kept(here, deployment) if _is_unresolved(state, here.node, *one)]
-    return [_summary(state, *one) for one in found[:REPORTED_MAX]]
+    found = [entry for entry in _saved_failures(here, deployment) if _is_unresolved(state, here.node, *entry)]
+    return [_summary(state, *entry) for entry in found[:REPORTED_MAX]]
 
 
 def _is_unresolved(state: State, node: NodeId, slot: Slot, failure: Failure) -> bool:
@@ -47,14 +47,16 @@ def _is_unresolved(state: State, node: NodeId, slot: Slot, failure: Failure) -> 
     return not is_well and not is_paused and failure.fingerprint == state.fingerprints.get((state.effective, service))
 
 
-def _kept(here: CommandedNode, deployment: Deployment) -> Iterator[tuple[Slot, Failure]]:
-    """Without those of a removed deployment of the same name."""
+def _saved_failures(here: CommandedNode, deployment: Deployment) -> Iterator[tuple[Slot, Failure]]:
+    """Yield the deployment's saved container failures, skipping those of a removed deployment with the same name."""
     instances = deployment.state.instances
-    return (one for one in here.failures.of(deployment.id) if one[1].generation.partition(".")[0] in instances)
+    return (entry for entry in here.failures.of(deployment.id) if entry[1].generation.partition(".")[0] in instances)
 
 
 def _summary(state: State, slot: Slot, failure: Failure) -> Json:
-    generation = next((one for one in (*state.specs, *state.superseded) if str(one) == failure.generation), None)
+    generation = next(
+        (candidate for candidate in (*state.specs, *state.superseded) if str(candidate) == failure.generation), None
+    )
     return {
         "slot": slot,
         **({} if generation is None else {"generation": state.number(generation)}),
@@ -65,7 +67,10 @@ def _summary(state: State, slot: Slot, failure: Failure) -> Json:
 
 
 class PreviousLogs:
-    """An answer has one item for each failure, and one with ``unavailable`` for each member that cannot tell."""
+    """Handles ``gary logs --previous``.
+
+    The reply has one item per failed container, and an ``unavailable`` item for each member that cannot report.
+    """
 
     def __init__(self, here: CommandedNode, streams: Streams) -> None:
         self._node = here
@@ -74,17 +79,25 @@ class PreviousLogs:
     def of_all(self, command: Command, deployment: Deployment) -> None:
         here, state = self._node, deployment.state
         if command.says("follow"):
-            raise CommandError(ErrorCode.BAD_REQUEST, "cannot follow previous output: it is complete", "leave out -f")
+            raise CommandError(
+                ErrorCode.BAD_REQUEST,
+                "cannot follow previous logs: they no longer change",
+                "omit -f when using --previous",
+            )
         stream = self._begin(command, deployment)
         arguments = {key: command.arguments.get(key) for key in ("service", "index", "tail")}
         for node in sorted(node for node in state.holders if state.members[node].role is Role.MEMBER):
-            miss = partial(self._miss, stream, node, "it does not answer")
+            miss = partial(self._report_unavailable, stream, node, "the node is not responding")
             if node == here.node:
                 continue
             if node not in here.cluster.alive:
                 miss()
             elif 0 < here.cluster.reads(node) < FAILURES_SINCE:
-                self._miss(stream, node, "its Gary is older than 0.3.0 and keeps no output of failed containers")
+                self._report_unavailable(
+                    stream,
+                    node,
+                    "the node runs a Gary older than 0.3.0, which does not save the output of failed containers",
+                )
             else:
                 body = {**arguments, "deployment": deployment.id}
                 self._streams.feed(stream, node, LOCAL_PREVIOUS_LOGS, body, _item_from, miss)
@@ -97,7 +110,7 @@ class PreviousLogs:
         stream = self._streams.begin(command.responder, sources=1)
         service, index, tail = (command.arguments.get(key) for key in ("service", "index", "tail"))
         count = tail if isinstance(tail, int) else LINES_MAX
-        for slot, failure in sorted(_kept(self._node, deployment), key=lambda one: slot_order(one[0])):
+        for slot, failure in sorted(_saved_failures(self._node, deployment), key=lambda entry: slot_order(entry[0])):
             if (not service or service_of(slot) == service) and (not index or index_of(slot) == str(index)):
                 last = failure.lines[-count:] if count > 0 else ()
                 lines = [{"stream": name, "line": line} for name, line in last]
@@ -105,10 +118,10 @@ class PreviousLogs:
                 self._streams.put(stream, {**summary, "node_name": self._node.settings.name, "lines": lines})
         return stream
 
-    def _miss(self, stream: AnswerStream, node: NodeId, reason: str) -> None:
+    def _report_unavailable(self, stream: AnswerStream, node: NodeId, reason: str) -> None:
         self._streams.put(stream, {"node_name": self._node.cluster.display_name(node), "unavailable": reason})
 
 
-def _item_from(said: Mapping[str, Any]) -> Json | None:
-    """An item as another member sends it; None if it is malformed."""
-    return views.reported(said, {**_ITEM, "lost": int}) or None
+def _item_from(item: Mapping[str, Any]) -> Json | None:
+    """Validate a failed container's log that another node sent. Return None if it is malformed."""
+    return views.reported(item, {**_ITEM, "lost": int}) or None

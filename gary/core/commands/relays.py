@@ -1,4 +1,4 @@
-"""Relaying envelopes between an operator and another node. This node can read nothing of them, and keeps nothing."""
+"""Relays encrypted commands and replies between an operator and another node, without reading or storing them."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ from gary.core.trust.envelope import ENVELOPE_SIZE_BYTES_MAX
 from gary.errors import CommandError, ErrorCode
 
 ORDER = "order"
-"""The operation of a request that carries an envelope."""
+"""The operation name of a request that carries an encrypted, signed command."""
 RELAY_WAIT_S = 30.0
 
 
 class Relays:
-    """The envelopes whose answers have not ended."""
+    """Forwards encrypted commands to other nodes, and tracks those whose replies are still open."""
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
         self._open: list[tuple[Responder, int]] = []
 
     def relay(self, command: Command) -> None:
-        """Send an envelope to the node that it is sealed to, and pass on the sealed items of its answer."""
+        """Forward an encrypted command to its target node, and pass the encrypted reply back to the client."""
         here, responder, node = self._node, command.responder, command.text("node")
         if node not in here.cluster.alive or node == here.node:
-            message = f"node {node} is not reachable from here"
-            raise CommandError(ErrorCode.UNAVAILABLE, message, "'gary nodes' shows which are")
+            message = f"cannot forward the command: node {node} is not reachable from this node"
+            raise CommandError(ErrorCode.UNAVAILABLE, message, "'gary nodes' shows which nodes are reachable")
         wait_s = command.arguments.get("timeout_s")
 
         def heard(item: Mapping[str, Any], last: bool) -> None:
@@ -38,7 +38,9 @@ class Relays:
             if isinstance(sealed, bytes):
                 (responder.end if last else responder.item)({"sealed": base64.b64encode(sealed).decode()})
             elif last:
-                responder.fail(CommandError(ErrorCode.INTERNAL, f"node {node} gave an answer that nobody can read"))
+                responder.fail(
+                    CommandError(ErrorCode.INTERNAL, f"invalid reply from node {node}: expected encrypted data")
+                )
 
         request = here.requests.ask(
             node,
@@ -66,5 +68,8 @@ def _envelope(command: Command) -> bytes:
     except (binascii.Error, ValueError):
         envelope = b""
     if not 0 < len(envelope) <= ENVELOPE_SIZE_BYTES_MAX:
-        raise CommandError(ErrorCode.BAD_REQUEST, "'envelope' is no envelope in base64, or too large a one")
+        raise CommandError(
+            ErrorCode.BAD_REQUEST,
+            f"invalid argument 'envelope': expected base64 of 1 to {ENVELOPE_SIZE_BYTES_MAX} bytes",
+        )
     return envelope

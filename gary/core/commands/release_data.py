@@ -1,4 +1,4 @@
-"""The data that services have on hosts: releasing a slot from its data, and what a node leaves behind."""
+"""Handles ``gary release``, which unbinds a replica from the host with its data, and checks for data loss on leave."""
 
 from __future__ import annotations
 
@@ -27,85 +27,97 @@ class DataCommands:
         self._node = here
 
     def release(self, command: Command, deployment: Deployment) -> None:
-        """Let a slot start without its data. With ``to``, it moves to that node and uses the data there."""
+        """Let a replica start on any node without its data, or move it to the node ``to`` and use the data there."""
         here, state, slot = self._node, deployment.state, command.text("slot")
         situation = deployment.situation()
         if slot not in situation and slot not in state.at_home:
-            raise CommandError(ErrorCode.NOT_FOUND, f"there is no slot {slot!r}", "'gary status' lists the slots")
+            raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status' lists the slots")
         to = ""
         if command.arguments.get("to"):
             to = node_called(command.text("to"), {node: here.cluster.display_name(node) for node in here.cluster.alive})
-            self._check_that_it_can_move(state, slot, to)
+            self._check_movable(state, slot, to)
         elif slot in situation:
-            self._check_that_it_waits(deployment, situation[slot])
+            self._check_releasable(deployment, situation[slot])
         check_not_expelled(here)
         answer: Json = {
             "released": slot,
             "to": here.cluster.display_name(to) if to else None,
-            "left": self._left(state, slot),
+            "left": self._data_left_behind(state, slot),
         }
-        if beginnings := _beginnings(state, slot):
+        if beginnings := _initial_contents_notes(state, slot):
             answer["notes"] = beginnings
         draft = deployment.document.draft()
         release(draft, state, slot, to)
         deployment.write(draft, here.clock.now, lambda at: command.responder.end(answer))
         deployment.evaluate(here.clock.now)
 
-    def _check_that_it_can_move(self, state: State, slot: Slot, to: NodeId) -> None:
+    def _check_movable(self, state: State, slot: Slot, to: NodeId) -> None:
         here, service = self._node, state.service(slot)
         name = here.cluster.display_name(to)
         if service is None or not state.has_data(slot):
-            message = f"{slot} has no data that would bind it to a node"
-            raise CommandError(ErrorCode.REFUSED, message, "a constraint in the file says where it runs")
+            message = f"cannot move {slot}: it has no data that binds it to a node"
+            raise CommandError(
+                ErrorCode.REFUSED, message, "use a placement constraint in the Compose file to choose the node"
+            )
         if state.format < HOMES_SINCE:
             older = formats.last_version_without(HOMES_SINCE)
-            message = f"{state.name} may have to be read by Gary {older}, which knows nothing of that"
-            raise CommandError(ErrorCode.REFUSED, message, "'gary upgrade' says how the upgrade ends")
+            message = f"cannot use --to: {state.name} must stay compatible with Gary {older}, which does not support it"
+            raise CommandError(ErrorCode.REFUSED, message, "'gary upgrade' shows how to finish the upgrade")
         if home_of(state, slot) == to:
             raise CommandError(
-                ErrorCode.CONFLICT, f"the data of {slot} are at {name} already", "'gary status' shows it"
+                ErrorCode.CONFLICT, f"the data of {slot} is already on {name}", "'gary status' shows where the data is"
             )
         room = here.advertising.room() if to == here.node else here.cluster.advertised(to)
-        reason = "it has not introduced itself yet" if room is None else refusal(requirement(service), room)
+        reason = "the node has not reported its resources yet" if room is None else refusal(requirement(service), room)
         if reason:
-            raise CommandError(ErrorCode.REFUSED, f"{name} cannot take {slot}: {reason}", "it stays where it is")
-
-    def _check_that_it_waits(self, deployment: Deployment, situation: SlotAssignment) -> None:
-        here, slot, holder = self._node, situation.slot, situation.holder
-        # A failing slot may be waiting for anonymous volumes, of which only its host knows.
-        fails = holder is not None and holder.state is PromiseState.FAILING
-        if not (situation.places or situation.held or fails):
-            message = f"{slot} is not reserved for a node"
-            raise CommandError(ErrorCode.CONFLICT, message, "'gary status' shows who keeps it")
-        if holder is not None and is_believed_healthy(holder, deployment.view()):
-            message = f"{slot} runs well at {here.cluster.display_name(holder.node)}, where its data are"
             raise CommandError(
-                ErrorCode.CONFLICT, message, "--to HOST restarts it there, EMPTY unless you have copied its data first"
+                ErrorCode.REFUSED, f"cannot move {slot} to {name}: {reason}", "the replica was not moved"
             )
 
-    def _left(self, state: State, slot: Slot) -> list[Json]:
-        """The data that the slot leaves behind, and where they are."""
+    def _check_releasable(self, deployment: Deployment, situation: SlotAssignment) -> None:
+        here, slot, holder = self._node, situation.slot, situation.holder
+        # A failing slot may be waiting for anonymous volumes, which only its host knows about.
+        fails = holder is not None and holder.state is PromiseState.FAILING
+        if not (situation.places or situation.held or fails):
+            message = f"cannot release {slot}: it is not bound to a node"
+            raise CommandError(ErrorCode.CONFLICT, message, "'gary status' shows which node runs the replica")
+        if holder is not None and is_believed_healthy(holder, deployment.view()):
+            message = (
+                f"cannot release {slot}: it is healthy on {here.cluster.display_name(holder.node)}, which has its data"
+            )
+            raise CommandError(
+                ErrorCode.CONFLICT,
+                message,
+                "--to HOST restarts the replica on that host, EMPTY unless you have copied its data first",
+            )
+
+    def _data_left_behind(self, state: State, slot: Slot) -> list[Json]:
+        """Return the volumes and paths that a released replica leaves behind, and the host that has them."""
         home = state.at_home.get(slot)
         if home is None:
             return []
         return [{"node": home.node, "node_name": home.host, "sources": list(home.sources)}]
 
 
-def _beginnings(state: State, slot: Slot) -> list[str]:
-    """What a released slot finds at the paths that lay beside the Compose file."""
+def _initial_contents_notes(state: State, slot: Slot) -> list[str]:
+    """Return a note for each writable relative bind mount, saying what a released replica will find in it."""
     service = state.service(slot)
     seeds = () if service is None else (mount for mount in service.mounts if is_seeded(service, mount))
-    return [f"on a host without {mount.source} it {_beginning(mount)}" for mount in seeds]
+    return [f"on a host without {mount.source}, the replica {_describe_initial_contents(mount)}" for mount in seeds]
 
 
-def _beginning(mount: Mount) -> str:
+def _describe_initial_contents(mount: Mount) -> str:
     if mount.payload is not None:
-        return "starts with what went along when that was deployed"
-    return "does not start: that never went along" if mount.imprint == UNKNOWN else "starts with an empty directory"
+        return "starts with the files that were uploaded when the mount was deployed"
+    return (
+        "cannot start, because the path was never uploaded"
+        if mount.imprint == UNKNOWN
+        else "starts with an empty directory"
+    )
 
 
 def release(draft: Draft, state: State, slot: Slot, to: NodeId = "") -> None:
-    """Write that ``slot`` is no longer bound to the node that has its data, but to ``to`` if that is given."""
+    """Record in ``draft`` that ``slot`` is no longer bound to the node with its data. Bind it to ``to``, if given."""
     if state.format >= HOMES_SINCE and (state.has_data(slot) or slot in state.at_home):
         draft.move(Move(slot, state.next_turn(slot), to))
         return
@@ -114,7 +126,7 @@ def release(draft: Draft, state: State, slot: Slot, to: NodeId = "") -> None:
 
 
 def notes_on(old: Spec | None, new: Spec) -> list[str]:
-    """Warnings about services that are new or have more replicas now, and whose replicas share no data."""
+    """Return a note for each new or scaled-up service whose replicas each get separate data on their own host."""
     notes: list[str] = []
     for service in new.services:
         before = None if old is None else old.service(service.name)
@@ -122,13 +134,13 @@ def notes_on(old: Spec | None, new: Spec) -> list[str]:
         if has_more and service.replicas > 1 and not service.share_data and specs.has_home(service):
             notes.append(
                 f"replicas of {service.name} on different hosts do not share {listed(specs.sources(service))}; "
-                "with x-gary: {share_data: true} all run on one host and do"
+                "set x-gary: {share_data: true} to run all replicas on one host with shared data"
             )
     return notes
 
 
 def slots_at_home(deployment: Deployment, node: NodeId) -> list[Slot]:
-    """The slots that would start without their data if ``node`` were gone, running or not."""
+    """Return the slots (replicas) whose data is on ``node``, whether they are running or not."""
     state = deployment.state
     promised = {promise.slot for promise in state.promises_of(node)}
     stated = {slot for slot, home in state.at_home.items() if home.node == node}
@@ -136,12 +148,12 @@ def slots_at_home(deployment: Deployment, node: NodeId) -> list[Slot]:
 
 
 def check_that_nothing_stays_behind(deployments: Iterable[Deployment], node: NodeId) -> None:
-    """Raises ``CommandError`` if ``node`` has data of a service and is about to leave."""
+    """Raise ``CommandError`` if ``node``, which is about to leave the cluster, has the data of any service."""
     left = [f"{deployment.name}/{slot}" for deployment in deployments for slot in slots_at_home(deployment, node)]
     if left:
-        message = f"the data of {listed(left)} would stay behind on this host"
+        message = f"cannot leave: the data of {listed(left)} would be left behind on this host"
         hint = (
-            f"scale the service to 0, copy its data to another host, run 'gary release {left[0]} --to HOST' and "
-            "scale it up again; with --abandon-data it starts EMPTY on another host"
+            f"scale the service to 0, copy its data to another host, run 'gary release {left[0]} --to HOST' and scale "
+            "it up again; or add --abandon-data to start the service EMPTY on another host"
         )
         raise CommandError(ErrorCode.REFUSED, message, hint)

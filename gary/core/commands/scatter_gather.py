@@ -1,4 +1,4 @@
-"""A survey: one question to several nodes, and what came back in time."""
+"""Scatter-gather: sends one request to several nodes and collects the replies that arrive before a timeout."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from gary.identity import NodeId
 ANSWERS_WAIT_S = 1.0
 
 OnAnswers = Callable[[Mapping[NodeId, Json]], None]
-"""Called with the answer of each node that gave one."""
+"""Called with the reply of each node that responded in time."""
 
 
 def gather(
     here: CommandedNode, nodes: Sequence[NodeId], operation: str, arguments: Mapping[str, Any], done: OnAnswers
 ) -> None:
-    """Ask all ``nodes`` for ``operation``. Call ``done`` once all have answered, or after a second."""
+    """Request ``operation`` from all ``nodes``. Call ``done`` when all have replied or failed, or after one second."""
     waiting = set(nodes)
     answers: dict[NodeId, Json] = {}
     is_done = False

@@ -1,4 +1,7 @@
-"""External secrets: what deploys and removals have to do with them. To set one is to deploy its spec."""
+"""Handles external secrets in deploy and remove commands.
+
+Each external secret is stored as a deployment of its own, so setting a secret is a deploy.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ LOOKS_MAX = 80
 
 
 class SecretCommands:
-    """Stands before ``deployments``. A deploy waits here until this node has the values that it uses."""
+    """Wraps ``DeploymentCommands`` to delay a deploy until this node has the external secrets that it uses."""
 
     def __init__(self, here: CommandedNode, lookup: DeploymentLookup, deployments: DeploymentCommands) -> None:
         self._node = here
@@ -34,27 +37,27 @@ class SecretCommands:
         self._deployments = deployments
 
     def secret(self, command: Command, deployment: Deployment) -> None:
-        """What an application's spec has to say to use that secret: whoever may command the secret may do that."""
+        """Reply with the origin that a spec needs to use this secret. Any operator of the secret may use it."""
         if deployment.state.value is None:
-            message = f"{deployment.name!r} is no secret"
-            raise CommandError(ErrorCode.CONFLICT, message, f"the document of a secret is called {PREFIX}NAME")
+            message = f"{deployment.name!r} is not a secret"
+            raise CommandError(ErrorCode.CONFLICT, message, f"secrets are stored under the name {PREFIX}NAME")
         command.responder.end({"origin": str(deployment.state.effective)})
 
     def remove(self, command: Command, deployment: Deployment) -> None:
         state = deployment.state
         if state.value is not None and (users := len(views.users(state, deployment.view()))):
             name = deployment.name.removeprefix(PREFIX)
-            message = f"the secret {name!r} is used by {users} application{'s' if users > 1 else ''}"
-            hint = "'gary secret ls' says which: remove them first, or deploy them without it"
+            message = f"cannot remove secret {name!r}: it is in use by {users} application{'s' if users > 1 else ''}"
+            hint = "'gary secret ls' lists the applications; remove them first, or deploy them without the secret"
             raise CommandError(ErrorCode.REFUSED, message, hint)
         self._deployments.remove(command, deployment)
 
     def deploy(self, command: Command) -> None:
-        """Given at this node's own socket."""
+        """Fill in external secrets and deploy, for a client on this node's own API socket."""
         self._prepare(command, spec_in(command), self._deployments.deploy)
 
     def update(self, command: Command, deployment: Deployment) -> None:
-        """Sent to a member by an operator."""
+        """Fill in external secrets and update the deployment, for an operator whose command was relayed here."""
 
         def update(prepared: Command) -> None:
             if self._lookup.held(deployment.id) is not deployment:
@@ -67,11 +70,14 @@ class SecretCommands:
         if spec.value is not None:
             if self._node.upgrade.settled < (needed := specs.needed_format(spec)):
                 older = formats.last_version_without(needed)
-                message = f"Gary {older} does not know secrets, and the upgrade has not ended"
+                message = (
+                    f"cannot set the secret: Gary {older} does not support external secrets, and the upgrade is "
+                    "not finished"
+                )
                 raise CommandError(
                     ErrorCode.REFUSED,
                     message,
-                    "upgrade all nodes, then 'gary upgrade --finish', after which no node can go back",
+                    "upgrade all nodes, then run 'gary upgrade --finish', after which no node can be downgraded",
                 )
             deploy(replace(command, arguments={**command.arguments, "replace": True}))
             return
@@ -81,14 +87,17 @@ class SecretCommands:
             return
         for file in files:
             if origin_of(file) is None:
-                message = f"the spec has no origin for the external {file.kind} {file.external!r}"
-                hint = f"'gary deploy' gets it; others ask for /v1/deployments/{PREFIX}{file.external}/secret"
+                message = f"invalid spec: missing the origin of the external {file.kind} {file.external!r}"
+                hint = f"use 'gary deploy', or get the origin from /v1/deployments/{PREFIX}{file.external}/secret"
                 raise CommandError(ErrorCode.BAD_REQUEST, message, hint)
-        self._lookup.to_deploy(spec.name)  # A node that cannot take the deploy does not get the values.
-        self._look(command, spec, deploy, 0)
+        self._lookup.to_deploy(spec.name)  # Raises before fetching secrets if this node cannot deploy.
+        self._wait_for_values(command, spec, deploy, 0)
 
-    def _look(self, command: Command, spec: Spec, deploy: Callable[[Command], None], looks: int) -> None:
-        """A dry run brings no secret here: it does with those that are."""
+    def _wait_for_values(self, command: Command, spec: Spec, deploy: Callable[[Command], None], looks: int) -> None:
+        """Poll until this node has all external secrets of ``spec``, then deploy. Fail after ``LOOKS_MAX`` polls.
+
+        A dry run fetches no secrets and uses only those that are already on this node.
+        """
         here, wanted = self._node, origins(spec)
         missing = sorted(wanted.keys() - here.secrets.values(wanted).keys())
         if command.responder.is_cancelled:
@@ -99,13 +108,15 @@ class SecretCommands:
             except CommandError as error:
                 command.responder.fail(error)
         elif looks >= LOOKS_MAX:
-            message = f"{here.settings.name} did not get the secret {listed(missing)} from those that hold it"
-            hint = "nothing was deployed; 'gary secret ls' says who holds it: try again when they can be reached"
+            message = (
+                f"{here.settings.name} timed out fetching the secret {listed(missing)} from the nodes that store it"
+            )
+            hint = "nothing was deployed; try again when the nodes that 'gary secret ls' lists are reachable"
             command.responder.fail(CommandError(ErrorCode.TIMEOUT, message, hint))
         else:
             if looks % LOOKS_PER_ASK == 0:
                 here.secrets.ask_for(wanted)
-            here.clock.after(LOOK_AGAIN_S, lambda now: self._look(command, spec, deploy, looks + 1))
+            here.clock.after(LOOK_AGAIN_S, lambda now: self._wait_for_values(command, spec, deploy, looks + 1))
 
     def _with_values(self, command: Command, spec: Spec) -> Command:
         held = self._lookup.held(self._lookup.id_of(spec.name))
@@ -113,7 +124,7 @@ class SecretCommands:
         try:
             specs.encode(spec)
         except SpecError as error:
-            message = f"with its external secrets and configs the spec {error.reason}"
-            hint = "give the large ones as 'file:' in the Compose file: those travel beside the spec"
+            message = f"with its external secrets and configs added, the spec {error.reason}"
+            hint = "define large secrets and configs with 'file:' in the Compose file; those are uploaded separately"
             raise CommandError(ErrorCode.BAD_REQUEST, message, hint) from error
         return replace(command, arguments={**command.arguments, "spec": specs.to_json(spec)})

@@ -1,4 +1,7 @@
-"""Orders: commands that operators seal to this node. Whoever passes them on can read neither them nor the answers."""
+"""Verifies, authorizes and runs commands that an operator has signed and encrypted to this node.
+
+The nodes that relay such a command can read neither the command nor its reply.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import PSEUDONYM_MARK
 
 EVENT_PAUSE_S = 10.0
-"""Refusals within this time are told as one event: an operator that is refused may ask as often as it likes."""
+"""The minimum time between events about refused commands, so that an unauthorized operator cannot flood the log."""
 
 DeploymentOperation = Callable[[Command, Deployment], None]
 ClusterOperation = Callable[[Command], None]
@@ -26,34 +29,37 @@ ClusterOperation = Callable[[Command], None]
 
 @dataclass(frozen=True, slots=True)
 class SignedOperations:
-    """The operations that operators can order, by name."""
+    """The handlers, by operation name, that an operator can call with a signed command."""
 
     on_deployments: Mapping[str, DeploymentOperation]
     on_cluster: Mapping[str, ClusterOperation]
 
 
 class SignedCommands:
-    """A deployment obeys the operators that its document lists, the cluster those that its ledger admits."""
+    """Runs the signed commands of authorized operators.
+
+    A deployment's document lists the operators of that deployment. The trust ledger lists the cluster's operators.
+    """
 
     def __init__(self, here: CommandedNode, lookup: DeploymentLookup, operations: SignedOperations) -> None:
         self._node = here
         self._lookup = lookup
         self._operations = operations
         self._replay_guard = ReplayGuard(here.node)
-        self._told_at = float("-inf")
+        self._last_event_at = float("-inf")
 
     def carry_out(self, envelope: object, responder: RemoteResponder) -> None:
-        """Open ``envelope`` and carry out the order in it.
+        """Decrypt ``envelope``, verify the signed command in it, and run the command.
 
-        Whatever the answer is, it is sealed. If there is no order for this node now in the envelope, it raises
-        ``CommandError``, which goes back in the clear.
+        Replies and the command's errors are encrypted. If the envelope has no currently valid command for this node,
+        this raises ``CommandError``, which is sent back unencrypted.
         """
         here = self._node
         try:
             order = open_order(envelope if isinstance(envelope, bytes) else b"", here.key)
             answers = AnswerSealer(order, here.key, here.random_bytes)
         except BadEnvelope as error:
-            raise CommandError(ErrorCode.BAD_REQUEST, f"no order for this node: {error}") from error
+            raise CommandError(ErrorCode.BAD_REQUEST, f"invalid signed command: {error}") from error
         self._replay_guard.check(order, here.boot_epoch, here.clock.wall_s())
 
         def seal(item: Mapping[str, Any], last: bool) -> Mapping[str, Any]:
@@ -71,7 +77,7 @@ class SignedCommands:
             responder.fail(error)
 
     def _permitted(self, order: SignedCommand) -> ClusterOperation:
-        """The operation that is ordered. Raises ``CommandError`` if its operator may not order it."""
+        """Return the handler for the signed command. Raises ``CommandError`` if the operator is not authorized."""
         if not order.deployment:
             return self._permitted_on_cluster(order)
         is_pseudonym = order.deployment.startswith(PSEUDONYM_MARK)
@@ -82,7 +88,7 @@ class SignedCommands:
             raise self._refusal(order, f"deployment {deployment.name!r}", deployment.name)
         operation = self._operations.on_deployments.get(order.operation)
         if operation is None:
-            raise _no_such(order.operation)
+            raise _unknown_operation(order.operation)
         return lambda command: operation(command, deployment)
 
     def _permitted_on_cluster(self, order: SignedCommand) -> ClusterOperation:
@@ -90,20 +96,28 @@ class SignedCommands:
             raise self._refusal(order, "the cluster", "")
         operation = self._operations.on_cluster.get(order.operation)
         if operation is None:
-            raise _no_such(order.operation)
+            raise _unknown_operation(order.operation)
         return operation
 
     def _refusal(self, order: SignedCommand, what: str, deployment: str) -> CommandError:
         here, key = self._node, order.operator.hex()
         here.counters["orders_refused"] += 1
-        if here.clock.now - self._told_at >= EVENT_PAUSE_S:
-            self._told_at = here.clock.now
-            here.events.tell("order", f"refused: the key {key} may not command {what}", deployment=deployment)
-        hint = "'gary grant APP KEY' by somebody who may, with what 'gary key APP' prints here"
+        if here.clock.now - self._last_event_at >= EVENT_PAUSE_S:
+            self._last_event_at = here.clock.now
+            here.events.tell(
+                "order", f"refused a command: the key {key} is not authorized for {what}", deployment=deployment
+            )
+        hint = (
+            "run 'gary key APP' here, and ask an operator of the deployment to run 'gary grant APP KEY' with its output"
+        )
         if not deployment:
-            hint = f"'gary grant --cluster {key}' on a node that vouches"
-        return CommandError(ErrorCode.REFUSED, f"the key {key} may not command {what}", hint)
+            hint = f"run 'gary grant --cluster {key}' on a node that holds the CA key"
+        return CommandError(ErrorCode.REFUSED, f"the key {key} is not authorized for {what}", hint)
 
 
-def _no_such(operation: str) -> CommandError:
-    return CommandError(ErrorCode.BAD_REQUEST, f"there is no order {operation!r}", "is that agent older?")
+def _unknown_operation(operation: str) -> CommandError:
+    return CommandError(
+        ErrorCode.BAD_REQUEST,
+        f"unknown operation {operation!r} in a signed command",
+        "the agent that received the command may be older than the client",
+    )

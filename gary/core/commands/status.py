@@ -1,4 +1,4 @@
-"""Which deployments there are, how each one does, and what this node reports of itself to its fellow members."""
+"""Handles ``gary ps``, ``status``, ``promises`` and ``endpoints``, and builds this node's status report for peers."""
 
 from __future__ import annotations
 
@@ -19,14 +19,16 @@ from gary.identity import NodeId
 
 
 class StatusCommands:
-    """Members ask each other for ``report``. The rest is for people."""
+    """Handles the status commands of users, and the ``report`` requests that a deployment's members send each other."""
 
     def __init__(self, here: CommandedNode, lookup: DeploymentLookup) -> None:
         self._node = here
         self._lookup = lookup
 
     def is_catching_up(self) -> bool:
-        """Whether this agent has just started, and has yet to hear of its peers or to state its promises anew."""
+        """Whether this agent has just started, and has not yet reached its peers or confirmed the state of its
+        replicas.
+        """
         here, now = self._node, self._node.clock.now
         if not here.cluster.is_starting(now, INTRODUCTIONS_S):
             return False
@@ -37,7 +39,7 @@ class StatusCommands:
     # All deployments
 
     def ps(self, command: Command) -> None:
-        """The deployments that this node holds, and who holds the others. Of those it knows nothing but their ids."""
+        """Reply with a summary of each deployment on this node, and only the IDs and nodes of other deployments."""
         here = self._node
         own = [deployment for deployment in here.deployments.values() if deployment.state.effective is not None]
         foreign = [id for id in here.swim.directory.names() if id not in here.deployments]
@@ -64,7 +66,9 @@ class StatusCommands:
         def answer(reports: Mapping[NodeId, Json]) -> None:
             state = deployment.state
             if state.effective is None:
-                command.responder.fail(CommandError(ErrorCode.NOT_FOUND, "the deployment was removed meanwhile"))
+                command.responder.fail(
+                    CommandError(ErrorCode.NOT_FOUND, "the deployment was removed while its status was being collected")
+                )
                 return
             view, names = deployment.view(), self._node.cluster.display_name
             status = views.status(state, view, deployment.id, names, reports, is_brief=command.says("brief"))
@@ -106,18 +110,21 @@ class StatusCommands:
         self._with_sizes(deployment, answer, are_wanted=command.says("sizes"))
 
     def _with_sizes(
-        self, deployment: Deployment, told: Callable[[Mapping[str, int]], None], *, are_wanted: bool
+        self, deployment: Deployment, done: Callable[[Mapping[str, int]], None], *, are_wanted: bool
     ) -> None:
-        """Call ``told`` with the sizes of this host's volumes, or with none if the deployment has no data here."""
+        """Call ``done`` with the sizes of this host's volumes.
+
+        The sizes are empty if they are not wanted, or if the deployment has no data on this host.
+        """
         if are_wanted and deployment.state.data_at(self._node.node):
-            self._node.volumes.sizes(told)
+            self._node.volumes.sizes(done)
         else:
-            told({})
+            done({})
 
     def _with_reports(
         self, deployment: Deployment, done: OnAnswers, *, sizes: bool = False, is_brief: bool = True
     ) -> None:
-        """Call ``done`` with this node's own report, and those of all live members that answer in time."""
+        """Call ``done`` with the status reports of this node and of all live members that reply in time."""
         here = self._node
         members = live_members(deployment.state, deployment.view())
         others = [node for node in members if node != here.node]
@@ -129,7 +136,7 @@ class StatusCommands:
                 others,
                 "report",
                 {"deployment": deployment.id, "sizes": sizes, "brief": is_brief},
-                lambda answers: done({**own, **{node: views.reported(said) for node, said in answers.items()}}),
+                lambda answers: done({**own, **{node: views.reported(reply) for node, reply in answers.items()}}),
             )
 
         self._with_sizes(deployment, ask, are_wanted=sizes)
@@ -139,7 +146,7 @@ class StatusCommands:
         view = deployment.view()
         situation = current_assignments(state, view)
         declined = deployment.recruitment.missing_report(views.briefly(situation) if is_brief else situation)
-        trouble = [f"cannot write: {deployment.replication.failure}"] if deployment.replication.failure else []
+        trouble = [f"cannot write to disk: {deployment.replication.failure}"] if deployment.replication.failure else []
         used = {here.engines.runtime_for(service) for service in state.services.values()}
         trouble += [views.engine_trouble(runtime) for runtime in here.engines.away() if runtime in used]
         address = here.swim.address.rpartition(":")[0]

@@ -1,4 +1,4 @@
-"""Answers that go on for a while: one stream to whoever asked, fed by this node and by others."""
+"""Streaming responses, such as logs and events, that merge items from this node and from other nodes."""
 
 from __future__ import annotations
 
@@ -15,17 +15,19 @@ from gary.identity import NodeId
 
 FIRST_ITEM_WAIT_S = 3.0
 BATCH_WAIT_S = 0.02
-"""So long an item waits for others to share its batch."""
+"""How long an item waits for more items before its batch is sent."""
 
 ReadItem = Callable[[Mapping[str, Any]], Json | None]
-"""Checks an item that another node has sent. Gives the fields that are known, or None if it is no such item."""
+"""Validates an item from another node. Returns its known fields, or None if the item is malformed."""
 
 
 @dataclass(slots=True, eq=False)
 class AnswerStream:
-    """It ends with its last source. ``open`` counts the sources; ``asked`` are the requests to nodes among them.
+    """A streaming response with several sources. It closes when its last source finishes.
 
-    With a ``packer`` its items go in batches. ``is_paced``: other nodes send no faster than it is read.
+    ``open`` counts the unfinished sources, and ``asked`` has the request ID of each source that is another node. With a
+    ``packer``, items are sent in batches. ``is_paced`` enables flow control: other nodes send no faster than the client
+    reads.
     """
 
     responder: Responder
@@ -36,14 +38,14 @@ class AnswerStream:
 
 
 class Streams:
-    """The streams that are open at this node."""
+    """Tracks the streaming responses that are open on this node."""
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
         self._open: list[AnswerStream] = []
 
     def begin(self, responder: Responder, sources: int = 0) -> AnswerStream:
-        """A stream with so many sources of this node's own. Each source ends with ``close``."""
+        """Open a stream with ``sources`` local sources. Call ``close`` once for each source when it finishes."""
         stream = AnswerStream(responder, sources)
         self._open.append(stream)
         return stream
@@ -64,7 +66,7 @@ class Streams:
             self.flush(stream)
 
     def flush(self, stream: AnswerStream) -> None:
-        """Send the items that wait for their batch."""
+        """Send the current batch of items now, even if it is not full."""
         if stream.packer is not None and stream.packer.items:
             stream.responder.item(stream.packer.take())
 
@@ -77,15 +79,16 @@ class Streams:
         read: ReadItem,
         missed: Callable[[], None] = lambda: None,
     ) -> None:
-        """Ask ``node`` for ``operation``, and pass the items of its answer on to ``stream``, as ``read`` gives them.
+        """Request ``operation`` from ``node``, and forward each item of the reply to ``stream`` after ``read``
+        validates it.
 
-        A node feeds a stream by one request at a time. Raises ``CommandError`` if too many requests are open.
-        ``missed`` is called if the answer fails or breaks off.
+        A stream can have only one open request per node. ``missed`` is called if the request fails or is interrupted.
+        Raises ``CommandError`` if too many requests are open.
         """
         unpacker = Unpacker()
 
-        def heard(said: Mapping[str, Any], last: bool) -> None:
-            for item in unpacker.items_in(said):
+        def heard(reply: Mapping[str, Any], last: bool) -> None:
+            for item in unpacker.items_in(reply):
                 known = read(item) if item else None
                 if known is not None:
                     self.put(stream, known)
@@ -117,7 +120,7 @@ class Streams:
         stream.open += 1
 
     def close(self, stream: AnswerStream) -> None:
-        """One of its sources has ended."""
+        """Mark one source of the stream as finished, and end the stream if that was the last source."""
         stream.open -= 1
         self.end_if_done(stream)
 
@@ -128,7 +131,7 @@ class Streams:
             stream.responder.end({} if stream.packer is None else stream.packer.take())
 
     def cancel(self, responder: Responder) -> None:
-        """Nobody listens any more: cancel the requests to other nodes."""
+        """Drop the streams of a client that has disconnected, and cancel their requests to other nodes."""
         for stream in [stream for stream in self._open if stream.responder is responder]:
             self._open.remove(stream)
             for request in stream.asked.values():

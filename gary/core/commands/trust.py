@@ -1,4 +1,4 @@
-"""Who may be in the cluster and command it: invitations, expulsions, the root and the operators."""
+"""Handles the cluster trust commands: invite and expel nodes, rotate the root CA, and admit operators."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ OVERLAP_S_MIN, OVERLAP_S_MAX = 60.0, YEARS * 365.25 * 86_400.0
 
 
 class TrustCommands:
-    """What changes the cluster needs a node that vouches, since a root has to sign it."""
+    """Handles trust commands. Those that change the cluster must be signed, so they need a node with the CA key."""
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
 
     def trust(self, command: Command) -> None:
-        """How this node stands in its cluster: nothing of it is secret."""
+        """Reply with public trust data: this node's certificate status, the root CAs, expelled nodes and operators."""
         here, standing = self._node, self._node.standing
         wall_s, ledger = here.clock.wall_s(), standing.ledger
         issuer = next((root for root in ledger.trusted(0.0) if root.public == standing.tls.issuer), None)
@@ -44,26 +44,28 @@ class TrustCommands:
 
     def _describe_expulsion(self, node: NodeId) -> Json:
         ledger, names = self._node.standing.ledger, self._node.cluster.display_name
-        said = ledger.expulsions[node]
+        statements = ledger.expulsions[node]
         return {
             "node": node,
-            "name": said[0].name,
-            "by": sorted({names(statement.by) for statement in said}),
-            "at": min(statement.at_s for statement in said),
+            "name": statements[0].name,
+            "by": sorted({names(statement.by) for statement in statements}),
+            "at": min(statement.at_s for statement in statements),
             "opponents": [ledger.expulsions[other][0].name for other in ledger.opponents(node)],
         }
 
     # Invitations
 
     def invite(self, command: Command) -> None:
-        self._has_to_vouch()
+        self._require_ca_key()
         here, responder = self._node, command.responder
-        uses = _whole(command, "uses", 1, USES_MAX, 1)
-        lasts_s = _whole(command, "expires_s", 1, EXPIRES_S_MAX, 3600)
+        uses = _integer_argument(command, "uses", 1, USES_MAX, 1)
+        lasts_s = _integer_argument(command, "expires_s", 1, EXPIRES_S_MAX, 3600)
         vouches = command.arguments.get("vouch") is not False
 
         def done(token: Token) -> None:
-            here.events.tell("invitation", f"{token.invitation[:8]} was issued for {uses}, valid for {lasts_s} s")
+            here.events.tell(
+                "invitation", f"issued invitation {token.invitation[:8]} (uses: {uses}, valid for {lasts_s} s)"
+            )
             responder.end(
                 {
                     "token": tokens.write(token),
@@ -80,12 +82,12 @@ class TrustCommands:
         try:
             here.trust.invite(uses, int(here.clock.wall_s()) + lasts_s, done, failed, vouches=vouches)
         except TooManyInvitations as error:
-            hint = "'gary invite --list' shows them, and --revoke ends one"
+            hint = "'gary invite --list' shows the invitations, and --revoke revokes one"
             raise CommandError(ErrorCode.CONFLICT, str(error), hint) from error
 
     def invitations(self, command: Command) -> None:
         here = self._node
-        command.responder.end({"invitations": [self._describe(one) for one in here.invitations]})
+        command.responder.end({"invitations": [self._describe(invitation) for invitation in here.invitations]})
 
     def _describe(self, invitation: ClusterInvitation) -> Json:
         state = "open" if invitation.is_open(self._node.clock.wall_s()) else "ended"
@@ -99,22 +101,29 @@ class TrustCommands:
 
     def revoke(self, command: Command) -> None:
         here, wanted = self._node, command.text("invitation")
-        found = [one for one in here.invitations if one.id.startswith(wanted)]
+        found = [candidate for candidate in here.invitations if candidate.id.startswith(wanted)]
         if len(found) != 1:
             what = "no invitation" if not found else f"more than one invitation ({len(found)})"
-            hint = "'gary invite --list' shows those of this node; only the node that issued one knows it"
-            raise CommandError(ErrorCode.NOT_FOUND, f"{what} here begins with {wanted!r}", hint)
+            hint = (
+                "'gary invite --list' shows this node's invitations; only the node that issued an invitation can "
+                "revoke it"
+            )
+            raise CommandError(ErrorCode.NOT_FOUND, f"{what} on this node has an ID that starts with {wanted!r}", hint)
         [invitation] = found
         self._node.trust.revoke(invitation.id, lambda: command.responder.end({"revoked": invitation.id}))
 
     # Expulsion
 
     def expel(self, command: Command) -> None:
-        node = self._member(command.text("node"))
+        node = self._find_node(command.text("node"))
         if node == self._node.node:
-            message = "a node does not expel itself"
-            raise CommandError(ErrorCode.REFUSED, message, "'gary leave' takes it out; or expel it from another node")
-        self._has_to_vouch(but_not=node)
+            message = "a node cannot expel itself"
+            raise CommandError(
+                ErrorCode.REFUSED,
+                message,
+                "run 'gary leave' to remove this node from the cluster, or expel it from another node",
+            )
+        self._require_ca_key(but_not=node)
         known = self._node.standing.ledger.expulsions.get(node)
         if known:
             command.responder.end({"expelled": node, "name": known[0].name})
@@ -122,27 +131,31 @@ class TrustCommands:
         done = {"expelled": node, "name": self._node.cluster.display_name(node)}
         self._node.trust.expel(node, command.operator, lambda: command.responder.end(done))
 
-    def _member(self, wanted: str) -> NodeId:
-        """The one member, alive or not, whose name or id that is, or how its id begins."""
+    def _find_node(self, wanted: str) -> NodeId:
+        """Return the known node, alive or not, whose name, ID or ID prefix is ``wanted``."""
         here = self._node
         names = {node: here.enrolment.name_of(node) for node in here.enrolment.peers}
         names |= {member.node: here.cluster.display_name(member.node) for member in here.swim.members()}
-        names |= {node: said[0].name for node, said in here.standing.ledger.expulsions.items()}
+        names |= {node: statements[0].name for node, statements in here.standing.ledger.expulsions.items()}
         return node_called(wanted, names)
 
-    # The root
+    # Root CA rotation
 
     def rotate(self, command: Command) -> None:
-        self._has_to_vouch()
+        self._require_ca_key()
         here, responder, is_urgent = self._node, command.responder, command.says("urgent")
         given = command.arguments.get("overlap_s", OVERLAP_S)
         overlap_s = float(given) if isinstance(given, int | float) else OVERLAP_S
         if not (is_urgent or OVERLAP_S_MIN <= overlap_s <= OVERLAP_S_MAX):
             message = (
-                f"an overlap of {overlap_s:g} s: nodes need {OVERLAP_S_MIN:g} s to get new certificates, "
-                f"and those last for {YEARS} years"
+                f"invalid overlap of {overlap_s:g} s: must be between {OVERLAP_S_MIN:g} s (the time that nodes need "
+                f"to get new certificates) and {YEARS} years (the lifetime of a certificate)"
             )
-            raise CommandError(ErrorCode.BAD_REQUEST, message, "say --overlap 1h, or --no-overlap for a stolen key")
+            raise CommandError(
+                ErrorCode.BAD_REQUEST,
+                message,
+                "use a value such as --overlap 1h, or --no-overlap if the CA key was stolen",
+            )
         away = [m.node for m in here.swim.members() if not m.status.live and m.node not in here.cluster.left]
 
         def done() -> None:
@@ -154,7 +167,10 @@ class TrustCommands:
             responder.fail(CommandError(ErrorCode.INTERNAL, reason, "see the agent's log"))
 
         def unkept(reason: str) -> None:
-            hint = "nothing has changed: try again when one of them is back, or 'gary expel' those that never will be"
+            hint = (
+                "nothing was changed; try again when another node with the CA key is reachable, or run 'gary "
+                "expel' for those that are permanently lost"
+            )
             responder.fail(CommandError(ErrorCode.UNAVAILABLE, reason, hint))
 
         here.trust.succession.rotate(overlap_s, done, failed, unkept, is_urgent=is_urgent)
@@ -162,39 +178,46 @@ class TrustCommands:
     # Operators
 
     def admit(self, command: Command) -> None:
-        self._has_to_vouch()
+        self._require_ca_key()
         key = _key(command)
         self._node.trust.admit(key, lambda: command.responder.end({"admitted": key.hex()}))
 
-    def _has_to_vouch(self, but_not: NodeId = "") -> None:
-        """Raises ``CommandError`` if this node does not vouch. It names the nodes that do, except ``but_not``."""
+    def _require_ca_key(self, but_not: NodeId = "") -> None:
+        """Raise ``CommandError`` unless this node holds the CA key. The error names the nodes that do, except
+        ``but_not``.
+        """
         here = self._node
         if here.standing.vouches:
             return
         vouchers = [node for node in here.cluster.vouchers() if node != but_not]
         if not vouchers:
-            hint = "bring a node back that does: 'gary nodes'"
-            raise CommandError(ErrorCode.UNAVAILABLE, "neither this node nor any other vouches for the cluster", hint)
+            hint = "bring a node that holds the CA key back online; see 'gary nodes'"
+            raise CommandError(ErrorCode.UNAVAILABLE, "no reachable node holds the cluster's CA key", hint)
         names = listed([here.cluster.display_name(node) for node in vouchers])
-        message, hint = "this node does not vouch for the cluster", f"give the command on one that does: {names}"
+        message, hint = (
+            "this node does not hold the cluster's CA key",
+            f"run the command on a node that holds the CA key: {names}",
+        )
         if not here.standing.lacks_secret:
             message, hint = (
-                f"{message}'s new root yet",
-                f"wait some seconds, or give the command on another one: {names}",
+                "this node has not received the cluster's new CA key yet",
+                f"wait a few seconds, or run the command on another node: {names}",
             )
         raise CommandError(ErrorCode.ELSEWHERE, message, hint, {"holders": addressees(here, vouchers)})
 
 
-def _whole(command: Command, key: str, least: int, most: int, default: int) -> int:
+def _integer_argument(command: Command, key: str, least: int, most: int, default: int) -> int:
     value = command.arguments.get(key, default)
     if not isinstance(value, int) or isinstance(value, bool) or not least <= value <= most:
-        raise CommandError(ErrorCode.BAD_REQUEST, f"{key!r} must be a whole number from {least} to {most}")
+        raise CommandError(
+            ErrorCode.BAD_REQUEST, f"invalid argument {key!r}: expected an integer from {least} to {most}"
+        )
     return value
 
 
 def _key(command: Command) -> bytes:
-    """The operator's public key that the command gives. Raises ``CommandError``."""
+    """Parse the operator's public key in the command's arguments. Raises ``CommandError`` if it is invalid."""
     try:
         return read_key(command.text("key"))
     except BadCredential as error:
-        raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary key' prints its owner's") from error
+        raise CommandError(ErrorCode.BAD_REQUEST, str(error), "the key's owner can print it with 'gary key'") from error

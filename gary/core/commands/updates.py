@@ -1,4 +1,4 @@
-"""What people are told of updates: beforehand by ``deploy``, and by ``status`` while they go on or have failed."""
+"""Describes rolling updates: warnings for ``gary deploy``, and progress and failures for ``gary status``."""
 
 from __future__ import annotations
 
@@ -17,22 +17,25 @@ from gary.spec import FailureAction, Order, Service, Spec
 
 
 def warnings(old: Spec | None, new: Spec) -> list[str]:
-    """Where ``order: start-first`` cannot be followed."""
+    """Return a warning for each service whose update cannot follow ``order: start-first``."""
     return [
-        f"{service.name}: in an update the old container has to stop first: {reason}"
+        f"{service.name}: updates must stop the old container first: {reason}"
         for service in new.services
         if service.update.order is Order.START_FIRST and (reason := reason_to_stop_first(old, new, service))
     ]
 
 
 def promised_first(state: State, node: NodeId, containers: Iterable[Container]) -> list[Container]:
-    """Where two containers of a slot run at ``node``, the promised one is the one to show and to connect to."""
+    """Sort the containers on ``node`` so that each replica's current container comes first.
+
+    A replica can have two containers during an update. The current one is the one to display and to connect to.
+    """
     promised = {p.slot: state.fingerprints.get((p.generation, service_of(p.slot))) for p in state.promises_of(node)}
-    return sorted(containers, key=lambda one: one.labels.fingerprint != promised.get(one.labels.slot))
+    return sorted(containers, key=lambda container: container.labels.fingerprint != promised.get(container.labels.slot))
 
 
 def on_trial(state: State, view: ClusterView) -> set[str]:
-    """The services with a slot whose update is not over: it may yet fail, or has."""
+    """Return the names of the services that have a replica whose update is still being monitored or has failed."""
     return {
         service_of(trial.slot)
         for trial in state.trials
@@ -42,35 +45,35 @@ def on_trial(state: State, view: ClusterView) -> set[str]:
 
 
 def updates(state: State, view: ClusterView) -> list[Json]:
-    """An entry for each service of which there is something to say.
+    """Return a status row for each service whose update is in progress, has failed or was rolled back.
 
-    ``state``: ``updating``, ``paused``, ``failed``, ``rolling back`` or ``rolled back``. ``under_way``: it goes on by
-    itself, even if no slot changes for long.
+    ``state`` is ``updating``, ``paused``, ``failed``, ``rolling back`` or ``rolled back``. ``under_way`` is true if the
+    update continues automatically, even if no replica changes for a long time.
     """
     names = sorted((on_trial(state, view) | state.gone_back.keys()) & state.services.keys())
     return [_update(state, view, state.services[name]) for name in names]
 
 
 def _update(state: State, view: ClusterView, service: Service) -> Json:
-    failed, back = failed_trials(state, view, service), state.gone_back.get(service.name)
+    failed, rollback = failed_trials(state, view, service), state.gone_back.get(service.name)
     reason = f"{failed[0].slot}: {failed[0].reason}" if failed else ""
     is_paused = is_halted(state, view, service) and due_rollback(state, view, service) is None
-    is_under_way = not is_paused and _has_open_trial(state, view, service)
-    if back is not None:
-        kept = (p for slot, ones in state.standing.items() if service_of(slot) == service.name for p in ones)
+    is_under_way = not is_paused and _has_update_in_progress(state, view, service)
+    if rollback is not None:
+        kept = (p for slot, promises in state.standing.items() if service_of(slot) == service.name for p in promises)
         is_back = all(state.is_current(p) and p.once_healthy for p in kept if p.node in view.alive)
-        word = "rolled back" if is_back else "rolling back"
-        reason = back.reason + (f"; the former version fails, too: {reason}" if failed else "")
+        phase = "rolled back" if is_back else "rolling back"
+        reason = rollback.reason + (f"; the previous version also fails: {reason}" if failed else "")
     elif is_paused:
-        word = "paused"
+        phase = "paused"
         if plan(state, service).failure_action is FailureAction.ROLLBACK:
-            reason += "; it cannot go back by itself: deploy the former file"
+            reason += "; cannot roll back automatically: deploy the previous Compose file"
     else:
-        word = "failed" if failed and not is_under_way else "updating"
-    return {"service": service.name, "state": word, "reason": reason, "under_way": is_under_way}
+        phase = "failed" if failed and not is_under_way else "updating"
+    return {"service": service.name, "state": phase, "reason": reason, "under_way": is_under_way}
 
 
-def _has_open_trial(state: State, view: ClusterView, service: Service) -> bool:
+def _has_update_in_progress(state: State, view: ClusterView, service: Service) -> bool:
     for trial in state.trials:
         promise = state.promise(trial.node, trial.slot)
         if service_of(trial.slot) != service.name or trial.stage is not Stage.OPEN or promise is None:

@@ -1,4 +1,4 @@
-"""The cluster's upgrade to a new Gary: which version each node has, and the command that ends the upgrade."""
+"""Handles ``gary upgrade``: lists the version of Gary on each node, and finishes the cluster's upgrade."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ OLDER_LISTED_MAX = 8
 
 
 class UpgradeCommands:
-    """Whoever installs Gary on a node upgrades it. ``finish`` states that no node will go back to the older version."""
+    """Reports and finishes an upgrade of Gary. The user installs the new version on each node.
+
+    After ``finish``, no node can be downgraded.
+    """
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
@@ -25,14 +28,14 @@ class UpgradeCommands:
         command.responder.end(self._progress())
 
     def finish(self, command: Command) -> None:
-        """End the upgrade. This is refused while a known node has an older Gary than another one, or may have."""
+        """Finish the cluster's upgrade. Refused while any node runs an older or unknown version of Gary."""
         here = self._node
         check_not_expelled(here)
         progress = self._progress()
         older = [node for node in progress["nodes"] if not node["is_upgraded"]]
         if older:
-            message = f"not all nodes are upgraded: {listed([*map(_described, older)], OLDER_LISTED_MAX)}"
-            hint = "upgrade them first; 'gary expel' is for those that are gone for good"
+            message = f"not all nodes are upgraded: {listed([*map(_describe_version, older)], OLDER_LISTED_MAX)}"
+            hint = "upgrade these nodes first; use 'gary expel' for nodes that are permanently lost"
             raise CommandError(ErrorCode.REFUSED, message, hint)
         here.settle(formats.READS)
         here.persist([], lambda at: command.responder.end(self._progress()))
@@ -43,9 +46,9 @@ class UpgradeCommands:
         latest = max(reads.values())
         nodes = [self._describe(member, reads[member.node]) for member in here.swim.members() if member.node in reads]
         # Several versions may read the same format.
-        newest = max(_numbers(node["version"]) for node in nodes)
+        newest = max(_parse_version(node["version"]) for node in nodes)
         for node in nodes:
-            node["is_upgraded"] = node["format"] == latest and _numbers(node["version"]) in ((), newest)
+            node["is_upgraded"] = node["format"] == latest and _parse_version(node["version"]) in ((), newest)
         nodes.sort(key=lambda node: (node["name"], node["node"]))
         return {
             "settled": here.upgrade.settled,
@@ -68,19 +71,19 @@ class UpgradeCommands:
 
 
 def readers(swim: Swim, cluster: Cluster) -> dict[NodeId, int]:
-    """The latest format that each node of the cluster reads, this one's among them; 0 if that is not known."""
+    """Return the newest data format version that each node can read, including this node. 0 means unknown."""
     there = (member.node for member in swim.members() if member.status is not Status.LEFT)
     return {node: cluster.reads(node) for node in there if node not in cluster.expelled}
 
 
-def _numbers(version: str) -> tuple[int, ...]:
-    """``(0, 10, 1)`` for ``0.10.1``. Empty for a version of any other form, which is not compared."""
+def _parse_version(version: str) -> tuple[int, ...]:
+    """Parse a version such as ``0.10.1`` into ``(0, 10, 1)``. Any other form gives ``()``, which is not compared."""
     parts = version.split(".")
     return tuple(map(int, parts)) if all(part.isdecimal() for part in parts) else ()
 
 
-def _described(node: Json) -> str:
-    version = node["version"] or "of a version that is not known here"
-    return f"{node['name']} has Gary {version}" + (
+def _describe_version(node: Json) -> str:
+    version = node["version"] or "(unknown version)"
+    return f"{node['name']} runs Gary {version}" + (
         "" if node["status"] == Status.ALIVE else f" and is {node['status']}"
     )

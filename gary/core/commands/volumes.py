@@ -1,4 +1,4 @@
-"""The volumes on this host: to which slots they belong, which are needed, and how one is removed."""
+"""Handles ``gary volumes``: lists the volumes on this host with the replicas that need them, and removes volumes."""
 
 from __future__ import annotations
 
@@ -31,17 +31,17 @@ class VolumeCommands:
         def seen(seen: VolumesSeen) -> None:
             found = next(((volume, row) for volume, row in self._rows(seen) if volume.name == name), None)
             if found is None:
-                away = "".join(f"; the {runtime} engine does not answer" for runtime in seen.failures)
-                hint = "'gary volumes' lists those that are"
-                command.responder.fail(
-                    CommandError(ErrorCode.NOT_FOUND, f"no volume of Gary's is {name!r}{away}", hint)
-                )
+                away = "".join(f"; the {runtime} engine is not responding" for runtime in seen.failures)
+                hint = "'gary volumes' lists the volumes that Gary manages"
+                command.responder.fail(CommandError(ErrorCode.NOT_FOUND, f"no such volume {name!r}{away}", hint))
                 return
             volume, row = found
             if row["needed_by"]:
                 slot = f"{row['deployment']}/{row['needed_by'][0]}"
-                message = f"{name} has the data of {slot}"
-                hint = f"if nobody needs the data, stop the application first: 'gary remove {row['deployment']}'"
+                message = f"cannot remove volume {name}: it has the data of {slot}"
+                hint = (
+                    f"if the data is no longer needed, remove the application first: 'gary remove {row['deployment']}'"
+                )
                 command.responder.fail(CommandError(ErrorCode.CONFLICT, message, hint))
                 return
             self._node.volumes.remove(row["runtime"], name, lambda reason: self._removed(command, volume, reason))
@@ -50,24 +50,26 @@ class VolumeCommands:
 
     def _removed(self, command: Command, volume: Volume, reason: str) -> None:
         if reason:
-            command.responder.fail(CommandError(ErrorCode.CONFLICT, f"{volume.name} stays: {reason}"))
+            command.responder.fail(CommandError(ErrorCode.CONFLICT, f"cannot remove volume {volume.name}: {reason}"))
             return
         self._node.volume_is_gone(self._deployment_of(volume), volume.application, volume.name)
         command.responder.end({"removed": volume.name})
 
     def _rows(self, seen: VolumesSeen) -> Iterable[tuple[Volume, Json]]:
-        """The volumes that Gary has made. Others on the same engine are not its business."""
+        """Yield each volume that Gary created, with its table row. Other volumes on the same engine are skipped."""
         for runtime, volumes in sorted(seen.found.items()):
             for volume in volumes:
                 if volume.is_garys and (volume.labels is not None or self._is_known(volume)):
                     yield volume, self._row(runtime, volume)
 
     def _is_known(self, volume: Volume) -> bool:
-        """Whether a deployment has used it here: the volume's name alone proves nothing."""
+        """Whether a deployment has used this unlabelled volume on this host. A matching name is not enough."""
         id = self._deployment_of(volume)
         deployment = self._node.deployments.get(id)
         homes = self._node.retained_data.of(id) if deployment is None else deployment.state.homes
-        mounts = () if deployment is None else (m for one in deployment.state.services.values() for m in one.mounts)
+        mounts = (
+            () if deployment is None else (m for service in deployment.state.services.values() for m in service.mounts)
+        )
         sources = {source for home in homes for source in home.sources} | {mount.source for mount in mounts}
         return volume.name in names_of(sources, volume.application)
 
@@ -90,7 +92,7 @@ class VolumeCommands:
 
 
 def needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:
-    """The slots that would start without their data if ``volume`` were gone from ``node``."""
+    """Return the slots (replicas) that would lose their data if ``volume`` were removed from ``node``."""
     if state.effective is None:
         return []
     if volume.is_anonymous:
@@ -104,12 +106,12 @@ def needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:
 
 
 def names_of(sources: Iterable[str], application: str) -> Mapping[str, str]:
-    """The sources of mounts, each under both names that its volume may have in the engine."""
+    """Map each possible Docker volume name (``SOURCE`` and ``APPLICATION_SOURCE``) to its mount source."""
     return {name: source for source in sources for name in (source, f"{application}_{source}")}
 
 
 def sizes_of(deployment: Deployment, node: NodeId, sizes: Mapping[str, int]) -> dict[str, int]:
-    """How large the data are that ``node`` has of a deployment, by the sources of mounts."""
+    """Return the size in bytes of each volume that holds the deployment's data on ``node``, keyed by mount source."""
     state = deployment.state
     written = {source for home in state.data_at(node).values() for source in home.sources}
     return {source: sizes[name] for name, source in names_of(sorted(written), state.name).items() if name in sizes}

@@ -1,4 +1,4 @@
-"""Decisions about what services write beside a Compose file, in cases that a healthy cluster does not show."""
+"""Tests of the initial contents of writable relative bind mounts, in cases that a healthy cluster never reaches."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def after(*mounts: Mount) -> State:
 
 
 def test_nothing_is_deployed_while_a_live_host_does_not_say_what_it_has() -> None:
-    with pytest.raises(CommandError, match=r"a did not say whether it has \./db"):
+    with pytest.raises(CommandError, match=r"cannot check whether a already has \./db"):
         seeded(State(), shop(), Found(silent={"a": "no answer"}), FULL)
 
 
@@ -61,11 +61,11 @@ def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(at_home: str,
 @pytest.mark.parametrize(
     ("others", "advice"),
     [
-        ((), "it may write to ./db; if it only reads ./db, add ':ro', and it can move"),
+        ((), "it may write to ./db; if it only reads ./db, add ':ro' so that it can fail over"),
         (
             (Mount(MountType.VOLUME, "rows", "/rows"),),
-            "its data are there (rows) and it may write to ./db; "
-            "if it only reads ./db, add ':ro', and each deploy brings your version",
+            "its data is on that host (rows) and it may write to ./db; "
+            "if it only reads ./db, add ':ro' so that each deploy uploads your version",
         ),
     ],
 )
@@ -73,4 +73,4 @@ def test_the_warning_about_a_writable_file_says_what_read_only_would_gain(
     others: tuple[Mount, ...], advice: str
 ) -> None:
     service = replace(shop().services[0], mounts=(MOUNT, *others))
-    assert immovable(Spec("shop", (service,)), []) == [f"web will not move if its host dies: {advice}"]
+    assert immovable(Spec("shop", (service,)), []) == [f"web will not move if its host fails: {advice}"]

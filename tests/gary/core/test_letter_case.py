@@ -1,4 +1,4 @@
-"""Swarm ignores letter case in the values of constraints. Gary does not, and says so where it matters."""
+"""Swarm ignores letter case in the values of constraints. Gary does not, and warns where that matters."""
 
 from __future__ import annotations
 

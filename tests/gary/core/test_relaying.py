@@ -1,4 +1,4 @@
-"""Commands through a real agent that is no member, as a user gives them, and what is left of them in its memory."""
+"""Tests that a real agent relays commands for a deployment it does not store, and keeps none of them in memory."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ services:
 
 @pytest.fixture(scope="module")
 def agents(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[RealAgent, RealAgent]]:
-    """A member that runs the application, and an agent of the same cluster that has nothing to do with it."""
+    """A member that runs the application, and an agent of the same cluster that is not a member."""
     directory = tmp_path_factory.mktemp("relaying")
     member, outside = RealAgent(directory / "member", "--label", "role=worker"), RealAgent(directory / "outside")
     with member, outside:
@@ -58,12 +58,12 @@ def test_a_stranger_is_refused_and_told_what_to_do(agents: tuple[RealAgent, Real
     for words in (["status"], ["scale", "web=2"], ["logs"], ["events"], ["remove"]):
         done = outside.gary(words[0], WORDS["name"], *words[1:])
         assert done.returncode == 5, done.stdout
-        assert f"the key {own} may not command" in done.stderr
+        assert f"the key {own} is not authorized for" in done.stderr
         assert "gary grant" in done.stderr
     seen = outside.gary("ps")
     assert "1 more deployment is not yours to see" in seen.stderr
     assert WORDS["name"] not in seen.stdout
-    assert f"refused: the key {own}" in gary(member, "events", WORDS["name"])
+    assert f"refused a command: the key {own}" in gary(member, "events", WORDS["name"])
     assert outside.gary("status", "nowhere").returncode == 4
 
 
@@ -93,7 +93,7 @@ def test_who_was_granted_commands_through_any_agent_which_keeps_nothing_of_it(
 
 
 def followed(agent: RealAgent, *words: str) -> str:
-    """What stands before the first line that a command prints, which then is interrupted."""
+    """Return the prefix of the first line that a command prints, then interrupt the command."""
     command = [sys.executable, "-m", "gary", "--socket", str(agent.client.socket_path), *words]
     with subprocess.Popen(
         command, cwd=REPOSITORY, env=agent.environment(), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True

@@ -1,4 +1,4 @@
-"""What the name of an image means for a deploy."""
+"""Tests of how a deploy resolves an image tag under each pull policy."""
 
 from __future__ import annotations
 
@@ -70,9 +70,9 @@ def test_each_policy_takes_the_image_that_it_should(wished: ImageRequest, found:
     ("wished", "found", "words"),
     [
         (image_request("always", former=FORMER), Findings(registry=AWAY), "out of reach"),
-        (image_request("always", former=FORMER), Findings(can_ask=False), "no member's engine answers"),
+        (image_request("always", former=FORMER), Findings(can_ask=False), "no node .* has a working Docker engine"),
         (image_request(former=FORMER), Findings(registry=REFUSES, has_login=True), "refuses access"),
-        (image_request(), Findings(FOR_ARM, members={}), "is for linux/arm64, and the cluster runs linux/amd64"),
+        (image_request(), Findings(FOR_ARM, members={}), "is for linux/arm64, but the cluster runs linux/amd64"),
         (image_request(hosts=(ARM,)), Findings(members={}, registry=PULLED), "is for linux/amd64"),
     ],
 )
@@ -111,7 +111,7 @@ def test_deciding_again_on_the_same_findings_changes_nothing(
 
 def test_a_refused_login_is_no_error_for_an_unknown_name_that_cannot_be_private() -> None:
     found = Findings(members={}, registry=REFUSES, has_login=True)
-    assert "each host looks for it" in decided(image_request(), found).notes[0]
+    assert "each host will look for the image" in decided(image_request(), found).notes[0]
     with pytest.raises(CommandError, match="refuses access") as raised:
         resolve_image(image_request(service=Service("web", "team/img")), found)
     assert "pull_policy: never" in raised.value.hint

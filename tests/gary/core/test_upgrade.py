@@ -1,4 +1,4 @@
-"""How far an upgrade has come: what is heard of it, and what the disk is told."""
+"""Tests of how a node learns that an upgrade is finished, and what it saves to disk."""
 
 from __future__ import annotations
 

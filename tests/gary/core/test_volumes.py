@@ -1,4 +1,4 @@
-"""The volumes of a host: which of them somebody needs, how large they are, and when one may go."""
+"""Tests of a host's volumes: which are needed, their sizes, and when one can be removed."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_an_anonymous_volume_is_needed_while_its_slot_is_kept_here() -> None:
 
 
 class Host:
-    """A host whose engine counts when it is told to."""
+    """A fake host whose engine reports volume sizes when the test triggers it."""
 
     def __init__(self) -> None:
         self.asked: list[RequestIo] = []
@@ -73,7 +73,7 @@ class Host:
 
 
 class Keeper(Host):
-    """A node that remembers that ``shop`` has data here, and that hears what is answered."""
+    """A fake node that has retained data of ``shop`` and records the replies to commands."""
 
     node = A
 

@@ -1,4 +1,7 @@
-"""Finding out what ``tags.resolve_image`` has to know of one name, once for all the services that use it."""
+"""Queries engines and the registry for one image name until ``tags.resolve_image`` can choose a digest.
+
+Each name is looked up once for all the services that use it.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +19,15 @@ from gary.identity import DeploymentId, NodeId
 from gary.spec import Pin
 from gary.transfer.base import Image, Login
 
-_NO_ANSWER = IoFailure("the engine did not say which image it is")
+_NO_ANSWER = IoFailure("the engine did not return an image ID or digest")
 
 
 @dataclass(frozen=True, slots=True)
 class Occasion:
-    """One deploy. ``members``: those with engines; the first of them talks to registries. ``given_at``: the member on
-    whose host the command is given, if any.
+    """The context that all image lookups of one deploy share.
+
+    ``members`` are the deployment's members that have a Docker engine; the first one queries registries. ``given_at``
+    is the member on whose host the user ran the command, if any.
     """
 
     deployment: DeploymentId
@@ -34,8 +39,9 @@ class Occasion:
 
 
 class ImageLookup:
-    """Ends in ``done``, with the meaning for each service, or in a failure of the command. Only its open questions
-    refer to it, so the login goes with the last of them.
+    """Resolves one image name, then calls ``done`` with the result for each service, or fails the command.
+
+    Only its pending requests refer to this object, so the registry credentials are freed when the last one finishes.
     """
 
     def __init__(
@@ -52,31 +58,31 @@ class ImageLookup:
         self._found = found
         self._login = login
         self._done = done
-        self._seen: dict[NodeId, Answer] = {}
+        self._inspected: dict[NodeId, Answer] = {}
         self._pulled: set[str] = set()
 
     def begin(self) -> None:
-        """Raises ``CommandError``."""
+        """Start resolving the image name. Raises ``CommandError`` if the lookup fails immediately."""
         members = self._occasion.members
         if members and not self._found.is_built:
-            self._ask(members[0], InspectImage(self._name), partial(self._first_looked, members[0]))
+            self._ask(members[0], InspectImage(self._name), partial(self._on_first_inspected, members[0]))
         else:
-            self._learn(replace(self._found, can_ask=False, members={}))
+            self._advance(replace(self._found, can_ask=False, members={}))
 
-    def _learn(self, found: Findings) -> None:
+    def _advance(self, found: Findings) -> None:
         self._found = found
-        meanings = {}
+        resolved = {}
         for image_request in self._image_requests:
             decided = resolve_image(image_request, found)
             if isinstance(decided, Unasked):
                 (self._ask_members if decided is Unasked.MEMBERS else self._ask_registry)()
                 return
-            meanings[image_request.service.name] = decided
-        due = {platform for one in meanings.values() for platform in one.pulls} - self._pulled
+            resolved[image_request.service.name] = decided
+        due = {platform for image in resolved.values() for platform in image.pulls} - self._pulled
         if due and not self._occasion.is_dry_run:
             self._pull(min(due))
         else:
-            self._done(meanings)
+            self._done(resolved)
 
     def _ask(self, node: NodeId, question: ImageQuestion, then: Callable[[Answer], None]) -> None:
         responder = self._occasion.responder
@@ -87,37 +93,37 @@ class ImageLookup:
                     then(answer)
             except CommandError as error:
                 responder.fail(error)
-                responder.is_cancelled = True  # The inquiries into other names end, too.
+                responder.is_cancelled = True  # This also stops the lookups of the other images.
 
         self._occasion.ask(node, self._occasion.deployment, question, answered)
 
-    def _first_looked(self, node: NodeId, answer: Answer) -> None:
-        self._seen[node] = answer
+    def _on_first_inspected(self, node: NodeId, answer: Answer) -> None:
+        self._inspected[node] = answer
         if isinstance(answer, IoFailure):
-            self._learn(replace(self._found, own=None, can_ask=False, members={}))
+            self._advance(replace(self._found, own=None, can_ask=False, members={}))
         elif node == self._occasion.given_at:
-            self._learn(replace(self._found, own=self._found.own or answer))
+            self._advance(replace(self._found, own=self._found.own or answer))
         else:
-            self._learn(self._found)
+            self._advance(self._found)
 
     def _ask_members(self) -> None:
         first, *others = self._occasion.members
         for node in others:
-            self._ask(node, InspectImage(self._name), partial(self._looked, node))
-        self._looked(first, self._seen[first])
+            self._ask(node, InspectImage(self._name), partial(self._on_inspected, node))
+        self._on_inspected(first, self._inspected[first])
 
-    def _looked(self, node: NodeId, answer: Answer) -> None:
-        self._seen[node] = answer
-        if len(self._seen) == len(self._occasion.members):
-            pins = {member: seen for member, seen in self._seen.items() if isinstance(seen, Pin)}
-            self._learn(replace(self._found, members=pins))
+    def _on_inspected(self, node: NodeId, answer: Answer) -> None:
+        self._inspected[node] = answer
+        if len(self._inspected) == len(self._occasion.members):
+            pins = {member: seen for member, seen in self._inspected.items() if isinstance(seen, Pin)}
+            self._advance(replace(self._found, members=pins))
 
     def _ask_registry(self) -> None:
-        self._occasion.responder.item({"progress": f"asking the registry for {self._name}"})
+        self._occasion.responder.item({"progress": f"querying the registry for {self._name}"})
         self._ask(
             self._occasion.members[0],
             QueryRegistry(self._name, self._login),
-            lambda answer: self._learn(replace(self._found, registry=answer or _NO_ANSWER)),
+            lambda answer: self._advance(replace(self._found, registry=answer or _NO_ANSWER)),
         )
 
     def _pull(self, platform: str) -> None:
@@ -126,12 +132,12 @@ class ImageLookup:
 
         def pulled(answer: Answer) -> None:
             variants = answer.variants if isinstance(answer, Pin) else ()
-            got = next((one for one in variants if one.platform == platform and one.id), None)
+            got = next((variant for variant in variants if variant.platform == platform and variant.id), None)
             if got is None:
                 raise registry_error(self._name, (answer if isinstance(answer, IoFailure) else _NO_ANSWER).reason)
             self._pulled.add(platform)
-            known = tuple(got if one.platform == platform else one for one in pin.variants)
-            self._learn(replace(self._found, registry=replace(pin, variants=known)))
+            known = tuple(got if variant.platform == platform else variant for variant in pin.variants)
+            self._advance(replace(self._found, registry=replace(pin, variants=known)))
 
         occasion.responder.item({"progress": f"pulling {self._name} for {platform}"})
         self._ask(occasion.members[0], Pull(occasion.deployment, Image(self._name, pin, platform), self._login), pulled)

@@ -1,4 +1,4 @@
-"""Questions about images, put to the engine of a member: this node's own, or a fellow's."""
+"""Inspects images, queries registries and pulls images through the Docker engine of this node or another member."""
 
 from __future__ import annotations
 
@@ -19,28 +19,37 @@ from gary.transfer.base import Image, Login
 ASK_ENGINE = "ask_engine"
 LOOK_WAIT_S = 5.0
 REGISTRY_WAIT_S = 3600.0
-"""A fellow that dies is not waited for."""
+"""The timeout for a pull or registry query on another node. The request fails earlier if that node dies."""
 
 ImageQuestion = InspectImage | QueryRegistry | Pull
 Answer = Pin | IoFailure | None
 
 
 class MemberEngines:
-    """Only members are asked: the name of an image is part of the spec."""
+    """Sends image requests to the Docker engines of a deployment's members.
+
+    Other nodes are never queried, because image names are part of the spec, which only members may see.
+    """
 
     def __init__(self, here: CommandedNode) -> None:
         self._node = here
 
     def of(self, deployment: Deployment | None) -> list[NodeId]:
-        """The live members whose engines answer, this node first. None: it is about to be the first member."""
+        """Return the live members of the deployment that have a working Docker engine, this node first.
+
+        For a new deployment (None), only this node is considered.
+        """
         here, cluster = self._node, self._node.cluster
         holders = () if deployment is None else deployment.state.holders
-        fellows = (node for node in sorted(holders) if node != here.node and node in cluster.alive)
-        rooms = ((node, cluster.room(node)) for node in (here.node, *fellows))
+        peers = (node for node in sorted(holders) if node != here.node and node in cluster.alive)
+        rooms = ((node, cluster.room(node)) for node in (here.node, *peers))
         return [node for node, room in rooms if room is not None and RuntimeName.DOCKER in room.runtimes]
 
     def ask(self, node: NodeId, id: DeploymentId, question: ImageQuestion, done: Callable[[Answer], None]) -> None:
-        """``done`` is called later, once. Raises ``CommandError`` if too many requests are open."""
+        """Run an image request on the engine of ``node``, and call ``done`` once, later, with the result.
+
+        Raises ``CommandError`` if too many requests are open.
+        """
         here = self._node
         if node == here.node:
             if isinstance(question, Pull):
@@ -58,7 +67,7 @@ class MemberEngines:
         )
 
     def answer(self, command: Command, deployment: Deployment) -> None:
-        """What a fellow asks."""
+        """Run another member's image request on this node's engine, and reply with the result."""
         responder = command.responder
 
         def done(answer: Answer) -> None:
@@ -74,17 +83,17 @@ class MemberEngines:
 
 @contextlib.contextmanager
 def refusing_bad_arguments() -> Iterator[None]:
-    """Makes a ``CommandError`` of a ``SpecError``."""
+    """Turn a ``SpecError`` from parsing a command's arguments into a ``CommandError``."""
     try:
         yield
     except SpecError as error:
-        raise CommandError(ErrorCode.BAD_REQUEST, f"an argument is refused: {error}", "use 'gary deploy'") from error
+        raise CommandError(ErrorCode.BAD_REQUEST, f"invalid argument: {error}", "use 'gary deploy'") from error
 
 
 def login_in(value: object) -> Login:
-    """Raises a ``SpecError`` that quotes nothing of ``value``."""
-    if not isinstance(value, Mapping) or not all(isinstance(one, str) for pair in value.items() for one in pair):
-        raise SpecError("logins", "each must be a map of texts")
+    """Parse registry credentials. Raises a ``SpecError`` that never includes the secret ``value``."""
+    if not isinstance(value, Mapping) or not all(isinstance(text, str) for pair in value.items() for text in pair):
+        raise SpecError("logins", "each entry must be a map of strings")
     return Login(dict(value))
 
 
@@ -110,4 +119,4 @@ def _answer_in(item: Mapping[str, Any]) -> Answer:
     try:
         return None if item.get("pin") is None else pin_from_json(item["pin"])
     except SpecError as error:
-        return IoFailure(f"a member's answer cannot be read: {error}")
+        return IoFailure(f"invalid image information from another node: {error}")

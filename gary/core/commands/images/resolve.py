@@ -1,7 +1,8 @@
-"""``resolve``, the first step of a deploy: the pins of a spec's images, and a ticket for what has to be uploaded.
+"""Handles ``resolve``, the first step of a deploy: pins images to digests, and issues a ticket for any uploads.
 
-It writes no generation. Items with ``progress`` come first. The last one has ``services`` (what to add to each in the
-spec), ``notes``, this ``node``, and, if the user has something that this node lacks, ``uploads`` and a ``ticket``.
+It does not change the deployment. The reply streams ``progress`` items first. The last item has ``services`` (the
+fields to add to each service of the spec), ``notes`` and this ``node``. If the client has images or files that this
+node lacks, it also has ``uploads`` and a ``ticket``.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from gary.transfer.base import Blob, Content, Image, Ticket
 
 
 class ResolveCommands:
-    """The member that is going to take the deploy resolves for it."""
+    """Resolves the image tags of a spec. Runs on the node that will then receive the deploy."""
 
     def __init__(self, here: CommandedNode, lookup: DeploymentLookup, engines: MemberEngines) -> None:
         self._node = here
@@ -40,11 +41,12 @@ class ResolveCommands:
         self._engines = engines
 
     def resolve(self, command: Command) -> None:
-        """Given at this node's own socket."""
+        """Resolve the images of a spec, for a client on this node's own API socket."""
         spec = spec_in(command)
         self._resolve(command, spec, self._lookup.to_deploy(spec.name))
 
     def ordered(self, command: Command, deployment: Deployment) -> None:
+        """Resolve the images of a spec, for an operator whose signed command was relayed through another node."""
         spec = spec_in(command, deployment)
         command.responder.item({})
         self._resolve(command, spec, deployment)
@@ -52,8 +54,10 @@ class ResolveCommands:
     def _resolve(self, command: Command, spec: Spec, deployment: Deployment | None) -> None:
         here, given, is_dry_run = self._node, command.arguments, command.says("dry_run")
         with refusing_bad_arguments():
-            logins = {name: login_in(one) for name, one in map_of(given.get("logins") or {}, "logins").items()}
-            at_hand = {name: pin_from_json(one) for name, one in map_of(given.get("at_hand") or {}, "at_hand").items()}
+            logins = {name: login_in(value) for name, value in map_of(given.get("logins") or {}, "logins").items()}
+            client_images = {
+                name: pin_from_json(value) for name, value in map_of(given.get("at_hand") or {}, "at_hand").items()
+            }
             built = list_of(text(limits.WORD_MAX))(given.get("built") or [], "built")
             blobs = list_of(blob_in)(given.get("blobs") or [], "blobs")
         if not is_dry_run:
@@ -67,20 +71,22 @@ class ResolveCommands:
         id, members = self._lookup.id_of(spec.name), self._engines.of(deployment)
         given_at = "" if command.operator else here.node
         occasion = Occasion(id, members, given_at, is_dry_run, self._engines.ask, command.responder)
-        resolution = _Resolution(here, occasion, len(image_requests), at_hand, blobs)
-        for name, ones in image_requests.items():
-            found = Findings(at_hand.get(name), is_built=name in built, has_login=name in logins)
-            ImageLookup(occasion, ones, found, logins.get(name), partial(resolution.decided, name)).begin()
+        resolution = _Resolution(here, occasion, len(image_requests), client_images, blobs)
+        for name, requests in image_requests.items():
+            found = Findings(client_images.get(name), is_built=name in built, has_login=name in logins)
+            ImageLookup(occasion, requests, found, logins.get(name), partial(resolution.on_resolved, name)).begin()
         if not image_requests:
-            resolution.look_for_offers()
+            resolution.check_uploads()
 
     def _image_requests(self, spec: Spec, deployment: Deployment | None) -> dict[str, list[ImageRequest]]:
-        """By the names of their images."""
+        """Return a request for each service that needs its image resolved, grouped by image name."""
         cluster = self._node.cluster
         rooms = filter(None, map(cluster.room, sorted(cluster.alive)))
         engines = (room.abilities for room in rooms if RuntimeName.DOCKER in room.runtimes)
         hosts = tuple(
-            dict.fromkeys(Capabilities(one.platform, emulates=one.emulates) for one in engines if one.platform)
+            dict.fromkeys(
+                Capabilities(engine.platform, emulates=engine.emulates) for engine in engines if engine.platform
+            )
         )
         image_requests: dict[str, list[ImageRequest]] = {}
         for service in spec.services:
@@ -95,48 +101,53 @@ def _image_request(service: Service, hosts: tuple[Capabilities, ...], deployment
     state = deployment.state
     before = state.services.get(service.name)
     if before is not None and before.pin is None and before.image == service.image:
-        keepers = frozenset(promise.node for promise in state.promises if service_of(promise.slot) == service.name)
-        return ImageRequest(service, hosts, unpinned_at=keepers)
-    namesakes = (
-        one for one in state.services.values() if (one.image, one.platform) == (service.image, service.platform)
+        running_on = frozenset(promise.node for promise in state.promises if service_of(promise.slot) == service.name)
+        return ImageRequest(service, hosts, unpinned_at=running_on)
+    same_image = (
+        other for other in state.services.values() if (other.image, other.platform) == (service.image, service.platform)
     )
-    former = former_pin(state.spec, service) or next((one.pin for one in namesakes), None)
+    former = former_pin(state.spec, service) or next((other.pin for other in same_image), None)
     earlier = filter(None, (former_pin(spec, service) for spec in state.specs.values()))
     return ImageRequest(service, hosts, former, superseded=tuple(earlier))
 
 
 class _Resolution:
-    """Gathers the meanings of so many ``names``, finds out what has to be uploaded, and answers."""
+    """Collects the results of all image lookups, determines what the client must upload, and sends the reply.
+
+    ``names`` is the number of lookups to wait for.
+    """
 
     def __init__(
         self, here: CommandedNode, occasion: Occasion, names: int, at_hand: Mapping[str, Pin], blobs: Sequence[Blob]
     ) -> None:
         self._node = here
         self._occasion = occasion
-        self._undecided = names
-        self._at_hand = at_hand
+        self._unresolved = names
+        self._client_images = at_hand
         self._services: dict[str, Json] = {}
         self._notes: set[str] = set()
         self._offers: dict[Content, Presence | None] = dict.fromkeys(blobs)
 
-    def decided(self, name: str, meanings: Mapping[str, ResolvedImage]) -> None:
-        for service, meaning in meanings.items():
-            self._notes.update(meaning.notes)
-            if (pin := meaning.pin) is None:
+    def on_resolved(self, name: str, results: Mapping[str, ResolvedImage]) -> None:
+        for service, resolved in results.items():
+            self._notes.update(resolved.notes)
+            if (pin := resolved.pin) is None:
                 continue
-            edition = {"edition": pin.identity} if meaning.has_moved else {}
+            edition = {"edition": pin.identity} if resolved.has_moved else {}
             self._services[service] = {"pin": pin_to_json(pin), **edition}
-            if self._occasion.is_dry_run and meaning.source:
-                self._notes.add(f"{name} now means {pin.identity}, {meaning.source}")
-            if name in self._at_hand and pin.origin is not Origin.PUBLIC and not meaning.pulls:
-                ids = {variant.id for variant in self._at_hand[name].variants}
-                self._offers.update({Image(name, pin, one.platform): None for one in pin.variants if one.id in ids})
-        self._undecided -= 1
-        if not self._undecided:
-            self.look_for_offers()
+            if self._occasion.is_dry_run and resolved.source:
+                self._notes.add(f"{name} now resolves to {pin.identity} ({resolved.source})")
+            if name in self._client_images and pin.origin is not Origin.PUBLIC and not resolved.pulls:
+                ids = {variant.id for variant in self._client_images[name].variants}
+                self._offers.update(
+                    {Image(name, pin, variant.platform): None for variant in pin.variants if variant.id in ids}
+                )
+        self._unresolved -= 1
+        if not self._unresolved:
+            self.check_uploads()
 
-    def look_for_offers(self) -> None:
-        """What of all that the user could upload is here already?"""
+    def check_uploads(self) -> None:
+        """Check which of the images and files that the client could upload are already on this node, then reply."""
         if self._occasion.is_dry_run or not self._offers:
             self._end({})
             return
@@ -149,10 +160,12 @@ class _Resolution:
         self._offers[content] = presence
         if None in self._offers.values() or self._occasion.responder.is_cancelled:
             return
-        lacking = tuple(one for one, it in self._offers.items() if it and not (it.is_loaded or it.is_stored))
+        lacking = tuple(
+            offer for offer, state in self._offers.items() if state and not (state.is_loaded or state.is_stored)
+        )
 
         def issued(ticket: Ticket) -> None:
-            self._end({"uploads": [content_out(one) for one in lacking], "ticket": asdict(ticket)})
+            self._end({"uploads": [content_out(offer) for offer in lacking], "ticket": asdict(ticket)})
 
         if lacking:
             self._node.questions.ask(
@@ -166,6 +179,6 @@ class _Resolution:
         self._occasion.responder.end({**answer, **more})
 
     def _fail(self, reason: str) -> None:
-        message = f"{self._node.settings.name} cannot take what has to be uploaded: {reason}"
-        hint = "'gary doctor' there may say more; nothing was deployed"
+        message = f"{self._node.settings.name} cannot accept the upload of images and files: {reason}"
+        hint = "run 'gary doctor' on that node for details; nothing was deployed"
         self._occasion.responder.fail(CommandError(ErrorCode.UNAVAILABLE, message, hint))

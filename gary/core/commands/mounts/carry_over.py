@@ -1,4 +1,4 @@
-"""What a deploy takes over from the one before it, of the paths beside the Compose file. Pure."""
+"""Carries the host paths and uploads of relative bind mounts over from the previous deploy. No IO."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ from gary.spec.revisions import revised
 
 
 def seeds_of(spec: Spec | None) -> dict[str, Mount]:
-    """A mount for each path beside the Compose file that a service writes, by ``Mount.beside``."""
+    """Return the relative bind mounts that services write to, keyed by their relative path (``Mount.beside``)."""
     services = () if spec is None else spec.services
-    return {mount.beside: mount for one in services for mount in one.mounts if is_seeded(one, mount)}
+    return {mount.beside: mount for service in services for mount in service.mounts if is_seeded(service, mount)}
 
 
 def is_revised(before: Mount, mount: Mount) -> bool:
-    """Whether it is a single file, and the user's copy is another than went along last."""
+    """Whether the bind mount is a single file that the user has changed since it was last uploaded."""
     are_files = before.imprint.startswith(FILE) and mount.imprint.startswith(FILE)
     return are_files and before.imprint != mount.imprint
 
 
 def needless_seeds(state: State, spec: Spec) -> list[str]:
-    """The paths that a command need not pack, since they have gone along before.
+    """Return the writable bind mounts that the client can skip uploading, because an earlier deploy uploaded them.
 
-    While something fails, an unchanged one is offered again: all its copies may have been lost.
+    While the deployment is failing, unchanged contents are uploaded again, since all copies may have been lost.
     """
     known = seeds_of(state.spec)
     pairs = ((known[path], mount) for path, mount in sorted(seeds_of(spec).items()) if path in known)
@@ -41,7 +41,10 @@ def needless_seeds(state: State, spec: Spec) -> list[str]:
 
 
 def former_sources(state: State, spec: Spec) -> dict[str, str]:
-    """Where the paths that ``spec`` writes have been so far: it may come from another checkout."""
+    """Return the host path that each writable relative bind mount of ``spec`` has used so far.
+
+    The paths in ``spec`` can differ, because the user may deploy from another checkout.
+    """
     found = {path: mount.source for path, mount in seeds_of(state.spec).items()}
     mounted = {mount.source for service in state.services.values() for mount in service.mounts}
     for service in spec.services:
@@ -49,22 +52,25 @@ def former_sources(state: State, spec: Spec) -> dict[str, str]:
         homes = (home for slot, home in state.at_home.items() if service_of(slot) == service.name)
         dropped = {source for home in homes for source in home.sources} - mounted
         for mount in service.mounts:
-            plain = {one.source for one in before.mounts if one.target == mount.target and _is_of_host(one)}
-            alike = [one for one in plain or dropped if one.startswith("/") and one.endswith(tail_of(mount))]
+            plain = {old.source for old in before.mounts if old.target == mount.target and _is_of_host(old)}
+            alike = [
+                source for source in plain or dropped if source.startswith("/") and source.endswith(tail_of(mount))
+            ]
             if alike and is_seeded(service, mount):
                 found.setdefault(mount.beside, likeliest(mount, alike))
     return found
 
 
 def likeliest(mount: Mount, sources: Collection[str]) -> str:
-    """Which of ``sources``, that all end as it does, ``mount`` had."""
-    return min(sources, key=lambda one: (one != mount.source, len(one), one))
+    """Return the host path in ``sources`` that ``mount`` most likely used: its own source, or else the shortest."""
+    return min(sources, key=lambda source: (source != mount.source, len(source), source))
 
 
 def with_sources(spec: Spec, sources: Mapping[str, str], old: Spec | None = None) -> Spec:
-    """``spec`` with these ``sources`` for the paths that it writes, and for what lies in them.
+    """Return ``spec`` with its writable relative bind mounts, and mounts inside them, moved to ``sources``.
 
-    What goes along read-only keeps the source that it has in ``old``, which means nothing but would be a change.
+    An uploaded read-only mount keeps its source from ``old``. That source is unused, but a new one would count as a
+    change to the service.
     """
     moves = {mount.source: sources[path] for path, mount in seeds_of(spec).items() if path in sources}
     before = (mount for service in (old.services if old else ()) for mount in service.mounts)
@@ -73,7 +79,7 @@ def with_sources(spec: Spec, sources: Mapping[str, str], old: Spec | None = None
     def moved(service: Service, mount: Mount) -> Mount:
         if mount.read_only and mount.payload:
             return replace(mount, source=read.get(mount.beside, mount.source))
-        outer = max((one for one in moves if lies_in(mount.source, one)), key=len, default="")
+        outer = max((path for path in moves if lies_in(mount.source, path)), key=len, default="")
         if not outer or not mount.beside or mount.source in service.same_everywhere:
             return mount
         return replace(mount, source=posixpath.normpath(moves[outer] + mount.source.removeprefix(outer)))
@@ -82,12 +88,13 @@ def with_sources(spec: Spec, sources: Mapping[str, str], old: Spec | None = None
 
 
 def with_host_paths(state: State, spec: Spec, completed: Callable[[Spec], Spec]) -> Spec:
-    """``spec``, in which services that run with paths of the hosts keep those, unless they change anyway.
+    """Return ``spec`` with bind mounts left as plain host paths, not uploads, for services that already run that way.
 
-    So a file that Gary 0.1 has deployed replaces and moves nothing. ``completed`` adds what else a deploy takes over.
+    This applies only to services that are otherwise unchanged, so redeploying a file that Gary 0.1 deployed replaces
+    and moves no containers. ``completed`` adds the other fields that a deploy carries over.
     """
-    working = [one for one in state.services.values() if not _has_only_failed(state, one.name)]
-    plain = {(one.name, mount.source) for one in working for mount in one.mounts if _is_of_host(mount)}
+    working = [service for service in state.services.values() if not _has_only_failed(state, service.name)]
+    plain = {(service.name, mount.source) for service in working for mount in service.mounts if _is_of_host(mount)}
 
     def stripped(names: Collection[str]) -> Spec:
         def strip(service: Service, mount: Mount) -> Mount:
@@ -99,26 +106,39 @@ def with_host_paths(state: State, spec: Spec, completed: Callable[[Spec], Spec])
     all_plain = stripped({name for name, _ in plain})
     if all_plain == spec:
         return spec
-    running = {specs.fingerprint(one): one for one in working}
-    same = {one.name: was for one in completed(all_plain).services if (was := running.get(specs.fingerprint(one)))}
-    # Below /tmp or /etc a path of the host is no data, and no reason to hold.
+    running = {specs.fingerprint(service): service for service in working}
+    same = {
+        service.name: was
+        for service in completed(all_plain).services
+        if (was := running.get(specs.fingerprint(service)))
+    }
+    # A host path below /tmp or /etc does not count as data, so it does not imply ``partition: hold``.
     services = (
-        replace(one, partition=same[one.name].partition) if specs.sources(given) and not specs.sources(one) else one
-        for one, given in zip(stripped(same).services, spec.services, strict=True)
+        replace(service, partition=same[service.name].partition)
+        if specs.sources(given) and not specs.sources(service)
+        else service
+        for service, given in zip(stripped(same).services, spec.services, strict=True)
     )
     return replace(spec, services=tuple(services))
 
 
 def _has_only_failed(state: State, service: str) -> bool:
-    """Then there is nothing to disturb, and a path that the hosts lack may be the cause."""
-    promises = [one for one in state.promises if service_of(one.slot) == service and state.is_current(one)]
-    has_failed = any(one.state is PromiseState.FAILING or state.failed_at(one.slot) for one in promises)
-    return has_failed and not any(one.once_healthy for one in promises)
+    """Whether the current version of the service has failed and has never been healthy.
+
+    Its mounts can then be changed safely, and a missing host path may be the cause of the failure.
+    """
+    promises = [
+        promise for promise in state.promises if service_of(promise.slot) == service and state.is_current(promise)
+    ]
+    has_failed = any(promise.state is PromiseState.FAILING or state.failed_at(promise.slot) for promise in promises)
+    return has_failed and not any(promise.once_healthy for promise in promises)
 
 
 def with_mounts(spec: Spec, change: Callable[[Service, Mount], Mount]) -> Spec:
-    """``spec`` with each mount changed."""
-    return revised(spec, lambda one: replace(one, mounts=tuple(change(one, mount) for mount in one.mounts)))
+    """Return ``spec`` with ``change`` applied to every mount of every service."""
+    return revised(
+        spec, lambda service: replace(service, mounts=tuple(change(service, mount) for mount in service.mounts))
+    )
 
 
 def _is_of_host(mount: Mount) -> bool:

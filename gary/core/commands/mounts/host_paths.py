@@ -1,4 +1,4 @@
-"""What a deploy does about absolute paths that hosts lack: have them created, or say why not. Pure."""
+"""Decides whether a deploy creates missing absolute bind mount paths on hosts, and explains why not. No IO."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ from gary.spec.limits import CREATE_HOST_PATH
 
 
 @dataclass(frozen=True, slots=True)
-class _Survey:
-    """One path on the hosts that may run its ``services``. ``unsure``: why the others have not said."""
+class _PathPresence:
+    """Which of the hosts that can run ``services`` have the bind mount ``path``, and which lack it.
+
+    ``unsure`` has an explanation for each host that did not report.
+    """
 
     path: str
     services: Sequence[Service]
@@ -29,7 +32,7 @@ class _Survey:
 
     @property
     def mounts(self) -> list[Mount]:
-        return [one for service in self.services for one in service.mounts if one.source == self.path]
+        return [mount for service in self.services for mount in service.mounts if mount.source == self.path]
 
     @property
     def users(self) -> str:
@@ -37,7 +40,10 @@ class _Survey:
 
 
 def host_paths_to_search(state: State, spec: Spec, *, is_dry_run: bool) -> list[Mount]:
-    """A mount for each path that ``with_new_directories`` has to know about. One that works needs no search."""
+    """Return a mount for each absolute path that must be looked up on the hosts before ``with_new_directories``.
+
+    A path that the deployment already uses is skipped, unless this is a dry run or the deployment is failing.
+    """
     paths = _mounted(spec.services)
     if not is_dry_run and not state.is_failing:
         paths -= _mounted(state.services.values()) - _unused(state)
@@ -47,25 +53,30 @@ def host_paths_to_search(state: State, spec: Spec, *, is_dry_run: bool) -> list[
 def with_new_directories(
     state: State, spec: Spec, found: Found, hosts: Hosts, plan: Seeding, *, is_dry_run: bool
 ) -> Spec:
-    """What to deploy for ``spec``, whose ``new_directories`` are those that Compose would create."""
-    asked = {one.path for one in spec.new_directories}
+    """Return ``spec`` with the host directories that Gary may create, and add notes and warnings to ``plan``.
+
+    On input, ``spec.new_directories`` lists the directories that Docker Compose would create.
+    """
+    asked = {directory.path for directory in spec.new_directories}
     earlier, new = known_paths(state) - _unused(state), list[NewDirectory]()
     for mount in host_paths_to_search(state, spec, is_dry_run=is_dry_run):
-        seen = _survey(mount.source, spec, found, hosts)
-        is_old = seen.path in found.used or any(lies_in(one, seen.path) for one in earlier)
-        if seen.having and not (_missed_on(state, seen) if is_old else seen.lacking):
-            plan.notes += [f"{seen.path} is on {hosts.named(seen.having)}, and is used as it is there"] * is_dry_run
-        elif all(CREATE_HOST_PATH in one.flags for one in seen.mounts):
-            plan.notes.append(f"{seen.path} is created wherever it is missing, because of create_host_path: true")
-        elif obstacle := _obstacle(seen, hosts, is_old=is_old, is_asked=seen.path in asked):
-            _tell_of_obstacle(state, seen, obstacle, hosts, plan)
-            new += [] if is_old or seen.having else [NewDirectory(seen.path)]
-        elif seen.lacking:
-            _tell_of_creation(seen, spec, plan)
-            is_global = any(service.mode is Mode.GLOBAL for service in seen.services)
-            new.append(NewDirectory(seen.path, may_create=True, nodes=tuple(seen.lacking) if is_global else ()))
-        else:  # No host may run it yet.
-            new.append(NewDirectory(seen.path))
+        presence = _presence(mount.source, spec, found, hosts)
+        is_old = presence.path in found.used or any(lies_in(path, presence.path) for path in earlier)
+        if presence.having and not (_is_missing_where_needed(state, presence) if is_old else presence.lacking):
+            plan.notes += [
+                f"{presence.path} exists on {hosts.named(presence.having)} and will be used as is"
+            ] * is_dry_run
+        elif all(CREATE_HOST_PATH in bind.flags for bind in presence.mounts):
+            plan.notes.append(f"{presence.path} will be created on any host that lacks it (create_host_path: true)")
+        elif obstacle := _obstacle(presence, hosts, is_old=is_old, is_asked=presence.path in asked):
+            _report_obstacle(state, presence, obstacle, hosts, plan)
+            new += [] if is_old or presence.having else [NewDirectory(presence.path)]
+        elif presence.lacking:
+            _report_creation(presence, spec, plan)
+            is_global = any(service.mode is Mode.GLOBAL for service in presence.services)
+            new.append(NewDirectory(presence.path, may_create=True, nodes=tuple(presence.lacking) if is_global else ()))
+        else:  # No host can run the service yet.
+            new.append(NewDirectory(presence.path))
     return replace(spec, new_directories=tuple(new))
 
 
@@ -74,12 +85,12 @@ def _mounted(services: Iterable[Service]) -> set[str]:
 
 
 def _unused(state: State) -> set[str]:
-    """The paths that an earlier deploy has introduced, and with which nothing has run since."""
+    """Return the host paths that an earlier deploy added, but that no container has used yet."""
     new = () if state.spec is None else without_used_directories(state, state.spec).new_directories
-    return {one.path for one in new}
+    return {directory.path for directory in new}
 
 
-def _survey(path: str, spec: Spec, found: Found, hosts: Hosts) -> _Survey:
+def _presence(path: str, spec: Spec, found: Found, hosts: Hosts) -> _PathPresence:
     services = [service for service in spec.services if path in host_sources(service)]
 
     def is_eligible(node: NodeId) -> bool:
@@ -88,63 +99,72 @@ def _survey(path: str, spec: Spec, found: Found, hosts: Hosts) -> _Survey:
 
     def silence(node: NodeId) -> str:
         if node in hosts.away:
-            return "is away"
-        return "did not answer" if node in found.silent else "cannot look there"
+            return "is unreachable"
+        return "did not respond" if node in found.silent else "cannot check the path"
 
     nodes = sorted(filter(is_eligible, {*hosts.rooms, *hosts.other_rooms, *hosts.away}))
     having = [node for node in nodes if node in found.imprints.get(path, ())]
     lacking = [node for node in nodes if node in found.lacking.get(path, ())]
-    said = {*having, *lacking}
-    unsure = sorted(f"{hosts.name(node)} {silence(node)}" for node in nodes if node not in said)
-    return _Survey(path, services, having, lacking, unsure)
+    reported = {*having, *lacking}
+    unsure = sorted(f"{hosts.name(node)} {silence(node)}" for node in nodes if node not in reported)
+    return _PathPresence(path, services, having, lacking, unsure)
 
 
-def _missed_on(state: State, seen: _Survey) -> bool:
-    """Whether a host lacks the path on which a slot needs it."""
-    names = {service.name for service in seen.services}
-    promises = (promise for slot, some in state.standing.items() if service_of(slot) in names for promise in some)
-    return any(promise.node in seen.lacking for promise in promises)
+def _is_missing_where_needed(state: State, presence: _PathPresence) -> bool:
+    """Whether the path is missing on a host to which a replica that mounts it is assigned."""
+    names = {service.name for service in presence.services}
+    promises = (
+        promise for slot, standing in state.standing.items() if service_of(slot) in names for promise in standing
+    )
+    return any(promise.node in presence.lacking for promise in promises)
 
 
-def _obstacle(seen: _Survey, hosts: Hosts, *, is_old: bool, is_asked: bool) -> str:
-    """Why the path is not created, and what to do; empty: nothing is against it."""
-    if any(seen.path in service.same_everywhere for service in seen.services):
-        return "it is under same_everywhere; mount the shared storage there"
-    if all(map(belongs_to_system, seen.mounts)):
-        return "the host's system has to provide it; check the path, or choose other hosts with a constraint"
+def _obstacle(presence: _PathPresence, hosts: Hosts, *, is_old: bool, is_asked: bool) -> str:
+    """Return why Gary will not create a missing host path and how to fix that, or an empty string if it can."""
+    if any(presence.path in service.same_everywhere for service in presence.services):
+        return "the path is listed under same_everywhere; mount the shared storage at that path"
+    if all(map(belongs_to_system, presence.mounts)):
+        return "it is a system path that the host must provide; check the path, or select other hosts with a constraint"
     if is_old:
         return (
-            "an earlier deploy has mounted it, and an empty directory would hide that data are missing; "
-            "restore them, or create the directory yourself to start empty"
+            "an earlier deploy mounted the path, and an empty directory would hide that data is missing; restore the "
+            "data, or create the directory yourself to start empty"
         )
-    if seen.having:
+    if presence.having:
         return (
-            f"it is on {hosts.named(seen.having)}, and may hold data there; "
-            f"keep {seen.users} there with a constraint, or create it on the other hosts yourself"
+            f"the path exists on {hosts.named(presence.having)} and may contain data; add a constraint to run "
+            f"{presence.users} there, or create the path on the other hosts yourself"
         )
     if not is_asked:
-        return "Compose would not either; create it yourself, or mount it with the short syntax, SOURCE:TARGET"
-    if seen.unsure:
+        return "Docker Compose would not create it either; create it yourself, or use the short syntax SOURCE:TARGET"
+    if presence.unsure:
         return (
-            f"{listed(seen.unsure)}, and may have data in it; "
-            "deploy again when all hosts can tell, exclude them with a constraint, or create it yourself"
+            f"{listed(presence.unsure)}, and may have data at that path; deploy again when all hosts can be checked, "
+            "exclude those hosts with a constraint, or create the path yourself"
         )
     return ""
 
 
-def _tell_of_obstacle(state: State, seen: _Survey, obstacle: str, hosts: Hosts, plan: Seeding) -> None:
-    if seen.lacking:
-        missing = f"{seen.path} is missing on {hosts.named(seen.lacking)}, so {seen.users} cannot start there"
-        # A deploy that changes nothing shows its notes, but no warnings.
-        told = plan.notes if seen.path in _mounted(state.services.values()) else plan.warnings
-        told.append(f"{missing}. Gary does not create it: {obstacle}")
-    elif seen.unsure:
-        plan.notes.append(f"{seen.path} has to exist, and Gary cannot check that: {listed(seen.unsure)}")
+def _report_obstacle(state: State, presence: _PathPresence, obstacle: str, hosts: Hosts, plan: Seeding) -> None:
+    if presence.lacking:
+        missing = (
+            f"{presence.path} is missing on {hosts.named(presence.lacking)}, so {presence.users} cannot start there"
+        )
+        # A deploy that changes nothing shows notes but not warnings.
+        messages = plan.notes if presence.path in _mounted(state.services.values()) else plan.warnings
+        messages.append(f"{missing}. Gary will not create the path: {obstacle}")
+    elif presence.unsure:
+        plan.notes.append(
+            f"{presence.path} must exist on the host, but Gary cannot verify that: {listed(presence.unsure)}"
+        )
 
 
-def _tell_of_creation(seen: _Survey, spec: Spec, plan: Seeding) -> None:
-    note = f"{seen.path} is on no host: Gary creates it, empty, for the first start of {seen.users}, and never again"
-    written = (one.source for service in spec.services for one in service.mounts if not one.read_only)
-    if not any(lies_in(one, seen.path) or lies_in(seen.path, one) for one in written if one):
-        note += "; no service writes there, so put the files there yourself"
+def _report_creation(presence: _PathPresence, spec: Spec, plan: Seeding) -> None:
+    note = (
+        f"{presence.path} does not exist on any host: Gary will create an empty directory, only for the first start "
+        f"of {presence.users}"
+    )
+    written = (mount.source for service in spec.services for mount in service.mounts if not mount.read_only)
+    if not any(lies_in(source, presence.path) or lies_in(presence.path, source) for source in written if source):
+        note += "; no service writes to the directory, so add the files yourself"
     plan.notes.append(note)

@@ -1,4 +1,4 @@
-"""What becomes of the paths beside the Compose file that services write, by what hosts have there. Pure."""
+"""Decides whether a writable relative bind mount starts from uploaded files or from data already on a host. No IO."""
 
 from __future__ import annotations
 
@@ -26,14 +26,21 @@ from gary.spec.data import EMPTY, FILE, TREE, UNKNOWN, is_seeded
 from gary.spec.files import written
 
 VERSIONS_MAX = 16
-"""A home that has missed more versions of a file takes its own for one that the service has changed."""
+"""How many earlier versions of a mounted file are remembered.
+
+A host whose copy is older than all of them treats it as modified by the service.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Hosts:
-    """``rooms``: of the live ones. ``given_at``: where the command is typed, if that is known. ``have_homes``: some
-    have data of an earlier deployment of the name, and will say of which slots. ``other_rooms``: of the hosts
-    that are away or have not introduced themselves, as far as they are known.
+    """The cluster's hosts, as needed to plan the bind mounts of a deploy.
+
+    - ``rooms``: the free capacity of each live host.
+    - ``away``: the unreachable hosts.
+    - ``given_at``: the host on which the user ran the command, if known.
+    - ``have_homes``: some hosts have data of an earlier deployment with this name, and will report its slots.
+    - ``other_rooms``: the last known capacity, if any, of hosts that are unreachable or have not advertised yet.
     """
 
     rooms: Mapping[NodeId, AvailableResources]
@@ -49,8 +56,11 @@ class Hosts:
 
 @dataclass(slots=True)
 class Seeding:
-    """``homes``: the slots that are to start where their paths are already. ``host_paths``: what lies beside the
-    Compose file, and stays a path of the hosts for all services. ``needless``: seeds that a command need not pack.
+    """The plan for the bind mounts of a deploy, with notes and warnings for the user.
+
+    - ``homes``: the slots that must start on a host that already has their paths.
+    - ``host_paths``: the relative bind mounts that are not uploaded, and stay plain host paths for all services.
+    - ``needless``: the writable mounts that the client can skip uploading.
     """
 
     homes: dict[Slot, NodeId] = field(default_factory=dict)
@@ -61,20 +71,23 @@ class Seeding:
 
 
 def to_search(old: Spec | None, spec: Spec) -> list[Mount]:
-    """What ``seeded`` has to know about: the paths that are new, and the files that the user has changed."""
+    """Return the writable relative bind mounts to look up on the hosts: new ones, and files that the user changed."""
     known = seeds_of(old)
     return [mount for path, mount in seeds_of(spec).items() if path not in known or is_revised(known[path], mount)]
 
 
 def seeded(state: State, spec: Spec, found: Found, hosts: Hosts) -> tuple[Spec, Seeding]:
-    """What to deploy for ``spec``. Raises ``CommandError`` if a service might start without data that there are."""
+    """Choose the initial contents of each writable relative bind mount. Return the spec to deploy and the plan.
+
+    Raises ``CommandError`` if a service might start without data that exists.
+    """
     known, plan = seeds_of(state.spec), Seeding(needless=needless_seeds(state, spec))
     fresh = {path: mount for path, mount in seeds_of(spec).items() if path not in known}
     former = {path: likeliest(mount, found.former[path]) for path, mount in fresh.items() if path in found.former}
     spec = with_sources(spec, former)
     chosen = seeds_of(spec)
     for path in sorted(chosen.keys() & known.keys()):
-        chosen[path] = _version(state, known[path], chosen[path], found, hosts, plan)
+        chosen[path] = _choose_version(state, known[path], chosen[path], found, hosts, plan)
     chosen |= {path: _with_original(chosen[path], found, hosts) for path in fresh}
 
     def with_seed(service: Service, mount: Mount) -> Mount:
@@ -86,22 +99,27 @@ def seeded(state: State, spec: Spec, found: Found, hosts: Hosts) -> tuple[Spec, 
     spec = with_mounts(spec, with_seed)
     if fresh:
         coming = replace(state, specs={Generation("", 0, "0"): spec})
-        _check_that_all_have_said(spec, fresh, found, hosts)
-        plan.homes = {} if hosts.have_homes else _homes(coming, fresh, found, hosts)
+        _check_all_hosts_replied(spec, fresh, found, hosts)
+        plan.homes = {} if hosts.have_homes else _choose_home_nodes(coming, fresh, found, hosts)
         for path in sorted(fresh):
-            _tell_of_fresh(coming, chosen[path], found, hosts, plan)
+            _report_new_mount(coming, chosen[path], found, hosts, plan)
         if hosts.away:
             paths = listed([written(path) for path in sorted(fresh)])
-            plan.warnings.append(f"{hosts.named(hosts.away)}, away now, could not be asked for {paths}")
+            plan.warnings.append(
+                f"cannot check for existing data at {paths} on {hosts.named(hosts.away)} (unreachable)"
+            )
     return spec, plan
 
 
 def tell_of_host_paths(state: State, given: Spec, spec: Spec, plan: Seeding) -> None:
-    """Say what stays a path of the hosts if ``spec`` is deployed for ``given``, and what is none any longer."""
-    going = _beside(spec)
-    if staying := sorted({path for _, path in _beside(given) - going}):
+    """Add notes to ``plan`` about bind mounts that stay plain host paths, and warnings about ones that become uploads.
+
+    ``given`` is the spec that the user sent, and ``spec`` is the one that will be deployed.
+    """
+    going = _relative_mounts(spec)
+    if staying := sorted({path for _, path in _relative_mounts(given) - going}):
         paths = listed([written(path) for path in staying])
-        plan.notes.append(f"each host uses its own {paths} as before, until the service changes in another way")
+        plan.notes.append(f"each host keeps using its own {paths} until the service is changed in some other way")
     plan.host_paths = sorted(set(staying) - {path for _, path in going})
     read = {
         (name, mount.target): mount.source
@@ -110,109 +128,121 @@ def tell_of_host_paths(state: State, given: Spec, spec: Spec, plan: Seeding) -> 
         if mount.type is MountType.BIND and mount.read_only and mount.payload is None
     }
     plan.warnings += [
-        f"{service.name} reads your {written(mount.beside)} from now on, and no longer what its host has; "
-        f"to keep that, write {source}"
+        f"{service.name} now reads your uploaded {written(mount.beside)} instead of the files on its host; to keep "
+        f"using the host's files, mount {source}"
         for service in spec.services
         for mount in service.mounts
         if mount.read_only and mount.payload and (source := read.get((service.name, mount.target)))
     ]
 
 
-def _beside(spec: Spec) -> set[tuple[str, str]]:
+def _relative_mounts(spec: Spec) -> set[tuple[str, str]]:
     return {(service.name, mount.beside) for service in spec.services for mount in service.mounts if mount.beside}
 
 
-def _version(state: State, before: Mount, mount: Mount, found: Found, hosts: Hosts, plan: Seeding) -> Mount:
-    """Which of the two counts, of a path that has gone along before."""
+def _choose_version(state: State, before: Mount, mount: Mount, found: Found, hosts: Hosts, plan: Seeding) -> Mount:
+    """Choose between the previously uploaded version of a bind mount and the user's current one, and note why."""
     path = written(mount.beside)
     if not is_revised(before, mount):
         is_changed = mount.imprint not in (before.imprint, "", UNKNOWN)
-        hint = "; your copy does not go along again, as it would with ':ro'" if is_changed else ""
-        plan.notes.append(f"{path} stays as the service has it, at {mount.source}{hint}")
+        hint = "; your changes are not uploaded, because the mount is not ':ro'" if is_changed else ""
+        plan.notes.append(f"{path} keeps the service's current contents at {mount.source}{hint}")
         return before
-    versions = tuple(one for one in (*before.replaces, before.imprint) if one.startswith(FILE))
-    users = _users(state, mount, {})
+    versions = tuple(version for version in (*before.replaces, before.imprint) if version.startswith(FILE))
+    users = _nodes_writing(state, mount, {})
     imprints = found.imprints.get(mount.beside, {})
     writers = [node for node in users if imprints.get(node, mount.imprint) not in (*versions, mount.imprint)]
-    originals = [one for one in users if ORIGINAL_AT + one in before.replaces and imprints.get(one) != mount.imprint]
+    originals = [
+        node for node in users if ORIGINAL_AT + node in before.replaces and imprints.get(node) != mount.imprint
+    ]
     if writers := sorted({*writers, *originals}):
         plan.warnings.append(
-            f"{path} has changed both here and on {hosts.named(writers)}: the service's is kept; "
-            f"to use yours, copy it to {mount.source} there and deploy again"
+            f"{path} was changed both locally and on {hosts.named(writers)}, so the service's version is kept; to use "
+            f"yours, copy it to {mount.source} there and deploy again"
         )
         if originals or len(writers) == len(users):
             return before
     unseen = [node for node in users if node not in imprints]
-    proviso = f"; on {hosts.named(unseen)} it is used unless the service has changed its own" if unseen else ""
-    plan.notes.append(f"{path} has changed and goes along ({_size(mount)}){proviso}")
-    # There it may be the user's only copy, or what the service has written to it.
+    proviso = f"; on {hosts.named(unseen)} it is used only if the service has not modified its copy" if unseen else ""
+    plan.notes.append(f"{path} has changed and will be uploaded ({_size(mount)}){proviso}")
+    # On such a host, the file may be the user's only copy, or the service may have written it.
     if having := [node for node in users if imprints.get(node) == mount.imprint]:
         versions = (*(() if having == users else versions), IN_PLACE + mount.imprint)
     return _with_original(replace(mount, replaces=versions[-VERSIONS_MAX:]), found, hosts)
 
 
 def _with_original(mount: Mount, found: Found, hosts: Hosts) -> Mount:
-    """Where the user's file is the service's, too, no copy from another checkout may take its place."""
+    """Mark a mounted file as the original if the service uses the user's own copy, on the host of the deploy.
+
+    A deploy from another checkout then does not overwrite it.
+    """
     if mount.imprint.startswith(FILE) and found.imprints.get(mount.beside, {}).get(hosts.given_at) == mount.imprint:
         return replace(mount, replaces=(*mount.replaces, ORIGINAL_AT + hosts.given_at))
     return mount
 
 
 def _writes(service: Service, path: str) -> bool:
-    return any(one.beside == path and is_seeded(service, one) for one in service.mounts)
+    return any(mount.beside == path and is_seeded(service, mount) for mount in service.mounts)
 
 
-def _users(state: State, mount: Mount, homes: Mapping[Slot, NodeId]) -> list[NodeId]:
-    """The nodes on which the path is written, or will be by ``homes``."""
+def _nodes_writing(state: State, mount: Mount, homes: Mapping[Slot, NodeId]) -> list[NodeId]:
+    """Return the nodes on which a service writes to ``mount``, including those that ``homes`` assigns."""
     names = {name for name, service in state.services.items() if _writes(service, mount.beside)}
     nodes: set[NodeId] = set()
     for slot in {*state.current_replicas, *state.standing, *state.at_home}:
         if service_of(slot) in names:
-            nodes.update(homes.get(one) or home_of(state, one) for one in (slot, *companions(state, slot)))
+            nodes.update(homes.get(grouped) or home_of(state, grouped) for grouped in (slot, *companions(state, slot)))
             nodes.update(promise.node for promise in state.standing.get(slot, ()))
     return sorted(nodes - {""})
 
 
-def _check_that_all_have_said(spec: Spec, fresh: Mapping[str, Mount], found: Found, hosts: Hosts) -> None:
+def _check_all_hosts_replied(spec: Spec, fresh: Mapping[str, Mount], found: Found, hosts: Hosts) -> None:
     for node in sorted(found.silent.keys() & hosts.rooms.keys()):
         possible = [service for service in spec.services if suits(service, hosts.rooms[node], is_kept=False)]
-        if paths := [written(path) for path in sorted(fresh) if any(_writes(one, path) for one in possible)]:
-            message = f"{hosts.name(node)} did not say whether it has {listed(paths)} already: {found.silent[node]}"
-            hint = "nothing was deployed; try again, or keep the service from that host with a constraint"
+        if paths := [
+            written(path) for path in sorted(fresh) if any(_writes(candidate, path) for candidate in possible)
+        ]:
+            message = f"cannot check whether {hosts.name(node)} already has {listed(paths)}: {found.silent[node]}"
+            hint = "nothing was deployed; try again, or exclude that host with a placement constraint"
             raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
 
 
-def _is_own(mount: Mount, imprint: str) -> bool:
-    """Whether a host with that ``imprint`` has something that the deploy does not bring."""
+def _has_other_data(mount: Mount, imprint: str) -> bool:
+    """Whether a host's content hash ``imprint`` shows data that is not empty and may differ from the upload."""
     return imprint == UNKNOWN or imprint not in ("", EMPTY, mount.imprint)
 
 
-def _claim(mounts: Sequence[Mount], found: Found, node: NodeId) -> tuple[int, ...]:
-    """How many of these the node has: directories of its own, files of its own, copies, and empty directories."""
+def _data_rank(mounts: Sequence[Mount], found: Found, node: NodeId) -> tuple[int, ...]:
+    """Rank ``node`` by the data that it already has at the paths of ``mounts``.
+
+    The tuple counts directories with differing data, all paths with differing data, all non-empty paths, and matching
+    empty directories.
+    """
     there = [(mount, found.imprints.get(mount.beside, {}).get(node, "")) for mount in mounts]
     return (
-        sum(_is_own(mount, imprint) and not imprint.startswith(FILE) for mount, imprint in there),
-        sum(_is_own(mount, imprint) for mount, imprint in there),
+        sum(_has_other_data(mount, imprint) and not imprint.startswith(FILE) for mount, imprint in there),
+        sum(_has_other_data(mount, imprint) for mount, imprint in there),
         sum(imprint not in ("", EMPTY) for _, imprint in there),
         sum(imprint == EMPTY and mount.imprint in ("", EMPTY) for mount, imprint in there),
     )
 
 
-def _homes(state: State, fresh: Mapping[str, Mount], found: Found, hosts: Hosts) -> dict[Slot, NodeId]:
-    """A host that has a service's paths gets one of its slots that have no home yet. The others go anywhere.
+def _choose_home_nodes(state: State, fresh: Mapping[str, Mount], found: Found, hosts: Hosts) -> dict[Slot, NodeId]:
+    """Assign one unplaced replica of a service to each host that already has the service's bind mount paths.
 
-    A host with data of its own gets it though it has no room now: the slot waits, and does not start without them.
+    Other replicas can run anywhere. A host with its own data is chosen even if it has no free capacity now: the replica
+    then waits rather than starting without the data.
     """
     homes, rooms = dict[Slot, NodeId](), dict(hosts.rooms)
     for first in dict.fromkeys(group_of(state, slot) for slot in state.current_replicas if state.has_data(slot)):
         group = (first, *companions(state, first))
         services = [state.services[service_of(slot)] for slot in group]
-        mounts = [mount for path, mount in fresh.items() if any(_writes(one, path) for one in services)]
+        mounts = [mount for path, mount in fresh.items() if any(_writes(service, path) for service in services)]
         if not mounts or any(home_of(state, slot) or slot in state.turns or slot in state.standing for slot in group):
             continue
-        claims = {node: claim for node in sorted(rooms) if any(claim := _claim(mounts, found, node))}
-        taken = {node for mount in mounts for node in _users(state, mount, homes)} if claims else set()
-        left = {node: _room_after(services, rooms[node]) for node in claims}
+        claims = {node: claim for node in sorted(rooms) if any(claim := _data_rank(mounts, found, node))}
+        taken = {node for mount in mounts for node in _nodes_writing(state, mount, homes)} if claims else set()
+        left = {node: _capacity_after(services, rooms[node]) for node in claims}
         able = [
             node
             for node, (_, own, *_) in claims.items()
@@ -226,8 +256,8 @@ def _homes(state: State, fresh: Mapping[str, Mount], found: Found, hosts: Hosts)
     return homes
 
 
-def _room_after(services: Sequence[Service], room: AvailableResources) -> AvailableResources | None:
-    """None: they do not fit."""
+def _capacity_after(services: Sequence[Service], room: AvailableResources) -> AvailableResources | None:
+    """Return the capacity left in ``room`` after one replica of each service, or None if they do not fit."""
     for needed in map(requirement, services):
         if refusal(needed, room):
             return None
@@ -235,54 +265,58 @@ def _room_after(services: Sequence[Service], room: AvailableResources) -> Availa
     return room
 
 
-def _tell_of_fresh(state: State, mount: Mount, found: Found, hosts: Hosts, plan: Seeding) -> None:
+def _report_new_mount(state: State, mount: Mount, found: Found, hosts: Hosts, plan: Seeding) -> None:
     path, imprints = written(mount.beside), found.imprints.get(mount.beside, {})
-    own = [node for node, imprint in imprints.items() if _is_own(mount, imprint)]
+    own = [node for node, imprint in imprints.items() if _has_other_data(mount, imprint)]
     if mount.beside in found.former:
-        plan.notes.append(f"{path} stays as an earlier deployment of that name has left it, at {mount.source}")
+        plan.notes.append(f"{path} reuses the data that an earlier deployment with this name left at {mount.source}")
         if mount.imprint.startswith(FILE) and own:
             plan.warnings.append(
-                f"{path} on {hosts.named(own)} differs from yours, and is kept; copy yours there, or add ':ro'"
+                f"{path} on {hosts.named(own)} differs from your copy and is kept; copy yours to the host, or add ':ro'"
             )
         return
-    users = _users(state, mount, plan.homes)
+    users = _nodes_writing(state, mount, plan.homes)
     having = [node for node in users if node in imprints]
-    if mount.imprint == UNKNOWN and (lacking := _lacking(state, mount, own, hosts, plan.homes)):
+    if mount.imprint == UNKNOWN and (lacking := _services_at_risk(state, mount, own, hosts, plan.homes)):
         message = (
-            f"{path} is too large to go along or cannot be read, and {listed(lacking)} may run on a host without it"
+            f"cannot upload {path}: it is too large or unreadable, and {listed(lacking)} may run on a host that lacks "
+            "it"
         )
         hint = (
-            "if it is larger than GARY_FILES_MAX (default: 1g), raise that; otherwise deploy as a user who may read "
-            f"all of it; or copy it to {mount.source} on each host that may run the service"
+            "if the path is larger than GARY_FILES_MAX (default: 1g), raise that limit; otherwise deploy as a user "
+            f"who can read all of it; or copy it to {mount.source} on each host that may run the service"
         )
         raise CommandError(ErrorCode.REFUSED, message, hint)
     if having:
-        otherwise = f"; any other host begins with your copy ({_size(mount)})" if mount.payload else ""
-        plan.notes.append(f"{path} is on {hosts.named(having)} already, and is used as it is there{otherwise}")
+        otherwise = f"; other hosts start with your copy ({_size(mount)})" if mount.payload else ""
+        plan.notes.append(f"{path} already exists on {hosts.named(having)} and will be used as is{otherwise}")
     elif mount.payload:
-        plan.notes.append(f"{path} goes along once ({_size(mount)}), to {mount.source} where the service runs")
+        plan.notes.append(f"{path} will be uploaded once ({_size(mount)}), to {mount.source} on the service's host")
     elif mount.imprint != UNKNOWN:
-        plan.notes.append(f"{path} begins as an empty directory, at {mount.source} where the service runs")
+        plan.notes.append(f"{path} starts as an empty directory, at {mount.source} on the service's host")
     writing = {home.node for home in state.homes if mount.source in home.sources}
     winners = [node for node in own if node in users and node not in writing]
     if winners and mount.imprint.startswith((FILE, TREE)):
         differs = "may differ" if any(imprints[node] == UNKNOWN for node in winners) else "differs"
         plan.warnings.append(
-            f"{path} on {hosts.named(winners)} {differs} from yours, and is what the service gets; "
-            f"if it is outdated, copy yours to {mount.source} there, or add ':ro' if the service only reads it"
+            f"{path} on {hosts.named(winners)} {differs} from your copy, and the service will use the host's; if that "
+            f"is outdated, copy yours to {mount.source} there, or add ':ro' if the service only reads it"
         )
     if passed_over := [node for node in own if node not in users]:
         has = "may have" if any(imprints[node] == UNKNOWN for node in passed_over) else "has"
         plan.warnings.append(
-            f"{path} {has} other contents on {hosts.named(passed_over)}, where no slot is sent for them; "
-            "a constraint, or 'gary release SLOT --to HOST', does that"
+            f"{path} {has} different contents on {hosts.named(passed_over)}, but no replica is placed there; to use "
+            "those contents, add a constraint or run 'gary release SLOT --to HOST'"
         )
 
 
-def _lacking(
+def _services_at_risk(
     state: State, mount: Mount, having: Sequence[NodeId], hosts: Hosts, homes: Mapping[Slot, NodeId]
 ) -> list[str]:
-    """The services that write to the path, and that neither homes nor constraints keep to the hosts ``having`` it."""
+    """Return the services that write to ``mount`` and could be placed on a host that does not have its path.
+
+    A service is safe if its home nodes or constraints restrict it to the hosts in ``having``.
+    """
 
     def is_kept(service: Service) -> bool:
         slots = [slot for slot in state.current_replicas if service_of(slot) == service.name]

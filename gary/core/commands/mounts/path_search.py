@@ -1,4 +1,4 @@
-"""Asking hosts what they have at the paths to which an application's services write."""
+"""Queries hosts for existing data at the paths of an application's bind mounts."""
 
 from __future__ import annotations
 
@@ -24,19 +24,23 @@ ANSWER_WAIT_S = 10.0
 ASKED_AT_ONCE_MAX = 128
 SALT_SIZE_BYTES = 16
 
-_WORDS = list_of(text(limits.WORD_MAX))
+_STRINGS = list_of(text(limits.WORD_MAX))
 _FLAGS = list_of(flag)
-_SOUGHT_KEYS = {"trail": _WORDS, "size_bytes_max": integer(0, limits.BYTES_MAX)}
+_SOUGHT_KEYS = {"trail": _STRINGS, "size_bytes_max": integer(0, limits.BYTES_MAX)}
 _SOUGHT = list_of(instance_of(Sought, Record(_SOUGHT_KEYS, required=tuple(_SOUGHT_KEYS))))
 
 
 @dataclass(slots=True)
 class Found:
-    """Paths go by ``Mount.beside``, absolute ones by their source.
+    """The result of searching the hosts for bind mount paths.
 
-    ``imprints``: of those hosts that have something there. ``lacking``: the hosts that are sure to have nothing.
-    ``former``: the sources that a removed deployment of the name had. ``used``: the paths in which it had data.
-    ``silent``: why nodes have not said.
+    Relative mounts are keyed by ``Mount.beside`` and absolute ones by their source.
+
+    - ``imprints``: the content hash on each host that has the path.
+    - ``former``: the host paths that a removed deployment with the same name used for the mount.
+    - ``silent``: the error for each node that did not report.
+    - ``lacking``: the hosts that certainly do not have the path.
+    - ``used``: the paths in which that removed deployment had data.
     """
 
     imprints: dict[str, dict[NodeId, str]] = field(default_factory=dict)
@@ -47,7 +51,7 @@ class Found:
 
 
 class PathSearch:
-    """One search for ``mounts`` of ``spec``. It ends in ``done``."""
+    """Searches hosts for the source paths of ``mounts``, then calls ``done`` with the result."""
 
     def __init__(
         self, here: CommandedNode, id: DeploymentId, spec: Spec, mounts: Sequence[Mount], done: Callable[[Found], None]
@@ -63,8 +67,8 @@ class PathSearch:
             if mount.beside in self._paths
         }
         sought = [
-            {"trail": list(trail(salt, normalised(one.source))), "size_bytes_max": _read_bytes_max(one)}
-            for one in mounts
+            {"trail": list(trail(salt, normalised(searched.source))), "size_bytes_max": _read_bytes_max(searched)}
+            for searched in mounts
         ]
         self._arguments = {"deployment": id, "salt": salt, "sought": sought, "tails": list(self._tails)}
         self._found = Found()
@@ -72,13 +76,16 @@ class PathSearch:
         self._waiting: set[NodeId] = set()
 
     def begin(self, others: Sequence[NodeId]) -> None:
-        """Ask this node and ``others``. Raises ``CommandError``."""
+        """Start the search on this node and on the nodes in ``others``. May raise ``CommandError``."""
         here = self._node
         self._unasked, self._waiting = list(others), {here.node, *others}
-        _look(
-            here, self._arguments, lambda said: self._heard(here.node, said), lambda why: self._settle(here.node, why)
+        _search_locally(
+            here,
+            self._arguments,
+            lambda reply: self._on_reply(here.node, reply),
+            lambda why: self._finish_node(here.node, why),
         )
-        here.clock.after(ANSWER_WAIT_S, lambda now: self._settle(here.node, "its disk did not answer in time"))
+        here.clock.after(ANSWER_WAIT_S, lambda now: self._finish_node(here.node, "timed out reading the disk"))
         for _ in range(ASKED_AT_ONCE_MAX):
             self._ask_next()
 
@@ -93,20 +100,20 @@ class PathSearch:
                 self._arguments,
                 here.clock.now,
                 timeout_s=ANSWER_WAIT_S,
-                heard=lambda item, last: self._heard(node, item),
-                failed=lambda error: self._settle(node, error.message),
+                heard=lambda item, last: self._on_reply(node, item),
+                failed=lambda error: self._finish_node(node, error.message),
             )
         except CommandError as error:
             reason = error.message
-            here.clock.after(0.0, lambda now: self._settle(node, reason))
+            here.clock.after(0.0, lambda now: self._finish_node(node, reason))
 
-    def _heard(self, node: NodeId, said: Mapping[str, Any]) -> None:
+    def _on_reply(self, node: NodeId, reply: Mapping[str, Any]) -> None:
         try:
-            imprints, former = _WORDS(said.get("imprints"), "imprints"), _WORDS(said.get("former"), "former")
-            # Gary 0.2 says neither.
-            lacking, used = _FLAGS(said.get("lacking", []), "lacking"), _FLAGS(said.get("used", []), "used")
+            imprints, former = _STRINGS(reply.get("imprints"), "imprints"), _STRINGS(reply.get("former"), "former")
+            # Gary 0.2 sends neither field.
+            lacking, used = _FLAGS(reply.get("lacking", []), "lacking"), _FLAGS(reply.get("used", []), "used")
         except SpecError as error:
-            self._settle(node, f"its answer cannot be read: {error}")
+            self._finish_node(node, f"invalid reply: {error}")
             return
         for path, imprint in zip(self._paths, imprints, strict=False):
             if imprint:
@@ -117,9 +124,9 @@ class PathSearch:
         for mount, source in zip(self._tails.values(), former, strict=False):
             if source.startswith("/") and source.endswith(tail_of(mount)):
                 self._found.former.setdefault(mount.beside, set()).add(source)
-        self._settle(node, "")
+        self._finish_node(node, "")
 
-    def _settle(self, node: NodeId, failure: str) -> None:
+    def _finish_node(self, node: NodeId, failure: str) -> None:
         if node not in self._waiting:
             return
         self._waiting.remove(node)
@@ -132,26 +139,35 @@ class PathSearch:
 
 
 def _read_bytes_max(mount: Mount) -> int:
-    """A file is compared with its former versions, too. Of a tree's size only the magnitude is told."""
+    """Return the most bytes that a host should read to hash its copy of the mount.
+
+    A single file gets the full limit, because it is also compared with its earlier versions. A directory's size is
+    rounded up to a power of two, so that hosts do not learn the exact size.
+    """
     if mount.imprint.startswith(FILE):
         return limits.BYTES_MAX
     return 0 if mount.payload is None else min(limits.BYTES_MAX, 1 << mount.payload.size_bytes.bit_length())
 
 
 def answer_search(here: CommandedNode, command: Command) -> None:
-    """Any node may ask: it could deploy a service that mounts the same paths."""
+    """Handle another node's search for bind mount paths on this host.
+
+    Any node may search, since it could learn the same by deploying a service that mounts those paths.
+    """
     responder = command.responder
-    _look(here, command.arguments, responder.end, lambda why: responder.fail(CommandError(ErrorCode.UNAVAILABLE, why)))
+    _search_locally(
+        here, command.arguments, responder.end, lambda why: responder.fail(CommandError(ErrorCode.UNAVAILABLE, why))
+    )
 
 
-def _look(
+def _search_locally(
     here: CommandedNode, given: Mapping[str, Any], answered: Callable[[Json], None], failed: Callable[[str], None]
 ) -> None:
     with refusing_bad_arguments():
-        id, salt = _WORDS([given.get("deployment"), given.get("salt")], "deployment and salt")
-        sought, tails = _SOUGHT(given.get("sought"), "sought"), _WORDS(given.get("tails"), "tails")
+        id, salt = _STRINGS([given.get("deployment"), given.get("salt")], "deployment and salt")
+        sought, tails = _SOUGHT(given.get("sought"), "sought"), _STRINGS(given.get("tails"), "tails")
     homes = _homes_of_removed(here, id)
-    remembered = _by_tails(homes, salt)
+    remembered = _index_by_suffix(homes, salt)
     with_data = {
         step for home in homes for source in home.sources if source.startswith("/") for step in trail(salt, source)
     }
@@ -159,10 +175,10 @@ def _look(
     def seen(imprints: Sequence[str]) -> None:
         answered(
             {
-                "imprints": ["" if one == HIDDEN else one for one in imprints],
-                "lacking": [not one for one in imprints],
+                "imprints": ["" if imprint == HIDDEN else imprint for imprint in imprints],
+                "lacking": [not imprint for imprint in imprints],
                 "former": [remembered.get(tail, "") for tail in tails],
-                "used": [not with_data.isdisjoint(one.trail[-1:]) for one in sought],
+                "used": [not with_data.isdisjoint(target.trail[-1:]) for target in sought],
             }
         )
 
@@ -170,17 +186,23 @@ def _look(
 
 
 def _homes_of_removed(here: CommandedNode, id: DeploymentId) -> Sequence[Home]:
-    """Where a removed deployment had data. Who asks could deploy the name anew, and would be told then."""
+    """Return where a removed deployment had data on this host, or nothing if the deployment still exists.
+
+    This reveals nothing new: the requester would learn the same by deploying that name again.
+    """
     is_deployed = any(node in here.cluster.alive for node in here.cluster.responsible(id))
     return () if is_deployed else here.retained_data.of(id)
 
 
-def _by_tails(homes: Sequence[Home], salt: str) -> dict[str, str]:
-    """Their sources by the hash of a service's name and the end of a path. Of two with one end the shorter counts."""
+def _index_by_suffix(homes: Sequence[Home], salt: str) -> dict[str, str]:
+    """Index the host paths of ``homes`` by the salted hash of the service name plus each suffix of the path.
+
+    If two paths have the same suffix, the shorter path wins.
+    """
     written = ((source, service_of(home.slot)) for home in homes for source in home.sources)
     return {
         veiled(salt, service + source[start:]): source
-        for source, service in sorted(written, key=lambda one: -len(one[0]))
+        for source, service in sorted(written, key=lambda entry: -len(entry[0]))
         for start in range(len(source) + 1)
         if source.startswith("/") and source[start : start + 1] in ("/", "")
     }
