@@ -1,1 +1,1 @@
-"""Images and other content on this host, and their way between hosts."""
+"""Store images and uploaded files on this host, and transfer them between hosts without a registry."""

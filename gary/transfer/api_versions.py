@@ -1,4 +1,4 @@
-"""Which version of the Docker Engine API Gary speaks to an engine. No IO."""
+"""Negotiate the Docker Engine API version. No IO."""
 
 from __future__ import annotations
 
@@ -7,16 +7,17 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 NEWEST_TESTED: Final = "1.51"
-"""That of Docker 28.5. Later versions drop and rename fields; later engines still speak this one."""
+"""The API version of Docker 28.5. Later API versions drop and rename fields, but later engines still accept it."""
 
 
-def negotiate(described: Mapping[str, Any]) -> str:
-    """The version to use, such as ``1.41``, given the answer to ``GET /version``. Raises ``ValueError``.
+def negotiate(version_info: Mapping[str, Any]) -> str:
+    """Return the API version to use, such as ``1.41``, given the engine's response to ``GET /version``.
 
-    If the engine no longer speaks any tested version, it is the oldest that the engine speaks.
+    This is the newest tested version that the engine supports. If the engine supports no tested version, it is the
+    engine's oldest version. Raises ``ValueError`` if the response has no valid version.
     """
-    capped = min(str(described.get("ApiVersion")), NEWEST_TESTED, key=_numbers)
-    return max(capped, str(described.get("MinAPIVersion") or capped), key=_numbers)
+    capped = min(str(version_info.get("ApiVersion")), NEWEST_TESTED, key=_numbers)
+    return max(capped, str(version_info.get("MinAPIVersion") or capped), key=_numbers)
 
 
 def _numbers(version: str) -> tuple[int, int]:

@@ -1,7 +1,8 @@
-"""What ``docker save`` writes and ``docker load`` reads, as streams: nothing large is in memory or on disk.
+"""Read ``docker save`` archives and write ``docker load`` archives as streams, without buffering large files.
 
-Engines lay their archives out differently, and tell only at the end which file is what. So a reader takes each file
-that may be a configuration or a layer, and knows it by its digest. ``docs/internals/images.md`` has the layouts.
+Engines use different archive layouts, and the manifest that identifies the files comes last. The reader therefore takes
+every file that may be an image config or a layer, and identifies it by its digest. ``docs/internals/images.md``
+describes the layouts.
 """
 
 from __future__ import annotations
@@ -34,13 +35,13 @@ _SOURCE: Final = "containerd.io/distribution.source."
 _MANIFEST: Final = "application/vnd.oci.image.manifest.v1+json"
 
 Document = Mapping[str, Any]
-"""A manifest, a list of manifests, or a descriptor, as the OCI image specification has them."""
+"""A parsed JSON object of the OCI image specification: a manifest, an index or a descriptor."""
 OpenLayer = Callable[[str], tuple[int, Iterable[bytes]]]
-"""Gives the size and the bytes of the layer with a diff id."""
+"""A function that takes a layer's diff ID and returns the layer's size and its chunks of bytes."""
 
 
 class ArchiveError(Exception):
-    """It is cut off, damaged, or no archive of an image."""
+    """An image archive is truncated, corrupt, or not in a format that ``docker save`` writes."""
 
 
 class Readable(Protocol):
@@ -49,9 +50,10 @@ class Readable(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """A file of an archive, uncompressed. ``digest`` and ``size_bytes``: as far as the archive tells them beforehand.
+    """One file of an image archive (a layer or an image config), as a stream of uncompressed chunks.
 
-    ``chunks`` can be read until the next piece is taken, and need not be.
+    ``digest`` is empty and ``size_bytes`` is None if the archive does not state them in advance. ``chunks`` is valid
+    until the next file is requested, and may be left unread.
     """
 
     digest: str
@@ -60,7 +62,7 @@ class Piece:
 
 
 class _File:
-    """The next ``size_bytes`` of a stream. ``head``: the first few."""
+    """A reader for the next ``size_bytes`` of a stream. ``head`` holds the first bytes, for detecting compression."""
 
     def __init__(self, stream: Readable, size_bytes: int) -> None:
         self._stream = stream
@@ -82,23 +84,27 @@ def _exactly(stream: Readable, size: int) -> bytes:
     parts = []
     while size:
         if not (part := stream.read(size)):
-            raise ArchiveError("the archive of the image breaks off; see if the engine's disk is full")
+            raise ArchiveError("the image archive is truncated; check whether the container engine's disk is full")
         parts.append(part)
         size -= len(part)
     return b"".join(parts)
 
 
 def _files(stream: Readable) -> Iterator[tuple[str, _File]]:
-    """``tarfile`` would copy each byte several times, and take a stream that is cut off between two files for whole."""
+    """Yield the name and a reader for each regular file in a tar stream.
+
+    ``tarfile`` is not used because it copies each byte several times, and does not notice that a stream was truncated
+    between two files.
+    """
     extended: dict[bytes, bytes] = {}
     while any(block := _exactly(stream, _BLOCK_BYTES)):
         try:
             entry = tarfile.TarInfo.frombuf(block, "utf-8", "replace")
             size = max(0, int(extended.get(b"size", entry.size)))
         except (tarfile.HeaderError, ValueError) as error:
-            raise ArchiveError(f"this is no archive of an image: {error}") from error
+            raise ArchiveError(f"invalid image archive: {error}") from error
         file, extended = _File(stream, size), {}
-        if entry.type == tarfile.XHDTYPE:  # which has the size of the next file, from 8 GiB on
+        if entry.type == tarfile.XHDTYPE:  # A PAX header holds the size of the next file if that is 8 GiB or more.
             extended = dict(re.findall(rb"\d+ (\w+)=(.*)\n", file.read()))
         elif entry.isreg():
             yield entry.name.removeprefix("./"), file
@@ -108,7 +114,10 @@ def _files(stream: Readable) -> Iterator[tuple[str, _File]]:
 
 
 def pieces(stream: Readable) -> Iterator[Piece]:
-    """All that may be a configuration or a layer, in any order and of any platform. Raises ``ArchiveError``."""
+    """Yield each file of a ``docker save`` stream that may be an image config or a layer.
+
+    The files come in any order and may belong to any platform. Raises ``ArchiveError``.
+    """
     for name, file in _files(stream):
         named = _BY_DIGEST.fullmatch(name)
         if not named and not name.endswith("/layer.tar"):
@@ -126,14 +135,16 @@ def _from_gzip(file: _File) -> Generator[bytes, None, None]:
             while chunk := unpacked.read(CHUNK_BYTES):
                 yield chunk
     except (gzip.BadGzipFile, EOFError, zlib.error) as error:
-        raise ArchiveError(f"a layer of the image is damaged ({error}); build or pull it again") from error
+        raise ArchiveError(f"an image layer is corrupt ({error}); build or pull the image again") from error
 
 
 def _from_zstd(file: _File) -> Generator[bytes, None, None]:
     try:
         zstd = subprocess.Popen(["zstd", "-dcqq"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     except OSError as error:
-        raise ArchiveError("a layer of the image is compressed with zstd; install the program zstd there") from error
+        raise ArchiveError(
+            "cannot decompress an image layer: it uses zstd; install the zstd program on the host that has the image"
+        ) from error
     assert zstd.stdin is not None
     assert zstd.stdout is not None
     with zstd, ThreadPoolExecutor(1) as pool, zstd.stdout:
@@ -142,16 +153,16 @@ def _from_zstd(file: _File) -> Generator[bytes, None, None]:
             yield chunk
         feeding.result()
     if zstd.returncode:
-        raise ArchiveError("a layer of the image is damaged (zstd cannot read it); build or pull it again")
+        raise ArchiveError("an image layer is corrupt (zstd cannot decompress it); build or pull the image again")
 
 
 def _feed(file: _File, pipe: IO[bytes]) -> None:
-    with contextlib.suppress(BrokenPipeError), pipe:  # The program's exit code tells.
+    with contextlib.suppress(BrokenPipeError), pipe:  # The caller detects a failure from zstd's exit code.
         pipe.writelines(file.chunks())
 
 
 def layers_of(configuration: bytes) -> tuple[str, ...]:
-    """The diff ids, the lowest first; one may come several times. Raises ``ArchiveError``."""
+    """Return the layer diff IDs in an image config, base layer first. IDs may repeat. Raises ``ArchiveError``."""
     return _diff_ids(_document(configuration))
 
 
@@ -159,12 +170,12 @@ def _diff_ids(configuration: Document) -> tuple[str, ...]:
     contents = configuration.get("rootfs")
     layers = (contents.get("diff_ids") or []) if isinstance(contents, dict) else None
     if not isinstance(layers, list) or not all(_DIGEST.fullmatch(str(layer)) for layer in layers):
-        raise ArchiveError("the configuration of the image does not name its layers; build or pull it again")
+        raise ArchiveError("the image config has no valid list of layers; build or pull the image again")
     return tuple(layers)
 
 
 def _document(data: bytes) -> dict[str, Any]:
-    """Empty for what is no JSON object, such as a layer."""
+    """Parse ``data`` as a JSON object. Return an empty dict for anything else, such as a layer."""
     try:
         value = json.loads(data)
     except (ValueError, RecursionError):
@@ -174,11 +185,12 @@ def _document(data: bytes) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """What the archive of one image in the containerd store has.
+    """A summary of the OCI archive of one image from the containerd image store.
 
-    ``ids``: the digests of the configurations, by platform, of the variants that have all their layers. ``blobs``: the
-    descriptors of those layers, by diff id. ``incomplete``: the manifests of the other variants. ``sources``: the
-    repositories that the image was pulled from or pushed to, as ``identity.source_of`` writes them.
+    - ``ids``: the config digest for each platform whose layers are all in the archive.
+    - ``blobs``: the descriptors of those layers, by diff ID.
+    - ``incomplete``: the manifests of the platforms that lack a layer or the config.
+    - ``sources``: the repositories that the image was pulled from or pushed to (see ``image_identity.source_of``).
     """
 
     ids: Mapping[str, str]
@@ -187,12 +199,16 @@ class Survey:
     sources: frozenset[str]
 
     def id_for(self, platform: str) -> str:
-        """The digest of that platform's configuration; empty if the archive has no whole variant for it."""
+        """Return the image config digest for ``platform``, or an empty string if it is incomplete or absent."""
         alike = (id for other, id in self.ids.items() if is_same_platform(other, platform))
         return self.ids.get(platform) or next(alike, "")
 
     def pin(self, name: str, inspected: Mapping[str, Any]) -> Pin | None:
-        """What ``name`` means. The store shows a digest under every name, also one that no registry has heard of."""
+        """Return the ``Pin`` (image IDs and registry digest) for ``name``, or None if no platform is complete.
+
+        The containerd image store reports a digest for every name, even one that was never pulled or pushed. The digest
+        is therefore used only if the name contains it or the image is known to be in that repository.
+        """
         is_of_registry = "@" in name or source_of(name) in self.sources
         digest, size = digest_in(name, inspected) if is_of_registry else "", int(inspected.get("Size") or 0)
         variants = tuple(Variant(platform, id, size) for platform, id in sorted(self.ids.items()))
@@ -200,14 +216,14 @@ class Survey:
 
 
 def survey(stream: Readable, id: str = "") -> Survey:
-    """Read the OCI archive of the image that the engine calls ``id``; without one, of its only image.
+    """Summarize the platforms and layers of the image ``id`` in an OCI archive. Without ``id``, use its only image.
 
-    Other images in the archive and attestations do not count. Raises ``ArchiveError``, also if the image is not in it.
+    Other images and attestations are ignored. Raises ``ArchiveError``, also if the image is not in the archive.
     """
     documents = _documents(stream)
-    roots = [one for one in _listed(documents.get("index.json", {}), "manifests") if id in ("", one["digest"])]
+    roots = [root for root in _listed(documents.get("index.json", {}), "manifests") if id in ("", root["digest"])]
     if len({root["digest"] for root in roots}) != 1:
-        raise ArchiveError(f"the engine has exported another image than {id[:19] or 'the one that was asked for'}")
+        raise ArchiveError(f"the container engine exported a different image than {id[:19] or 'the requested one'}")
     ids, incomplete = {}, []
     blobs: dict[str, Document] = {}
     for manifest in _manifests(roots[0]["digest"], documents):
@@ -225,12 +241,15 @@ def survey(stream: Readable, id: str = "") -> Survey:
 
 
 def _documents(stream: Readable) -> dict[str, Document]:
-    """``index.json``, and all blobs by digest. Only lists, manifests and configurations have their content."""
+    """Read an OCI archive and return ``index.json`` by name and all blobs by digest.
+
+    Only indexes, manifests and image configs are parsed. Every other blob maps to an empty dict.
+    """
     documents: dict[str, Document] = {}
     for name, file in _files(stream):
         is_document = file.head.startswith(b"{") and file.size_bytes <= DOCUMENT_BYTES_MAX
         data = file.read(file.size_bytes) if is_document else b""
-        # Lists of an image's packages are large, and many times as large when they are decoded.
+        # Skip SBOM attestations: they are large, and many times larger once parsed.
         is_wanted = (b'"layers"' in data or b'"manifests"' in data) and b'"predicateType"' not in data
         named = _BY_DIGEST.fullmatch(name)
         documents[f"sha256:{named[1]}" if named else name] = _document(data) if is_wanted else {}
@@ -238,14 +257,14 @@ def _documents(stream: Readable) -> dict[str, Document]:
 
 
 def _listed(document: Document, key: str) -> list[Document]:
-    """The descriptors under ``key``."""
+    """Return the valid OCI descriptors in the list ``document[key]``."""
     listed = document.get(key)
     entries = listed if isinstance(listed, list) else ()
     return [entry for entry in entries if isinstance(entry, dict) and isinstance(entry.get("digest"), str)]
 
 
 def _manifests(root: str, documents: Mapping[str, Document]) -> Iterator[Document]:
-    """Those in the archive to which ``root`` leads, except for the ones that a list marks as attestations."""
+    """Yield the image manifests that are reachable from the digest ``root``, except attestations."""
     reached = [root]
     for digest in reached:
         document = documents.get(digest, {})
@@ -257,9 +276,9 @@ def _manifests(root: str, documents: Mapping[str, Document]) -> Iterator[Documen
 
 
 def manifest_archive(configuration: Document, layers: Sequence[Document]) -> tuple[str, bytes]:
-    """The id and the archive of an image that is made of blobs which the containerd store has already.
+    """Return the image ID and a loadable archive for an image whose blobs are already in the containerd store.
 
-    Takes their descriptors. The archive has nothing but a manifest.
+    ``configuration`` and ``layers`` are OCI descriptors. The archive contains only a manifest.
     """
     manifest = json.dumps({"schemaVersion": 2, "mediaType": _MANIFEST, "config": configuration, "layers": layers})
     hashed = hashlib.sha256(manifest.encode()).hexdigest()
@@ -274,9 +293,9 @@ def manifest_archive(configuration: Document, layers: Sequence[Document]) -> tup
 
 
 def archive(name: str, configuration: bytes, layer: OpenLayer, present: int = 0) -> Iterator[bytes]:
-    """What every engine loads as the image ``name``, without the ``present`` lowest layers.
+    """Yield a ``docker load`` archive of the image ``name`` that omits the ``present`` base layers.
 
-    The manifest comes last, so no engine makes an image of an archive that breaks off.
+    Every supported engine accepts this layout. The manifest comes last, so a truncated archive never creates an image.
     """
     layers = layers_of(configuration)
     paths = {id: f"{id.removeprefix('sha256:')}.tar" for id in layers}
@@ -298,5 +317,5 @@ def _entry(name: str, size_bytes: int, chunks: Iterable[bytes]) -> Iterator[byte
             break
         yield chunk
     if left:
-        raise ArchiveError(f"the layer {name[:12]} has not the {size_bytes} bytes that were announced")
+        raise ArchiveError(f"image layer {name[:12]} does not have the expected size of {size_bytes} bytes")
     yield bytes(-size_bytes % _BLOCK_BYTES)

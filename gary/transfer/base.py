@@ -1,7 +1,7 @@
-"""What the core asks of the *courier*, which keeps content on this host and carries it between hosts.
+"""Types shared by the agent's core and the transfer worker, which stores and transfers images and files.
 
-Content is known by its digest, and is kept apart for each deployment. The core decides who may have what, and from
-whom; no byte of content passes through it.
+Content (an image or a blob) is identified by its digest and stored separately for each deployment. The core decides
+which node may download which content, and from where. The data itself never passes through the core.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from gary.spec import Pin
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """One variant of a pinned image. ``name``: as the file has it."""
+    """An image for one platform. ``name`` is as written in the Compose file; ``pin`` has its IDs and digest."""
 
     name: str
     pin: Pin
@@ -23,7 +23,7 @@ class Image:
 
 @dataclass(frozen=True, slots=True)
 class Blob:
-    """Any bytes. ``digest``: ``sha256:…``."""
+    """A sequence of bytes, such as an uploaded file, identified by its ``digest`` (``sha256:…``)."""
 
     digest: str
     size_bytes: int
@@ -34,7 +34,10 @@ Content = Image | Blob
 
 @dataclass(frozen=True, slots=True)
 class Ticket:
-    """Lets its bearer at one deployment's content on one host. ``certificate``: the SHA-256 of what that host shows."""
+    """A temporary access token for transferring one deployment's images and files to or from one host.
+
+    ``port`` is the host's transfer port. ``certificate`` is the SHA-256 fingerprint of the host's TLS certificate.
+    """
 
     port: int
     certificate: str
@@ -43,7 +46,7 @@ class Ticket:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A node to fetch from. ``name``: for people."""
+    """A node from which an image or file can be downloaded. ``name`` is used only in messages."""
 
     name: str
     host: str
@@ -52,6 +55,6 @@ class Source:
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """What an engine takes as ``X-Registry-Auth``. It is in memory for one deploy."""
+    """Registry credentials, as the fields of the ``X-Registry-Auth`` header. Kept only in memory, for one deploy."""
 
     fields: Mapping[str, str] = field(repr=False)

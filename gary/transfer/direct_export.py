@@ -1,6 +1,6 @@
-"""Handing out an image straight from the engine, on a host whose store has no room for it.
+"""Stream an image to a peer directly from the container engine, when the disk is too full to cache the image.
 
-It is slow: the engine packs the image once to show which piece is which blob, and once more for each blob.
+This is slow: the engine exports the image once to locate the blobs in the archive, and once more for each blob.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 
 class DirectExport:
-    """One image, for the visitor at ``line``."""
+    """Sends the blobs of one image from ``docker save`` output to one client, without writing them to disk."""
 
     def __init__(self, arrivals: PartialBlobs, engine: Engine, image: Image, line: Connection) -> None:
         self._arrivals = arrivals
@@ -35,21 +35,22 @@ class DirectExport:
         self._line = line
 
     def send(self, key: str, offset: int) -> None:
+        """Send the size of the blob ``key``, and then its bytes from ``offset`` on."""
         place = self._awaited(lambda: self._places).get(key)
         if place is None:
-            raise PeerFailed("the ticket is not good for that")
+            raise PeerFailed("the transfer ticket does not grant access to the requested data")
         index, size_bytes = place
         self._line.say(size=size_bytes)
         with closing(self._chunks(index, offset)) as chunks:
             while offset < size_bytes:
                 if not (chunk := self._awaited(lambda: next(chunks, b""))):
-                    raise PeerFailed("the engine's archive has changed")
+                    raise PeerFailed("the exported image changed during the transfer")
                 offset += len(chunk)
                 self._arrivals.count("sent_bytes", len(chunk))
                 self._line.send(chunk)
 
     def _awaited(self, work: Callable[[], T]) -> T:
-        """While the engine is silent, the visitor is told to wait."""
+        """Run ``work`` in a thread and return its result. Meanwhile, send the client "wait" messages as keepalives."""
         with ThreadPoolExecutor(1) as pool:
             future = pool.submit(work)
             while wait([future], PULSE_S).not_done:
@@ -58,7 +59,7 @@ class DirectExport:
 
     @functools.cached_property
     def _places(self) -> dict[str, tuple[int, int]]:
-        """For each blob the number of its piece, and its size."""
+        """Map each blob's key to its position among the archive's files and its size in bytes."""
         keys, places = keys_of(self._engine, self._image), {}
         with self._engine.export(self._image) as stream:
             for index, piece in enumerate(pieces(stream)):

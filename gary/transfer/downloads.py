@@ -1,4 +1,4 @@
-"""Getting content into the store and into the engine, and finding it for those who ask while that goes on."""
+"""Download images and files into the blob store, load images into the engine, and serve downloads in progress."""
 
 from __future__ import annotations
 
@@ -23,25 +23,28 @@ FAILURES = (TransferFailed, EngineError, ArchiveError, OSError)
 EXPORTS_MAX = 4
 LAYER_BYTES_MAX = 2**40
 GRACE_S = 1.0
-"""A ticket may be used a moment before its host has begun to fetch."""
+"""How long to wait before reporting a blob as missing. A peer may request it just before its download starts here."""
 
 
 def reason_of(error: BaseException) -> str:
-    """For people, of one of ``FAILURES``."""
+    """Return a user-facing message for an exception of one of the ``FAILURES`` types."""
     if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
-        return "the disk is full; make room in the agent's state directory"
+        return "the disk is full; free up space in the agent's state directory"
     return str(error)
 
 
 def size_bytes_max(content: Content, digest: str) -> int:
-    """How large that blob of ``content`` may be."""
+    """Return the largest size to accept for the blob ``digest``, which is a part of ``content``."""
     if isinstance(content, Blob):
         return content.size_bytes
     return CONFIGURATION_BYTES_MAX if digest == key_of(content) else LAYER_BYTES_MAX
 
 
 class Downloads:
-    """All of one courier. ``engine``: None on a host without one. Methods block, and raise ``FAILURES``."""
+    """Manages all downloads of one transfer worker process.
+
+    ``engine`` is None on a host without a container engine. Methods block and raise one of ``FAILURES``.
+    """
 
     def __init__(self, arrivals: PartialBlobs, engine: Engine | None, silence_s: float = SILENCE_S) -> None:
         self.arrivals = arrivals
@@ -50,7 +53,8 @@ class Downloads:
         self._silence_s = silence_s
         self._exports = ThreadPoolExecutor(EXPORTS_MAX)
         self._under_way: dict[tuple[str, str], str] = {}
-        """For a deployment and a key, the blob that is waited for."""
+        """Maps each transfer in progress, by deployment and content key, to the digest of the blob it is waiting for.
+        """
 
     @property
     def is_idle(self) -> bool:
@@ -58,7 +62,7 @@ class Downloads:
 
     @contextmanager
     def turn(self, deployment: str, content: Content) -> Iterator[None]:
-        """Be the one who brings that content."""
+        """Lock ``content`` for this deployment, so that only one thread at a time downloads, receives or exports it."""
         subject, changed = (deployment, key_of(content)), self.arrivals.changed
         with changed:
             changed.wait_for(lambda: subject not in self._under_way)
@@ -72,7 +76,10 @@ class Downloads:
                 changed.notify_all()
 
     def fetch(self, deployment: str, content: Content, sources: Sequence[Source], *, loads: bool) -> None:
-        """Have it in the store; with ``loads`` in the engine, and in the store what that lacked."""
+        """Download an image or file into the blob store, from the local engine or else from ``sources``.
+
+        With ``loads``, load the image into the engine, and download only the layers that the engine lacks.
+        """
         key = key_of(content)
         with self.turn(deployment, content), closing(Sources(self.arrivals, key, sources, self._silence_s)) as others:
 
@@ -91,7 +98,7 @@ class Downloads:
                 get([key])
                 if (configuration := self._store.configuration(deployment, key)) is None:
                     self._store.path(deployment, key).unlink()
-                    raise TransferFailed(f"{key[:19]} is not the configuration of an image")
+                    raise TransferFailed(f"blob {key[:19]} is not a valid image config")
                 if loads:
                     self._load(deployment, content, configuration, get)
                 else:
@@ -100,10 +107,14 @@ class Downloads:
                 self._store.flush(deployment, content)
 
     def find(self, deployment: str, content: Content, digest: str, wait: Callable[[Sequence[str]], None]) -> Reading:
-        """That blob, once it begins to be here. Meanwhile ``wait`` is told at each pulse which arrivals come first."""
+        """Open the blob ``digest`` for reading, waiting until its download or its export from the engine has begun.
+
+        While waiting, call ``wait`` every ``PULSE_S`` seconds with the tokens of the downloads that this one depends
+        on.
+        """
         subject, changed = (deployment, key_of(content)), self.arrivals.changed
         exporting = None
-        asked_at = told_at = time.monotonic()
+        requested_at = notified_at = time.monotonic()
         while True:
             with changed:
                 if (reading := self.arrivals.open(deployment, digest)) is not None:
@@ -113,17 +124,20 @@ class Downloads:
                     exporting = exporting if awaited == "" else None
                 elif exporting is None:
                     exporting = self._exports.submit(self._export, deployment, content)
-                elif exporting.done() and time.monotonic() > asked_at + GRACE_S:
+                elif exporting.done() and time.monotonic() > requested_at + GRACE_S:
                     exporting.result()
-                    raise TransferFailed("it does not have it")
+                    raise TransferFailed("the node does not have the requested image or file")
                 changed.wait(PULSE_S)
                 chain = self.arrivals.chain(awaited or digest)
-            if time.monotonic() >= told_at + PULSE_S:
-                told_at = time.monotonic()
+            if time.monotonic() >= notified_at + PULSE_S:
+                notified_at = time.monotonic()
                 wait(chain)
 
     def keep(self, needed: Mapping[str, Sequence[Content] | None]) -> None:
-        """Remove all else from the store, but not from a named deployment for which something is under way."""
+        """Delete all stored blobs except the ``needed`` ones, which are listed by deployment.
+
+        A listed deployment keeps all its blobs if its value is None or if it has a transfer in progress.
+        """
         with self.arrivals.changed:
             self._store.keep_deployments(needed)
             busy = {deployment for deployment, _ in self._under_way}
@@ -137,7 +151,7 @@ class Downloads:
                 export(self.arrivals, self.engine, deployment, content)
 
     def _is_from_engine(self, deployment: str, image: Image, *, loads: bool, has_sources: bool) -> bool:
-        """Whether this host's engine was enough for a fetch."""
+        """Whether the local engine has the image, so that no download is needed. Unless ``loads``, also export it."""
         try:
             if self.engine is None or not self.engine.has(image):
                 return False
@@ -151,9 +165,13 @@ class Downloads:
         return True
 
     def _load(self, deployment: str, image: Image, configuration: bytes, get: Callable[[Iterable[str]], None]) -> None:
-        """The engine reads behind the transfer. If that fails, it gets all layers again, verified anew."""
+        """Download the missing layers and stream them into the engine while they arrive.
+
+        If loading fails, verify the stored layers, download corrupt ones again, and retry once. If the engine failed
+        although no layer was corrupt, the retry also sends the layers that were skipped.
+        """
         if self.engine is None:
-            raise TransferFailed("this host has no engine for images")
+            raise TransferFailed("this host has no container engine that can load images")
         layers = layers_of(configuration)
         present = self.engine.present_layers(layers)
         is_over = threading.Event()
@@ -179,13 +197,14 @@ class Downloads:
     def _feed(
         self, deployment: str, image: Image, configuration: bytes, present: int, is_over: threading.Event
     ) -> None:
+        """Load the image into the engine, waiting for each layer until ``is_over`` signals the end of the download."""
         assert self.engine is not None
 
         def layer(digest: str) -> tuple[int, Iterable[bytes]]:
             with self.arrivals.changed:
                 while (reading := self.arrivals.open(deployment, digest)) is None:
                     if is_over.is_set():
-                        raise TransferFailed(f"{digest[:19]} has not arrived")
+                        raise TransferFailed(f"image layer {digest[:19]} was not downloaded")
                     self.arrivals.changed.wait(PULSE_S)
             files.enter_context(reading.file)
             return reading.size_bytes, filter(None, self.arrivals.follow(reading, 0))

@@ -1,4 +1,4 @@
-"""Images into and out of an engine. All of it blocks, and needs nothing but the standard library."""
+"""A blocking Docker Engine API client that finds, exports and loads images. It needs only the standard library."""
 
 from __future__ import annotations
 
@@ -22,23 +22,23 @@ from gary.transfer.engine_socket import dial
 
 REQUEST_S_MAX: Final = 30.0
 SILENCE_S_MAX: Final = 1800.0
-"""An engine says nothing while it packs or unpacks an image."""
+"""The socket timeout for saving and loading images. An engine sends nothing while it packs or unpacks an image."""
 COMPARED_MAX: Final = 200
-"""So many of an engine's images, the newest, are searched for layers."""
+"""How many of the engine's newest images are searched for a matching image or for shared layers."""
 _ANSWER_BYTES_MAX: Final = 32 << 20
 
 
 class EngineError(Exception):
-    """The engine does not answer, or says no. ``status``: of its answer; 0 without one."""
+    """The container engine is unreachable or returned an error. ``status`` is the HTTP status, or 0 without one."""
 
-    def __init__(self, words: str, status: int = 0) -> None:
-        super().__init__(words)
+    def __init__(self, message: str, status: int = 0) -> None:
+        super().__init__(message)
         self.status = status
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """An image in an engine: the most readable name that means it there, and what the engine says of it."""
+    """An image that was found in the engine: its most readable name there, and its ``docker inspect`` data."""
 
     name: str
     inspected: Mapping[str, Any]
@@ -46,15 +46,20 @@ class Found:
 
 @contextlib.contextmanager
 def _translated() -> Iterator[None]:
+    """Convert connection errors and errors from parsing a response to ``EngineError``."""
     try:
         yield
     except (OSError, http.client.HTTPException) as error:
-        raise EngineError(f"the connection to the engine failed: {error}; see if it runs") from error
+        raise EngineError(
+            f"the connection to the container engine failed: {error}; check that the engine is running"
+        ) from error
     except (ValueError, LookupError, TypeError, AttributeError) as error:
-        raise EngineError(f"what was asked is no engine: {error}") from error
+        raise EngineError(f"invalid container engine address or API response: {error}") from error
 
 
 class _Answer:
+    """The body of an HTTP response from the engine. Read errors are raised as ``EngineError``."""
+
     def __init__(self, response: http.client.HTTPResponse) -> None:
         self._response = response
 
@@ -70,7 +75,7 @@ class _Answer:
 
 
 class Engine:
-    """The engine at ``url``. Threads may share it. All methods raise ``EngineError``."""
+    """A thread-safe client for the images of the Docker or Podman engine at ``url``. Methods raise ``EngineError``."""
 
     def __init__(self, url: str) -> None:
         self._url = url
@@ -78,24 +83,27 @@ class Engine:
         self._surveys = functools.lru_cache(COMPARED_MAX)(self._survey)
         self._surveying = threading.Lock()
         self._manifests: dict[str, str] = {}
-        """The ids in containerd's store, by the digests of the configurations that were seen there."""
+        """Maps the digest of an image config to the ID under which the containerd image store was seen to hold it."""
         self._layers = functools.lru_cache(COMPARED_MAX)(self._layers_of)
         self._completing = threading.Lock()
         self._described = functools.cache(self._describe)
 
     def forget_version(self) -> None:
-        """The engine has restarted, perhaps as another version or with another store."""
+        """Clear the cached ``/version`` and ``/info``. A restarted engine may have another version or image store."""
         self._described.cache_clear()
 
     def interrupt(self) -> None:
-        """Have the calls fail that other threads are in."""
+        """Shut down all open connections to the engine, so that requests in other threads fail."""
         for connection in self._connections.copy():
-            with contextlib.suppress(OSError):  # It has just been closed.
+            with contextlib.suppress(OSError):  # Another thread has just closed the socket.
                 connection.shutdown(socket.SHUT_RDWR)
 
     @_translated()
     def look(self, name: str) -> Pin | None:
-        """What the name means here. What came from a registry counts as private."""
+        """Resolve an image name to the IDs and digest that it has in this engine, or return None if it is missing.
+
+        An image from a registry is marked as private, because the engine does not know whether others may pull it.
+        """
         inspected = self.inspect(name)
         if inspected is None:
             return None
@@ -109,6 +117,7 @@ class Engine:
 
     @_translated()
     def find(self, image: Image) -> Found | None:
+        """Return the engine's copy of exactly this image (by ID or digest, not just by tag), or None."""
         for name in self._candidates(image):
             if (inspected := self.inspect(name)) is not None:
                 is_meant = image_identity.is_meant(image, inspected)
@@ -119,15 +128,16 @@ class Engine:
         return None
 
     def _candidates(self, image: Image) -> Iterator[str]:
+        """Yield the names and IDs under which the engine may have ``image``."""
         yield from image_identity.names_of(image)
-        # It may have lost its name to a later build.
+        # A later build may have taken over the image's tag.
         listed = self._newest()
         yield from (entry["Id"] for entry in listed if image_identity.is_tagged_as(image, entry))
         if seen := self._manifests.get(image_identity.variant_of(image).id):
             yield seen
         size = image_identity.variant_of(image).size_bytes
         if size and self._has_containerds_store:
-            # Only its size tells which archive is worth reading.
+            # Only an export reveals the config digest, so export only the images whose size matches.
             ids = (entry["Id"] for entry in listed[:COMPARED_MAX])
             yield from (id for id in ids if (self.inspect(id) or {}).get("Size") == size)
 
@@ -136,7 +146,7 @@ class Engine:
 
     @_translated()
     def id_of(self, image: Image) -> str:
-        """The digest of its configuration, also if its pin has none; empty if it is not here."""
+        """Return the digest of the image's config, or an empty string if the engine does not have the image."""
         found = self.find(image)
         if found is None:
             return ""
@@ -146,55 +156,59 @@ class Engine:
 
     @_translated()
     def layers(self, image: Image) -> tuple[str, ...]:
-        """Its diff ids, the lowest first."""
+        """Return the diff IDs (digests of the uncompressed layers) of the image, base layer first."""
         inspected = self._require(image).inspected
         if image_identity.id_in(inspected) or image_identity.platform_of(inspected) == image.platform:
             return image_identity.layers_in(inspected)
-        id = self.id_of(image)  # The engine has described another platform's.
+        id = self.id_of(image)  # The inspect data describes another platform, so read the config from an export.
         with self.export(image) as stream:
             found = (b"".join(piece.chunks) for piece in archives.pieces(stream) if piece.digest == id)
             return archives.layers_of(next(found, b""))
 
     def export(self, image: Image) -> contextlib.AbstractContextManager[archives.Readable]:
-        """An archive that has it, for ``archives.pieces``."""
+        """Open a ``docker save`` stream of the image, to be read with ``archives.pieces``."""
         return self._save(self._require(image).inspected["Id"])
 
     @_translated()
     def present_layers(self, layers: Sequence[str]) -> int:
-        """How many of the lowest of these diff ids ``load`` can leave out. Only Docker's classic store allows any."""
+        """Return how many of these layers, counted from the base, the engine has and ``load`` can therefore skip.
+
+        ``layers`` are diff IDs. Only Docker's classic image store allows skipping, so other engines return 0.
+        """
         if self._has_containerds_store or self._is_podman:
             return 0
         return max(self._shared_layers(layers).values(), default=0)
 
     def _shared_layers(self, layers: Sequence[str]) -> dict[str, int]:
-        """By id, how many of the lowest of these diff ids are the lowest of that image, too."""
+        """Map the ID of each recent image to the number of base layers that it shares with the diff IDs ``layers``."""
         ids = (entry["Id"] for entry in self._newest()[:COMPARED_MAX])
         pairs = {id: zip(self._layers(id), layers, strict=False) for id in ids}
         return {id: len(list(itertools.takewhile(lambda pair: pair[0] == pair[1], pairs[id]))) for id in pairs}
 
     @_translated()
     def exportable(self, inspected: Mapping[str, Any], platform: str) -> tuple[str, str]:
-        """The id of the inspected image if its archive is whole, else of a whole copy, and its configuration's digest.
+        """Return the image ID to export and its config digest, for the inspected image on ``platform``.
 
-        Both are empty if no copy can be made.
+        If ``docker save`` would omit layers of the image, create a complete copy and return the ID of that copy. Both
+        strings are empty if no copy can be created.
         """
         if id := image_identity.id_in(inspected):
             return inspected["Id"], id
         copies = filter(None, map(self._complete, self._surveyed(inspected).incomplete))
-        for one in itertools.chain([inspected], copies):
-            if id := self._surveyed(one).id_for(platform):
-                return one["Id"], id
+        for candidate in itertools.chain([inspected], copies):
+            if id := self._surveyed(candidate).id_for(platform):
+                return candidate["Id"], id
         return "", ""
 
     def _complete(self, manifest: archives.Document) -> Mapping[str, Any] | None:
-        """Make an unnamed copy of an image that lacks blobs, and inspect it. None: no other image has the layers.
+        """Create an untagged, exportable copy of an image that lacks layer blobs, and return the copy's inspect data.
 
-        The containerd store does not pull a layer that it has unpacked before, even from a blob that was compressed
-        differently. It can run the image, but not export it (moby#49473). The copy has the same configuration, and
-        names the blobs of the image that has those layers.
+        The containerd image store does not pull a layer that it has already unpacked, even from a blob that was
+        compressed differently. It can then run the image, but not export it (moby#49473). The copy has the same config,
+        and refers to the blobs of another image with those layers. Returns None if no other image has them.
         """
         with self._completing:
-            # The engine tells the diff ids only of an image that lacks nothing, as one without layers does.
+            # The engine reports diff IDs only for complete images, and a manifest without layers counts as complete.
             if (probe := self._assemble(manifest["config"], [])) is None:
                 return None
             self._discard(probe)
@@ -209,7 +223,7 @@ class Engine:
             return copy
 
     def _blobs_for(self, layers: Sequence[str]) -> list[archives.Document]:
-        """Descriptors for as many of the lowest of these diff ids as a whole image has."""
+        """Return OCI descriptors for as many base layers of ``layers`` (diff IDs) as one exportable image provides."""
         for id, count in sorted(self._shared_layers(layers).items(), key=lambda pair: -pair[1]):
             if count and (inspected := self.inspect(id)) is not None:
                 blobs = self._surveyed(inspected).blobs
@@ -220,9 +234,10 @@ class Engine:
     def _assemble(
         self, configuration: archives.Document, layers: Sequence[archives.Document]
     ) -> Mapping[str, Any] | None:
+        """Load a manifest that refers to blobs already in the engine, and return the new image's inspect data."""
         id, archive = archives.manifest_archive(configuration, layers)
         with self._request("POST", "/images/load?quiet=1", SILENCE_S_MAX, [archive]) as answer:
-            answer.whole()  # The caller examines the image itself.
+            answer.whole()  # Errors in the response are ignored: the caller checks the resulting image.
         return self.inspect(id)
 
     def _discard(self, inspected: Mapping[str, Any]) -> None:
@@ -230,27 +245,31 @@ class Engine:
             self._ask(f"/images/{inspected['Id']}?noprune=1", "DELETE")
 
     def load(self, image: Image, configuration: bytes, layer: archives.OpenLayer, present: int = 0) -> None:
-        """Load it under Gary's own name. If ``layer`` raises, that passes, and nothing is loaded.
+        """Load an image into the engine, as ``docker load`` does, and tag it under ``gary.local/``.
 
-        The caller has to verify the layers: containerd's store would keep an image that it cannot unpack.
+        ``layer`` supplies each layer except the ``present`` base layers. If it raises an exception, the exception
+        propagates and nothing is loaded. The caller must verify the layers, because the containerd image store would
+        keep an image that it cannot unpack.
         """
         if image_identity.variant_of(image).id not in ("", f"sha256:{hashlib.sha256(configuration).hexdigest()}"):
-            raise EngineError(f"this is not the configuration of {image.name} as it was deployed")
+            raise EngineError(f"cannot load image {image.name}: its config does not match the deployed image ID")
         name = image_identity.own_name(image)
         body = archives.archive(name, configuration, layer, present)
         with self._request("POST", "/images/load?quiet=1", SILENCE_S_MAX, body) as answer:
             lines = answer.whole().splitlines()
         for line in lines:
-            if b"Error unpacking image" in line:  # as containerd's store says it, which keeps the name
+            if b"Error unpacking image" in line:  # The containerd image store reports this and still keeps the tag.
                 self._ask(f"/images/{name}", "DELETE")
             elif b'"errorDetail"' not in line and b'"error"' not in line:
                 continue
-            raise EngineError(f"the engine cannot load {image.name}: {_words(line)}")
+            raise EngineError(f"cannot load image {image.name} into the container engine: {_words(line)}")
 
     def _require(self, image: Image) -> Found:
         found = self.find(image)
         if found is None:
-            raise EngineError(f"the engine has not got {image.name} for {image.platform} as it was deployed")
+            raise EngineError(
+                f"the container engine does not have the deployed version of image {image.name} for {image.platform}"
+            )
         return found
 
     @property
@@ -269,7 +288,7 @@ class Engine:
         return self._ask(target)
 
     def _newest(self) -> list[Mapping[str, Any]]:
-        """All images as the engine lists them, the newest first."""
+        """Return the engine's image list (``GET /images/json``), newest first."""
         return sorted(self._ask("/images/json"), key=lambda entry: -entry.get("Created", 0))
 
     def _layers_of(self, id: str) -> tuple[str, ...]:
@@ -277,14 +296,18 @@ class Engine:
         return () if inspected is None else image_identity.layers_in(inspected)
 
     def _surveyed(self, inspected: Mapping[str, Any]) -> archives.Survey:
-        with self._surveying:  # Replicas ask for one image at the same time.
+        """Export the inspected image to find its platforms and blobs. The result is cached."""
+        with self._surveying:  # Several replicas request the same image at once; export it only once.
             survey = self._surveys(inspected["Id"], str([inspected.get(key) for key in ("Metadata", "Size", "RootFS")]))
             known = list(self._manifests.items())[-COMPARED_MAX:]
             self._manifests = dict(known) | dict.fromkeys(survey.ids.values(), inspected["Id"])
         return survey
 
     def _survey(self, id: str, _changed: str) -> archives.Survey:
-        """``_changed`` is for the cache: further platforms or layers may have been pulled under the same id."""
+        """Export the image ``id`` and summarize the archive.
+
+        ``_changed`` is only part of the cache key: more platforms or layers may be pulled under the same ID later.
+        """
         try:
             with self._save(id) as stream:
                 return archives.survey(stream, id)
@@ -295,12 +318,12 @@ class Engine:
         return self._request("GET", f"/images/{id}/get", SILENCE_S_MAX)
 
     def inspect(self, name: str) -> Mapping[str, Any] | None:
-        """What the engine says of the image with this name or id; None if it has none."""
+        """Return the ``docker inspect`` data of the image with this name or ID, or None if the engine has none."""
         version = self._api_version()
         try:
             return dict(self._ask(f"/images/{quote(image_identity.exact_name(name), safe='/:@')}/json"))
         except EngineError as error:
-            if error.status not in (301, 400, 404):  # The first two are for what cannot be a name.
+            if error.status not in (301, 400, 404):  # The engine returns 301 or 400 for an invalid name.
                 raise
         return None if self._api_version() == version else self.inspect(name)
 
@@ -312,7 +335,10 @@ class Engine:
     def _request(
         self, method: str, target: str, silence_s: float, body: Iterable[bytes] | None = None
     ) -> Iterator[_Answer]:
-        """What ``body`` or the caller raises passes as it is."""
+        """Send an HTTP request to the engine and yield the response body. Raises ``EngineError`` from status 300 up.
+
+        ``body`` is streamed as a tar archive. Exceptions from ``body`` or from the caller's block propagate unchanged.
+        """
         target = target if target == "/version" else f"/v{self._api_version()}{target}"
         kind = "" if body is None else "Content-Type: application/x-tar\r\nTransfer-Encoding: chunked\r\n"
         with contextlib.ExitStack() as stack:
@@ -328,10 +354,10 @@ class Engine:
                 response = stack.enter_context(http.client.HTTPResponse(connection))
                 response.begin()
             answer = _Answer(response)
-            if response.status == 400:  # which is also how an engine refuses a version of the API
+            if response.status == 400:  # The engine also returns 400 for an unsupported API version.
                 self.forget_version()
             if response.status >= 300:
-                raise EngineError(f"the engine says: {_words(answer.read())}", response.status)
+                raise EngineError(f"the container engine returned an error: {_words(answer.read())}", response.status)
             yield answer
 
 
@@ -345,12 +371,13 @@ def _send(connection: socket.socket, chunk: bytes) -> bool:
     return True
 
 
-def _words(said: bytes) -> str:
+def _words(body: bytes) -> str:
+    """Extract the message from an engine's error response, truncated to its last 300 characters."""
     try:
-        value = json.loads(said)
+        value = json.loads(body)
     except ValueError:
         value = None
     match value:
-        case {"errorDetail": {"message": words}} | {"error": words} | {"message": words} | {"stream": words}:
-            return str(words).strip()[-300:]
-    return said.decode(errors="replace").strip()[-300:]
+        case {"errorDetail": {"message": message}} | {"error": message} | {"message": message} | {"stream": message}:
+            return str(message).strip()[-300:]
+    return body.decode(errors="replace").strip()[-300:]

@@ -1,4 +1,4 @@
-"""A blocking connection to an engine's API, at any address that the runtime takes."""
+"""Open a blocking socket to the Docker Engine API over a Unix socket, TCP, TLS or SSH."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ CONNECT_S_MAX: Final = 10
 
 @contextlib.contextmanager
 def dial(url: str) -> Iterator[socket.socket]:
-    """Raises ``OSError``, or ``ValueError`` for what is no address."""
+    """Connect to the engine at ``url``, a ``DOCKER_HOST`` value. Raises ``OSError``, or ``ValueError`` if invalid."""
     address = urlsplit(url)
     if address.scheme == "unix":
         with socket.socket(socket.AF_UNIX) as connection:
@@ -31,11 +31,14 @@ def dial(url: str) -> Iterator[socket.socket]:
         with _over_tcp(address) as connection:
             yield connection
     else:
-        raise ValueError("its address has to begin with unix://, tcp:// or ssh://")
+        raise ValueError("the address must begin with unix://, tcp:// or ssh://")
 
 
 def tls_context(url: str) -> ssl.SSLContext | None:
-    """How to verify the engine at ``url``; None if it is not reached over TLS. Raises ``OSError``."""
+    """Return the TLS context for the engine at ``url``, or None if the connection does not use TLS.
+
+    Reads ``DOCKER_TLS_VERIFY`` and ``DOCKER_CERT_PATH``. Raises ``OSError`` if a certificate cannot be loaded.
+    """
     scheme = urlsplit(url).scheme
     is_verified = os.environ.get("DOCKER_TLS_VERIFY") == "1"
     if scheme != "https" and not (is_verified and scheme in ("tcp", "http")):
@@ -60,7 +63,7 @@ def _over_tcp(address: SplitResult) -> socket.socket:
 
 @contextlib.contextmanager
 def _over_ssh(address: SplitResult) -> Iterator[socket.socket]:
-    """As Docker's own client does it."""
+    """Connect to a remote engine by running ``docker system dial-stdio`` over SSH, as the Docker CLI does."""
     command = ["ssh", "-T", "-o", "BatchMode=yes", "-o", f"ConnectTimeout={CONNECT_S_MAX}"]
     command += ["-l", address.username] if address.username else []
     command += ["-p", str(address.port)] if address.port else []

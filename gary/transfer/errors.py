@@ -1,4 +1,4 @@
-"""Why content did not get where it was wanted."""
+"""Errors that occur while images and files are transferred between hosts."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ from gary.errors import GaryError
 
 
 class TransferFailed(GaryError):
-    """Nothing counts that was not verified. What has arrived stays for the next attempt."""
+    """An image or file transfer failed. Unverified data is never used; received data is kept so a retry can resume."""
 
 
 class DiskFull(TransferFailed):
-    """The store has no room for it."""
+    """The disk does not have enough free space to store the image or file."""
 
 
 class PeerFailed(TransferFailed):
-    """The other end failed or refused. Another source may do better."""
+    """The other side of a transfer failed or refused the request. Downloading from another node may succeed."""
 
 
 class Damaged(PeerFailed):
-    """What arrived does not have its digest, and was thrown away."""
+    """The received data did not match its SHA-256 digest and was discarded."""

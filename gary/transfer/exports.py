@@ -1,4 +1,4 @@
-"""An image's way from this host's engine into the store."""
+"""Export an image from the local container engine (``docker save``) into the blob store."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from gary.transfer.store import SHA256, key_of
 
 
 def keys_of(engine: Engine, image: Image) -> dict[str, str]:
-    """The digests of its blobs, each with what the store calls it."""
+    """Map the digests of the image's config and layers to their keys in the blob store."""
     return {engine.id_of(image): key_of(image)} | {layer: layer for layer in engine.layers(image)}
 
 
 def export(arrivals: PartialBlobs, engine: Engine, deployment: str, image: Image) -> None:
-    """Have all of ``image`` in the store."""
+    """Copy the image's config and layers from the engine into the blob store, skipping those already stored."""
     store = arrivals.store
     keys = keys_of(engine, image)
 
@@ -37,7 +37,8 @@ def export(arrivals: PartialBlobs, engine: Engine, deployment: str, image: Image
                 if not missing():
                     return
 
-    # Older engines do not say which file is which layer. One of the size of a large layer that is here is likely that.
+    # Older engines do not name layer files by digest. On the first pass, skip each file that has the same size as a
+    # large stored layer, because it is probably that layer.
     sizes = {store.size_bytes(deployment, key) for key in keys.values() if store.adopt(deployment, key)}
     if (large := {size for size in sizes if size > CHUNK_BYTES}) and missing():
         read(large)
@@ -45,12 +46,13 @@ def export(arrivals: PartialBlobs, engine: Engine, deployment: str, image: Image
         read(())
     if lacking := missing():
         raise TransferFailed(
-            f"the engine's copy of {image.name} is damaged: it lacks {min(lacking)[:19]}; "
-            "remove the image there, and pull or build it again"
+            f"the container engine's copy of image {image.name} is corrupt: blob {min(lacking)[:19]} is missing; "
+            "remove the image from that engine, then pull or build it again"
         )
 
 
 def _take(arrivals: PartialBlobs, deployment: str, piece: Piece, missing: Mapping[str, str]) -> None:
+    """Store one file of the image archive if it is among the ``missing`` blobs."""
     if piece.digest and piece.digest not in missing:
         return
     if piece.digest and piece.size_bytes is not None:
@@ -63,6 +65,7 @@ def _take(arrivals: PartialBlobs, deployment: str, piece: Piece, missing: Mappin
 
 
 def _take_unnamed(arrivals: PartialBlobs, deployment: str, piece: Piece, missing: Mapping[str, str]) -> None:
+    """Write a file of the image archive to disk while hashing it, and keep it only if it is a ``missing`` blob."""
     path = arrivals.store.directory(deployment) / f"{os.urandom(8).hex()}.part"
     hashed = hashlib.sha256()
     arrivals.store.check_room(piece.size_bytes or 0)

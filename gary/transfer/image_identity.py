@@ -1,6 +1,6 @@
-"""By which names an image is found in an engine, and what an engine's description says of it. No IO.
+"""Build image names and tags, and read IDs, digests and platforms from ``docker inspect`` data. No IO.
 
-``docs/internals/images.md`` has the reasons.
+``docs/internals/images.md`` explains the naming scheme.
 """
 
 from __future__ import annotations
@@ -13,31 +13,31 @@ from gary.spec.pins import Origin, Pin, Variant
 from gary.transfer.base import Image
 
 OWN_PREFIX: Final = "gary.local/"
-"""An image has a name that begins so if Gary brought it. Nothing is ever pulled by such a name."""
+"""The tag prefix of images that Gary pulled or loaded. Gary never pulls a name with this prefix."""
 HELD_PREFIX: Final = f"{OWN_PREFIX}held/"
-"""The beginning of the tags by which an agent holds on to images that it did not bring."""
+"""The prefix of the extra tags that an agent puts on the user's own images, so that a rebuild does not remove them."""
 _ID: Final = re.compile(r"sha256:[0-9a-f]+|[0-9a-f]{12,64}")
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 _IMPLIED: Final = {("arm64", "v8"), ("amd64", "v1")}
 
 
 def repository_of(name: str) -> str:
-    """The name without tag and digest."""
+    """Return an image name without its tag and digest."""
     return re.sub(r":[^/]*$", "", name.partition("@")[0])
 
 
 def _familiar(name: str) -> str:
-    """Docker leaves out its own registry, and Podman does not."""
+    """Return the repository without ``docker.io/`` and ``library/``. Docker omits these prefixes; Podman does not."""
     return re.sub(r"^((index\.)?docker\.io/)?(library/)?", "", repository_of(name))
 
 
 def exact_name(name: str) -> str:
-    """The name with its implied tag. Without one, an engine takes ``db`` for the beginning of any image's id."""
+    """Append ``:latest`` to an untagged image name. Otherwise an engine would treat ``db`` as an image ID prefix."""
     return name if name != repository_of(name) or _ID.fullmatch(name) else f"{name}:latest"
 
 
 def source_of(name: str) -> str:
-    """Its repository as containerd notes it on what it pulls and pushes: ``docker.io/library/nginx``. No port."""
+    """Return the image's repository as containerd records it: ``docker.io/library/nginx``, without a port."""
     host, _, path = (repository := repository_of(name)).partition("/")
     if not path or not re.search(r"[.:]|^localhost$", host):
         host, path = "docker.io", repository
@@ -47,15 +47,20 @@ def source_of(name: str) -> str:
 
 
 def variant_of(image: Image) -> Variant:
-    return next((one for one in image.pin.variants if one.platform == image.platform), Variant(image.platform))
+    return next(
+        (variant for variant in image.pin.variants if variant.platform == image.platform), Variant(image.platform)
+    )
 
 
 def own_name(image: Image) -> str:
-    """Such as ``gary.local/web:1.2-amd64-0123456789abcdef``, whether a public image's id is known or not."""
+    """Return the tag that Gary gives an image it pulls or loads: ``gary.local/web:1.2-amd64-0123456789abcdef``.
+
+    The tag of a public image is the same whether or not its image ID is known.
+    """
     repository = repository_of(image.name)
     tag = re.sub(r"^\W+|[^\w.-]", "", image.name.partition("@")[0].removeprefix(repository), flags=re.ASCII)
-    words = re.findall(r"[a-z0-9]+", repository.rpartition("/")[2].lower()[:100])
-    return f"{OWN_PREFIX}{'-'.join(words) or 'image'}:{tag[:80] or 'latest'}{_ending(image)}"
+    parts = re.findall(r"[a-z0-9]+", repository.rpartition("/")[2].lower()[:100])
+    return f"{OWN_PREFIX}{'-'.join(parts) or 'image'}:{tag[:80] or 'latest'}{_ending(image)}"
 
 
 def _ending(image: Image) -> str:
@@ -64,17 +69,20 @@ def _ending(image: Image) -> str:
 
 
 def held_name(image: Image, holder: str) -> str:
-    """Such as ``gary.local/held/89abcdef/web:1.2-amd64-0123456789abcdef``. ``holder`` tells agents apart."""
+    """Return the tag that protects a user's image: ``gary.local/held/89abcdef/web:1.2-amd64-0123456789abcdef``.
+
+    ``holder`` distinguishes agents that share an engine.
+    """
     return f"{HELD_PREFIX}{holder}/{own_name(image).removeprefix(OWN_PREFIX)}"
 
 
 def is_tagged_as(image: Image, described: Mapping[str, Any]) -> bool:
-    """Whether Gary has tagged the listed or inspected image as this one, under whatever name it was deployed."""
+    """Whether the engine's image ``described`` has a ``gary.local/`` tag for ``image``, under any image name."""
     return any(tag.startswith(OWN_PREFIX) and tag.endswith(_ending(image)) for tag in tags_in(described))
 
 
 def tags_in(described: Mapping[str, Any]) -> list[str]:
-    """Those of a listed or inspected image. The containerd store lists digests among them, which are left out."""
+    """Return the tags of a listed or inspected image, without the digests that the containerd store lists as tags."""
     return [tag for tag in described.get("RepoTags") or () if "@" not in tag and tag != "<none>:<none>"]
 
 
@@ -83,57 +91,63 @@ def _mark(digest: str) -> str:
 
 
 def own_names_in(described: Mapping[str, Any]) -> list[str]:
-    """Those of a listed or inspected image that say that Gary has brought it."""
+    """Return the tags of a listed or inspected image that show that Gary pulled or loaded it."""
     return [tag for tag in tags_in(described) if tag.startswith(OWN_PREFIX) and not tag.startswith(HELD_PREFIX)]
 
 
 def brought_digests(described: Mapping[str, Any], names: Iterable[str]) -> list[str]:
-    """Those of ``names`` (``REPOSITORY@sha256:…``) by which Gary has pulled the image."""
+    """Return those digest references in ``names`` (``REPOSITORY@sha256:…``) by which Gary pulled the image."""
     marks = {name.rpartition("-")[2] for name in own_names_in(described)}
     return [name for name in names if _mark(name) in marks and not name.startswith(OWN_PREFIX)]
 
 
 def name_at_registry(image: Image) -> str:
-    """Empty if it is in none."""
+    """Return the image's ``REPOSITORY@sha256:…`` reference, or an empty string if it is not from a registry."""
     return f"{repository_of(image.name)}@{image.pin.digest}" if image.pin.digest else ""
 
 
 def names_of(image: Image) -> list[str]:
-    """All by which an engine may know it, the most readable first. The first one may mean another image there."""
+    """Return all names and IDs under which an engine may have the image, the most readable first.
+
+    The first is the tag from the Compose file, which may refer to a different image in that engine.
+    """
     names = (image.name, own_name(image), name_at_registry(image), variant_of(image).id)
     return [name for name in dict.fromkeys(names) if name]
 
 
 def platform_of(described: Mapping[str, Any]) -> str:
-    """Of a configuration, an inspected image or an entry of a list of manifests: ``linux/amd64``, ``linux/arm/v7``."""
+    """Return the platform, such as ``linux/arm/v7``, of an image config, inspect data or a manifest list's entry."""
     os, architecture, variant = (
         str(described.get(key) or described.get(key.capitalize()) or "") for key in ("os", "architecture", "variant")
     )
     architecture = _ARCHITECTURES.get(architecture, architecture)
-    is_said = variant and (architecture, variant) not in _IMPLIED
-    return f"{os}/{architecture}/{variant}" if is_said else f"{os}/{architecture}"
+    needs_variant = variant and (architecture, variant) not in _IMPLIED
+    return f"{os}/{architecture}/{variant}" if needs_variant else f"{os}/{architecture}"
 
 
-def is_same_platform(one: str, other: str) -> bool:
-    """A configuration often lacks the variant that the list of manifests names."""
-    return all(left == right for left, right in zip(one.split("/"), other.split("/"), strict=False))
+def is_same_platform(first: str, second: str) -> bool:
+    """Whether two platforms match. A missing variant matches any, because image configs often omit the variant."""
+    return all(left == right for left, right in zip(first.split("/"), second.split("/"), strict=False))
 
 
 def id_in(inspected: Mapping[str, Any]) -> str:
-    """The digest of its configuration; empty in containerd's store, whose ids are digests of manifests."""
+    """Return the inspected image's config digest. Empty in the containerd store, whose IDs are manifest digests."""
     id = "sha256:" + inspected["Id"].removeprefix("sha256:")
     is_of_manifest = inspected.get("Descriptor") or any(name.endswith(id) for name in digests_in(inspected))
     return "" if is_of_manifest else id
 
 
 def has_other_platform(inspected: Mapping[str, Any], platform: str) -> bool:
-    """Whether it is known not to be for ``platform``. Of a list of manifests an engine describes only one entry."""
+    """Whether the inspected image is known to be built for a platform other than ``platform``.
+
+    False for a multi-platform image, because the engine describes only one of its platforms.
+    """
     is_single = id_in(inspected) or ".manifest.v" in (inspected.get("Descriptor") or {}).get("mediaType", "")
     return bool(is_single and inspected.get("Os")) and not is_same_platform(platform_of(inspected), platform)
 
 
 def digests_in(inspected: Mapping[str, Any]) -> list[str]:
-    """Its names of the form ``REPOSITORY@sha256:…``. The containerd store lists those that were pulled as tags."""
+    """Return the image's ``REPOSITORY@sha256:…`` references, including those the containerd store lists as tags."""
     names = (str(name) for key in ("RepoDigests", "RepoTags") for name in inspected.get(key) or ())
     return [name for name in dict.fromkeys(names) if "@sha256:" in name]
 
@@ -143,7 +157,7 @@ def layers_in(inspected: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def is_meant(image: Image, inspected: Mapping[str, Any]) -> bool | None:
-    """Whether the inspected image is this one. None: only its archive can tell."""
+    """Whether the inspect data belongs to ``image``. None means that only exporting the image can decide this."""
     wanted, found = variant_of(image).id, id_in(inspected)
     if wanted and found:
         return wanted == found
@@ -156,15 +170,15 @@ def is_meant(image: Image, inspected: Mapping[str, Any]) -> bool | None:
 
 
 def digest_in(name: str, inspected: Mapping[str, Any]) -> str:
-    """What the registry of ``name`` called it; empty if it was never there."""
-    digests = [one for one in digests_in(inspected) if _familiar(one) == _familiar(name)]
-    # Podman puts what was built or loaded under localhost/, and gives it a digest all the same.
-    known = [one for one in (name, *digests) if "@" in one and not one.startswith("localhost/")]
+    """Return the image's digest in the registry of ``name``. Empty if it was never pulled from or pushed to there."""
+    digests = [reference for reference in digests_in(inspected) if _familiar(reference) == _familiar(name)]
+    # Podman names built and loaded images localhost/..., and gives them a digest although no registry has them.
+    known = [reference for reference in (name, *digests) if "@" in reference and not reference.startswith("localhost/")]
     return known[0].partition("@")[2] if known else ""
 
 
 def pin_of(name: str, inspected: Mapping[str, Any], id: str) -> Pin:
-    """What ``name`` means in a store that has one platform under each name."""
+    """Return the ``Pin`` (image ID and registry digest) for ``name`` in an image store with one platform per tag."""
     digest = digest_in(name, inspected)
     variant = Variant(platform_of(inspected), id, int(inspected.get("Size") or 0))
     return Pin(Origin.PRIVATE if digest else Origin.LOCAL, (variant,), digest)

@@ -1,6 +1,6 @@
-"""What an agent and its courier say to each other, over the pipes between them and nowhere else.
+"""Messages between an agent and its transfer worker process. They travel only over the pipes between the two.
 
-The agent sends a ``Setup``, and then errands, each in a pair after its number. The courier sends ``Report``.
+The agent sends a ``Setup`` and then pairs of a request number and a request. The worker sends ``Report`` messages.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ LENGTH_BYTES = 4
 
 
 class Setup(NamedTuple):
-    """For ``Store``, ``Server`` and ``Engine``. ``engine_url``: empty on a host without one."""
+    """The transfer worker's settings: blob store directory, disk reserve, listen address and engine address.
+
+    ``engine_url`` is empty on a host without a container engine.
+    """
 
     root: Path
     free_bytes: int
@@ -28,7 +31,7 @@ class Setup(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Admit:
-    """Issue a ticket. ``certificate``, ``key``: the node's, PEM."""
+    """A request to issue a ticket (access token) for ``contents``, with the node's TLS certificate and key as PEM."""
 
     deployment: str
     contents: tuple[Content, ...]
@@ -38,7 +41,7 @@ class Admit:
 
 
 class Get(NamedTuple):
-    """See ``Downloads.fetch``."""
+    """A request to download an image or file from ``sources``. See ``Downloads.fetch``."""
 
     deployment: str
     content: Content
@@ -47,7 +50,7 @@ class Get(NamedTuple):
 
 
 class Sweep(NamedTuple):
-    """See ``Downloads.keep``."""
+    """A request to delete all stored blobs except the ``needed`` ones. See ``Downloads.keep``."""
 
     needed: Mapping[str, tuple[Content, ...] | None]
 
@@ -56,9 +59,10 @@ Errand = Admit | Get | Sweep
 
 
 class Report(NamedTuple):
-    """What was ``counted`` since the last one, and the end of the errand ``number`` unless that is 0.
+    """A message from the transfer worker to the agent, with metrics and optionally the result of a request.
 
-    ``is_idle``: it has had nothing to do for a while.
+    ``counted`` has the counter increments since the last report. ``number`` identifies the finished request, or is 0.
+    ``is_idle`` means that the worker has had no work for a while.
     """
 
     counted: Mapping[str, int]
@@ -69,6 +73,6 @@ class Report(NamedTuple):
 
 
 def framed(value: Setup | tuple[int, Errand] | Report) -> bytes:
-    """Pickled, after its length."""
+    """Pickle ``value`` and prefix it with its length."""
     data = pickle.dumps(value)
     return len(data).to_bytes(LENGTH_BYTES) + data

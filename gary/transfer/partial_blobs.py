@@ -1,4 +1,4 @@
-"""Blobs on their way into the store. One thread writes each, and any number may read behind it."""
+"""Track blobs that are still being written to the store. Each has one writer thread and any number of readers."""
 
 from __future__ import annotations
 
@@ -17,14 +17,15 @@ from gary.transfer.protocol import CHUNK_BYTES
 from gary.transfer.store import SHA256, Store
 
 PULSE_S = 0.25
-"""So often a reader that waits gets to say so."""
+"""The interval at which a blocked reader wakes up, so that it can send its client a keepalive."""
 
 
 @dataclass(eq=False, slots=True)
 class PartialBlob:
-    """The right to write one blob. ``behind``: the tokens of the arrivals on other hosts that this one waits for.
+    """The state of one blob that is being written to the store. Only the thread that claimed it may write it.
 
-    ``size_bytes``: None until its file can be read. ``attempt`` grows when what was written is thrown away.
+    ``token`` identifies this download. ``behind`` has the tokens of the downloads on other hosts that it waits for.
+    ``size_bytes`` is None until the file can be read. ``attempt`` increases whenever the written data is discarded.
     """
 
     deployment: str
@@ -40,7 +41,7 @@ class PartialBlob:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """An open blob, and its ``arrival`` if it is not whole yet."""
+    """A blob that is open for reading. ``arrival`` tracks the write progress if the blob is still incomplete."""
 
     file: BinaryIO
     size_bytes: int
@@ -49,7 +50,10 @@ class Reading:
 
 
 class PartialBlobs:
-    """All of one store. ``changed`` guards what the threads of a courier share, and wakes those that wait."""
+    """Coordinates the threads that write blobs to one store with the threads that read the blobs meanwhile.
+
+    ``changed`` guards all state shared by the transfer worker's threads, and wakes the waiting threads.
+    """
 
     def __init__(self, store: Store) -> None:
         self.store = store
@@ -62,20 +66,23 @@ class PartialBlobs:
             self.counters[name] += amount
 
     def chain(self, digest: str) -> tuple[str, ...]:
-        """The tokens of all arrivals that somebody waits for who waits for that blob."""
+        """Return the tokens of this blob's download and of the upstream downloads it waits for, to detect deadlocks."""
         arrival = self._claims.get(digest)
         return () if arrival is None else (arrival.token, *arrival.behind)
 
     @contextmanager
     def claim(self, deployment: str, digest: str, *, waits: bool = True) -> Iterator[PartialBlob | None]:
-        """Be the one who writes it, once nobody else does. None: it is there, or another writes it."""
+        """Acquire the exclusive right to write a blob. With ``waits``, first wait for any other writer to finish.
+
+        Yields None if the blob is already stored or another thread is writing it.
+        """
         arrival = None
         with self.changed:
             self.changed.wait_for(lambda: not waits or digest not in self._claims or self.store.has(deployment, digest))
             if digest not in self._claims and not self.store.adopt(deployment, digest):
                 arrival = self._claims[digest] = PartialBlob(deployment, digest)
                 if not digest.startswith(SHA256):
-                    self.discard(arrival)  # Nothing would tell whether two parts of it belong together.
+                    self.discard(arrival)  # Without a digest, a resumed download could not be verified.
         try:
             yield arrival
         finally:
@@ -85,19 +92,22 @@ class PartialBlobs:
                 self.changed.notify_all()
 
     def receive(self, arrival: PartialBlob, size_bytes: int, chunks: Iterable[bytes | bytearray]) -> None:
-        """Add ``chunks`` to what is there of it, which makes it whole. Raises ``Damaged`` if it is not what it says."""
+        """Append the remaining ``chunks`` to a partial blob, verify it, and move it to its final name.
+
+        Raises ``Damaged`` if the size or digest does not match.
+        """
         partial = self.store.partial(arrival.deployment, arrival.digest)
         try:
             is_sound = self._append(arrival, size_bytes, chunks)
         except PeerFailed:
             raise
         except (OSError, TransferFailed):
-            self.discard(arrival)  # A full disk gets its room back.
+            self.discard(arrival)  # Free the space, because the disk may be full.
             raise
         if not is_sound:
             self.discard(arrival)
             self.count("blobs_damaged")
-            raise Damaged(f"{arrival.digest[:19]} is damaged: its bytes do not have that digest")
+            raise Damaged(f"blob {arrival.digest[:19]} is corrupt: its data does not match its digest")
         with self.changed:
             partial.rename(self.store.path(arrival.deployment, arrival.digest))
             arrival.is_verified = True
@@ -124,19 +134,19 @@ class PartialBlobs:
         return has_digest and arrival.written_bytes == size_bytes
 
     def write(self, deployment: str, file: BinaryIO, chunk: bytes | bytearray) -> None:
-        """Add to a file in the store, if there is room and it is still wanted."""
+        """Append ``chunk`` to a file in the store. Raises if the disk is full or the deployment has been removed."""
         self.check_wanted(deployment)
         self.store.check_room(len(chunk))
         file.write(chunk)
         file.flush()
 
     def check_wanted(self, deployment: str) -> None:
-        """All work for a deployment ends when its directory has gone."""
+        """Raise ``TransferFailed`` if the deployment's directory has been deleted, which cancels its transfers."""
         if not self.store.directory(deployment).exists():
-            raise TransferFailed("this host no longer holds the deployment")
+            raise TransferFailed("transfer cancelled: this host no longer takes part in the deployment")
 
     def discard(self, arrival: PartialBlob) -> None:
-        """Throw away what is there of it. Those who read behind it fail."""
+        """Delete the data written so far for a partial blob. Threads that are reading the blob get an error."""
         with self.changed:
             self.store.partial(arrival.deployment, arrival.digest).unlink(missing_ok=True)
             arrival.size_bytes, arrival.written_bytes = None, 0
@@ -144,7 +154,7 @@ class PartialBlobs:
             self.changed.notify_all()
 
     def open(self, deployment: str, digest: str) -> Reading | None:
-        """That blob if it is there, or has begun to arrive."""
+        """Open a blob that is stored or partly written. Return None if writing has not begun."""
         with self.changed:
             if self.store.has(deployment, digest):
                 file = self.store.path(deployment, digest).open("rb")
@@ -156,12 +166,16 @@ class PartialBlobs:
             return Reading(file, arrival.size_bytes, arrival, arrival.attempt)
 
     def follow(self, reading: Reading, offset: int) -> Iterator[bytes]:
-        """Its bytes from ``offset`` on, and none at each pulse of waiting. The last comes only once it is verified."""
+        """Yield a blob's bytes from ``offset`` on, waiting for the writer if the blob is incomplete.
+
+        Yields an empty chunk every ``PULSE_S`` seconds while waiting. The last byte is held back until the blob is
+        verified.
+        """
         while offset < reading.size_bytes:
             wanted = min(CHUNK_BYTES, self._readable(reading, offset))
             chunk = os.pread(reading.file.fileno(), wanted, offset)
             if wanted and not chunk:
-                raise TransferFailed(f"{reading.file.name} was cut short")
+                raise TransferFailed(f"file {reading.file.name} is truncated")
             offset += len(chunk)
             yield chunk
 
@@ -169,11 +183,11 @@ class PartialBlobs:
         def now() -> int:
             arrival = reading.arrival
             if arrival is not None and arrival.attempt != reading.attempt:
-                raise TransferFailed(f"what had arrived of {arrival.digest[:19]} was thrown away")
+                raise TransferFailed(f"the partial download of blob {arrival.digest[:19]} was discarded")
             if arrival is None or arrival.is_verified:
                 return reading.size_bytes - offset
             if arrival.is_over:
-                raise TransferFailed(f"{arrival.digest[:19]} has stopped arriving")
+                raise TransferFailed(f"the download of blob {arrival.digest[:19]} was interrupted")
             return max(0, min(arrival.written_bytes, reading.size_bytes - 1) - offset)
 
         with self.changed:
@@ -181,7 +195,7 @@ class PartialBlobs:
 
 
 def beside(chunks: Iterable[bytes | bytearray], take: Callable[[bytes | bytearray], None]) -> None:
-    """Have another thread ``take`` each chunk while this one gets the next."""
+    """Call ``take`` on each chunk in a second thread, while this thread produces the next chunk."""
     with ThreadPoolExecutor(1) as pool:
         taking: Future[None] | None = None
         for chunk in chunks:

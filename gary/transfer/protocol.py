@@ -1,7 +1,7 @@
-"""What couriers say to each other, and a command to a courier.
+"""The wire protocol for image and file transfers: between transfer workers, and from the CLI to a worker.
 
-A courier greets in the clear, and then TLS 1.3 begins. In it go messages: a JSON object after its length in four bytes.
-``{"data": n}`` is followed by so many bytes. ``{"error": why}`` ends the conversation.
+The server sends a plaintext greeting, and then TLS 1.3 starts. Each message is a four-byte length followed by a JSON
+object. ``{"data": n}`` is followed by n raw bytes. ``{"error": reason}`` closes the session.
 """
 
 from __future__ import annotations
@@ -22,39 +22,39 @@ CHUNK_BYTES = 2**20
 MESSAGE_BYTES_MAX = 2**16
 CONNECT_S = 3.0
 SILENCE_S = 10.0
-"""A source that is silent for so long has stalled. One that waits for something itself says so."""
+"""The read timeout of a download. A source that is itself waiting for data sends "wait" messages to stay alive."""
 PATIENCE_S = 600.0
-"""For another end that has to wait for an engine, or for its own source."""
+"""The timeout for a peer that may have to wait for its container engine or for its own download."""
 
 Message = dict[str, Any]
 
 
 def number(message: Message, name: str, largest: int = 2**50) -> int:
-    """That field. Raises ``PeerFailed``."""
+    """Return the integer field ``name`` of a message. Raises ``PeerFailed`` unless it is between 0 and ``largest``."""
     value = message.get(name)
     if type(value) is not int or not 0 <= value <= largest:
-        raise PeerFailed(f"{name!r} is not a number from 0 to {largest}")
+        raise PeerFailed(f"invalid transfer message: {name!r} must be an integer between 0 and {largest}")
     return value
 
 
 def texts(message: Message, name: str) -> list[str]:
-    """That field. Raises ``PeerFailed``."""
+    """Return the field ``name`` of a message. Raises ``PeerFailed`` unless it is a list of strings."""
     value = message.get(name)
     if not isinstance(value, list) or not all(isinstance(text, str) for text in value):
-        raise PeerFailed(f"{name!r} is not a list of texts")
+        raise PeerFailed(f"invalid transfer message: {name!r} must be a list of strings")
     return value
 
 
 def closed_port(host: str, port: int, error: OSError) -> str:
-    """Why a courier cannot be dialled, and what to do."""
+    """Return the error message, with a suggested fix, for a failed connection to a host's transfer port."""
     return (
-        f"TCP port {port} of {host} cannot be reached ({error.strerror or 'no answer'}); "
-        "open it between the hosts, or name another there with the setting content_port"
+        f"cannot connect to TCP port {port} of {host} ({error.strerror or 'timed out'}); allow that port between the "
+        "hosts, or set content_port to another port on that host"
     )
 
 
 class Connection:
-    """One end of a conversation. All that goes wrong with it is ``PeerFailed``."""
+    """A socket that carries the messages and data of one transfer. All errors are raised as ``PeerFailed``."""
 
     def __init__(self, sock: socket.socket) -> None:
         self.socket = sock
@@ -65,31 +65,33 @@ class Connection:
             self.socket.sendall(len(text).to_bytes(4) + text)
 
     def send(self, data: bytes) -> None:
+        """Send raw bytes as a series of chunks, each announced by a ``data`` message."""
         for start in range(0, len(data), CHUNK_BYTES):
             chunk = memoryview(data)[start : start + CHUNK_BYTES]
             self.say(data=len(chunk))
             with _translated():
-                # Without the cork each record of 16 kB is a packet of its own, and wakes the receiver.
+                # Without TCP_CORK, each 16 kB TLS record is sent as a separate packet and wakes the receiver.
                 self._cork(is_on=True)
                 self.socket.sendall(chunk)
                 self._cork(is_on=False)
 
     def hear(self) -> Message:
+        """Read the next message. Raises ``PeerFailed`` if it is invalid or reports an error."""
         size_bytes = int.from_bytes(self.read(4))
         try:
             message = json.loads(self.read(size_bytes)) if size_bytes <= MESSAGE_BYTES_MAX else None
         except (ValueError, RecursionError):
             message = None
         if not isinstance(message, dict):
-            raise PeerFailed("a message cannot be read")
+            raise PeerFailed("invalid transfer message: expected a JSON object of at most 64 KiB")
         if "error" in message:
             raise PeerFailed("".join(filter(str.isprintable, str(message["error"])[:1000])))
         return message
 
     def data(self, message: Message) -> bytearray:
-        """The bytes that ``message`` announces."""
+        """Read the raw bytes that follow a ``{"data": n}`` message."""
         if not (size_bytes := number(message, "data", CHUNK_BYTES)):
-            raise PeerFailed("a chunk is empty")
+            raise PeerFailed("invalid transfer message: the data chunk is empty")
         return self.read(size_bytes)
 
     def read(self, size_bytes: int) -> bytearray:
@@ -98,7 +100,7 @@ class Connection:
         with _translated():
             while rest:
                 if not (count := self.socket.recv_into(rest)):
-                    raise PeerFailed("the connection was cut off")
+                    raise PeerFailed("the peer closed the transfer connection")
                 rest = rest[count:]
         return data
 
@@ -111,7 +113,7 @@ class Connection:
 
 
 def dial(host: str, ticket: Ticket, key: str, silence_s: float) -> Connection:
-    """A conversation about the content ``key`` with the courier that gave ``ticket``."""
+    """Connect to the transfer worker on ``host`` that issued ``ticket``, and start a session for content ``key``."""
     try:
         sock = socket.create_connection((host, ticket.port), CONNECT_S)
     except OSError as error:
@@ -121,21 +123,26 @@ def dial(host: str, ticket: Ticket, key: str, silence_s: float) -> Connection:
 
 
 def begin(sock: socket.socket, ticket: Ticket, key: str, silence_s: float) -> Connection:
-    """Likewise, over a connection that is there, which it takes over."""
+    """Start a transfer session on a connected socket: check the greeting, start TLS and present the ticket.
+
+    Takes ownership of ``sock``. ``key`` identifies the image or file, and ``silence_s`` is the socket timeout.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    # The ticket names the one certificate that will do. It is compared before the secret is told.
+    # The ticket pins the server's certificate. The fingerprint is checked below, before the secret is sent.
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     line = Connection(sock)
     try:
         sock.settimeout(silence_s)
         if line.read(len(GREETING)) != GREETING:
-            raise PeerFailed(f"another program answers at port {ticket.port}")
+            raise PeerFailed(f"a program other than Gary is listening on transfer port {ticket.port}")
         with _translated():
             line.socket = secured = context.wrap_socket(sock)
             shown = secured.getpeercert(binary_form=True) or b""
         if hashlib.sha256(shown).hexdigest() != ticket.certificate:
-            raise PeerFailed(f"the certificate at port {ticket.port} is not the one that the ticket names")
+            raise PeerFailed(
+                f"the TLS certificate on port {ticket.port} does not match the fingerprint in the transfer ticket"
+            )
         line.say(ticket=ticket.secret, content=key)
         line.hear()
     except BaseException:
@@ -149,6 +156,6 @@ def _translated() -> Iterator[None]:
     try:
         yield
     except TimeoutError as error:
-        raise PeerFailed("the connection has stalled") from error
+        raise PeerFailed("the transfer connection timed out") from error
     except OSError as error:
-        raise PeerFailed(f"the connection was cut off ({error.strerror or error})") from error
+        raise PeerFailed(f"the transfer connection was lost ({error.strerror or error})") from error

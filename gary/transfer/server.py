@@ -1,4 +1,4 @@
-"""The courier's port: open while tickets are out, and to their bearers alone."""
+"""The TCP server for image and file transfers. It listens only while tickets (access tokens) are valid."""
 
 from __future__ import annotations
 
@@ -23,16 +23,18 @@ from gary.transfer.store import key_of
 
 TICKET_S = 60.0
 UPLOAD_TICKET_S = 300.0
-"""A ticket ends when it has not been used for so long."""
+"""A ticket (access token) expires after this many seconds without use: ``TICKET_S`` for downloads, this for uploads."""
 TICKETS_MAX = 1024
 VISITS_MAX = 64
 STRANGERS_MAX = 64
-"""Connections that have shown no ticket yet. For one more, the oldest goes."""
+"""The limit on connections that have not presented a ticket yet. At the limit, a new one replaces the oldest."""
 FAREWELL_S = 2.0
 
 
 @dataclass(eq=False, slots=True)
 class _Grant:
+    """The access that one ticket grants: download or upload of the listed images and files of one deployment."""
+
     deployment: str
     contents: Mapping[str, Content]
     to_upload: bool
@@ -40,7 +42,7 @@ class _Grant:
 
 
 class Server:
-    """Listens at ``host``, on the first of ``ports`` that is free; 0 is any."""
+    """Serves downloads and uploads to clients with a ticket, on the first free port of ``ports`` (0 means any)."""
 
     def __init__(self, fetches: Downloads, host: str, ports: tuple[int, ...]) -> None:
         self._fetches = fetches
@@ -58,7 +60,10 @@ class Server:
         return self._listener is None
 
     def admit(self, worker_request: Admit) -> Ticket:
-        """A new ticket. The certificate that the port was opened with stays for as long as that is open."""
+        """Issue a ticket (access token), and start listening if the port is closed.
+
+        The server keeps the TLS certificate that it started with until the port closes.
+        """
         secret = os.urandom(32).hex()
         contents = {key_of(content): content for content in worker_request.contents}
         with self._lock:
@@ -74,7 +79,7 @@ class Server:
             return Ticket(self._listener.getsockname()[1], self._certificate, secret)
 
     def keep(self, deployments: Collection[str]) -> None:
-        """End the tickets and the visits of all others."""
+        """Revoke the tickets and close the sessions of all deployments except ``deployments``."""
         with self._lock:
             self._grants = {hashed: grant for hashed, grant in self._grants.items() if grant.deployment in deployments}
             for sock, grant in self._visits.items():
@@ -83,7 +88,9 @@ class Server:
         self.expire(time.monotonic())
 
     def expire(self, now: float) -> None:
-        """End what has had its time. The port closes with the last ticket."""
+        """Expire unused tickets and drop clients that did not authenticate in time. Close the port if no ticket is
+        left.
+        """
         with self._lock:
             for grant in self._visits.values():
                 grant.used_at = now
@@ -105,15 +112,15 @@ class Server:
             try:
                 return socket.create_server((self._host, port), family=family, dualstack_ipv6=self._host == "::")
             except OSError as error:
-                reason = f"TCP port {port} cannot be opened ({error.strerror})"
-        raise TransferFailed(f"{reason}; name another with the setting content_port")
+                reason = f"cannot listen on TCP port {port} for transfers ({error.strerror})"
+        raise TransferFailed(f"{reason}; set content_port to another port")
 
     def _accept(self, listener: socket.socket, context: ssl.SSLContext) -> None:
         while self._listener is listener:
             try:
                 sock, _ = listener.accept()
             except OSError:
-                time.sleep(0.05)  # It was closed, or descriptors are short.
+                time.sleep(0.05)  # The listener was closed, or the process is out of file descriptors.
                 continue
             with self._lock:
                 if len(self._strangers) >= STRANGERS_MAX:
@@ -127,12 +134,13 @@ class Server:
         try:
             sock.settimeout(PATIENCE_S)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            # The kernel finds out within half a minute that the host of a silent visitor has gone.
+            # With TCP keepalive, the kernel detects within 30 seconds that an idle client's host is down.
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL, socket.TCP_KEEPCNT):
                 sock.setsockopt(socket.IPPROTO_TCP, option, 5)
             sock.sendall(GREETING)
-            # TLS gets a copy, so that other threads can cut the connection without touching its state.
+            # TLS uses a duplicate socket, so that other threads can shut down the connection without touching TLS
+            # state.
             with sock.dup() as copy, context.wrap_socket(copy, server_side=True) as secured:
                 self._converse(sock, Connection(secured))
         except OSError:
@@ -154,10 +162,10 @@ class Server:
             else:
                 visit.give()
         except FAILURES as error:
-            with suppress(PeerFailed, OSError):  # Who has hung up needs no reason.
+            with suppress(PeerFailed, OSError):  # The client may have disconnected already.
                 line.socket.settimeout(FAREWELL_S)
                 line.say(error=reason_of(error))
-                # Closing with unread bytes resets the connection, and the reason would be lost.
+                # Drain the socket: closing it with unread data would reset the connection and lose the error message.
                 deadline = time.monotonic() + FAREWELL_S
                 while time.monotonic() < deadline and line.socket.recv(CHUNK_BYTES):
                     pass
@@ -166,11 +174,11 @@ class Server:
         with self._lock:
             grant = self._grants.get(_hashed(secret))
             if grant is None:
-                reason = "the ticket is not known, or has ended; try again"
+                reason = "the transfer ticket is unknown or has expired; try again"
             elif key not in grant.contents:
-                reason = "the ticket is not good for that"
+                reason = "the transfer ticket does not grant access to the requested data"
             elif len(self._visits) >= VISITS_MAX:
-                reason = f"it serves {VISITS_MAX} others already; try again"
+                reason = f"the node is already serving the maximum of {VISITS_MAX} transfers; try again"
             else:
                 self._strangers.pop(sock, None)
                 self._visits[sock], grant.used_at = grant, time.monotonic()
@@ -180,22 +188,22 @@ class Server:
 
 
 def _hashed(secret: str) -> bytes:
-    """Tickets are looked up by this, so that the time it takes tells nothing of a secret."""
+    """Hash a ticket's secret for use as a lookup key, so that lookup timing reveals nothing about the secret."""
     return hashlib.sha256(secret.encode(errors="replace")).digest()
 
 
 def _cut(sock: socket.socket) -> None:
-    with suppress(OSError):  # The other end was first.
+    with suppress(OSError):  # The peer has already closed the connection.
         sock.shutdown(socket.SHUT_RDWR)
 
 
 def _context(chain: str, key: str) -> tuple[ssl.SSLContext, str]:
-    """What shows the first certificate of ``chain``, and its SHA-256."""
+    """Return a TLS server context that presents the first certificate of ``chain``, and its SHA-256 fingerprint."""
     certificate = "".join(chain.strip().partition("-----END CERTIFICATE-----")[:2])
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.num_tickets = 0
-    with os.fdopen(memfd_create("key"), "w") as file:  # OpenSSL wants a file, and this one is on no disk.
+    with os.fdopen(memfd_create("key"), "w") as file:  # OpenSSL needs a file; a memfd keeps the key off the disk.
         file.write(f"{certificate}\n{key}")
         file.flush()
         context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")

@@ -1,4 +1,4 @@
-"""What a courier does for the bearer of a ticket, about one content."""
+"""The server side of one transfer: send an image or file to an authenticated client, or receive its upload."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ from gary.transfer.store import key_of
 
 
 class Session:
-    """One conversation. It ends with one of ``FAILURES``, at the latest when the other end hangs up."""
+    """Serves one client's download or upload of one image or file.
+
+    Methods raise one of ``FAILURES`` on an error. A download also finishes this way when the client disconnects.
+    """
 
     def __init__(self, fetches: Downloads, line: Connection, deployment: str, content: Content) -> None:
         self._fetches = fetches
@@ -26,7 +29,7 @@ class Session:
         self._unstored: DirectExport | None = None
 
     def give(self) -> NoReturn:
-        """Send the blobs that are asked for, and check those that are said to be damaged."""
+        """Serve a download: send each requested blob, and verify stored blobs that the client reports as corrupt."""
         while True:
             message = self._line.hear()
             if "check" in message:
@@ -37,17 +40,17 @@ class Session:
                 self._give(str(message.get("get")), number(message, "offset"))
 
     def take(self) -> None:
-        """Say what is missing and take one of those blobs, until none is."""
+        """Receive an upload: send the list of missing blobs and accept one of them, until none is missing."""
         with self._fetches.turn(self._deployment, self._content):
             self._store.discard_if_damaged(self._deployment, key_of(self._content))
             while missing := self._missing():
                 self._line.say(missing=missing)
                 message = self._line.hear()
                 if (digest := str(message.get("put"))) not in missing:
-                    raise PeerFailed("the ticket is not good for that")
+                    raise PeerFailed("the transfer ticket does not allow uploading this blob")
                 self._receive(digest, number(message, "size", size_bytes_max(self._content, digest)))
         if not self._store.is_whole(self._deployment, self._content):
-            raise PeerFailed("what was sent is not an image")
+            raise PeerFailed("the uploaded data is not a valid image")
         self._store.flush(self._deployment, self._content)
         self._line.say(missing=[])
 
@@ -57,16 +60,18 @@ class Session:
         return [digest for digest in digests if not self._store.adopt(self._deployment, digest)]
 
     def _named(self, digest: object) -> str:
+        """Return ``digest`` if it is a blob of this session's image or file. Otherwise raise ``PeerFailed``."""
         key = key_of(self._content)
         if digest != key and isinstance(self._content, Image) and not self._store.configuration(self._deployment, key):
-            # The visitor has the configuration from elsewhere. Only that says which layers its ticket is good for.
+            # The client got the image config from another node. Wait for the config here too, because it lists the
+            # layers that the ticket covers.
             self._store.discard_if_damaged(self._deployment, key)
             reading = self._fetches.find(self._deployment, self._content, key, self._wait)
             with reading.file:
                 for _ in self._arrivals.follow(reading, max(0, reading.size_bytes - 1)):
                     self._wait(self._arrivals.chain(key))
         if digest not in self._store.digests(self._deployment, self._content):
-            raise PeerFailed("the ticket is not good for that")
+            raise PeerFailed("the transfer ticket does not grant access to the requested data")
         return str(digest)
 
     def _wait(self, chain: Sequence[str]) -> None:
@@ -77,7 +82,7 @@ class Session:
             try:
                 self._send(self._named(digest), offset)
                 return
-            except DiskFull:  # Only an export raises it here.
+            except DiskFull:  # Here, only exporting an image from the engine raises this.
                 assert self._fetches.engine is not None
                 assert isinstance(self._content, Image)
                 self._unstored = DirectExport(self._arrivals, self._fetches.engine, self._content, self._line)

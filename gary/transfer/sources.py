@@ -1,4 +1,4 @@
-"""Getting blobs from other couriers: from the first that delivers, and from where the one before it ended."""
+"""Download blobs from other nodes, with failover: when one node fails, resume from the next at the same offset."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ RETRIES_MAX = 4
 
 
 class Sources:
-    """Those of one fetch of the content ``key``. One that fails after it has sent something gets another turn."""
+    """The nodes to try, in order, for one download of the image or file ``key``.
+
+    A node that fails after it has sent some data is retried after the others, up to ``RETRIES_MAX`` times in total.
+    """
 
     def __init__(self, arrivals: PartialBlobs, key: str, sources: Sequence[Source], silence_s: float) -> None:
         self._arrivals = arrivals
@@ -31,7 +34,7 @@ class Sources:
         self._failures: dict[str, str] = {}
 
     def get(self, arrival: PartialBlob, size_bytes_max: int) -> None:
-        """Raises ``TransferFailed`` with the reason of each source."""
+        """Download one blob from the first node that delivers it. Raises ``TransferFailed`` with each node's error."""
         while self._left:
             source = self._left[0]
             try:
@@ -42,7 +45,7 @@ class Sources:
                 arrival.behind = ()
                 self._pass_over(str(error))
         reasons = "; ".join(f"from {name}: {reason}" for name, reason in self._failures.items())
-        raise TransferFailed(reasons or "it is not on this host, and no other is known to have it")
+        raise TransferFailed(reasons or "the image or file is not on this host, and no other node is known to have it")
 
     def close(self) -> None:
         if self._line is not None:
@@ -68,11 +71,12 @@ class Sources:
             self._arrivals.receive(arrival, size_bytes, self._chunks(line, arrival, size_bytes - offset))
         except Damaged:
             if not offset or self._arrivals.store.has(arrival.deployment, arrival.digest):
-                with suppress(PeerFailed):  # The damage is the reason, whether or not the source hears of it.
+                # Ask the source to verify its copy. Report the corruption even if that fails.
+                with suppress(PeerFailed):
                     line.say(check=arrival.digest)
                     line.hear()
                 raise
-            self._get(line, arrival, size_bytes_max)  # The damage may have been in what was here before.
+            self._get(line, arrival, size_bytes_max)  # The part from an earlier attempt may be the corrupt one.
 
     def _chunks(self, line: Connection, arrival: PartialBlob, size_bytes: int) -> Iterator[bytearray]:
         while size_bytes > 0:
@@ -83,14 +87,14 @@ class Sources:
             yield chunk
 
     def _hear(self, line: Connection, arrival: PartialBlob) -> Message:
-        """The next message that does not ask to wait."""
+        """Return the next message, skipping "wait" keepalives. Raises ``PeerFailed`` on deadlock or timeout."""
         deadline = time.monotonic() + PATIENCE_S
         while "wait" in (message := line.hear()):
             self._arrivals.check_wanted(arrival.deployment)
             arrival.behind = tuple(texts(message, "wait")[:CHAIN_MAX])
             if arrival.token in arrival.behind:
-                raise PeerFailed("it waits for this host in its turn")
+                raise PeerFailed("download deadlock: the source node is itself waiting for this host")
             if time.monotonic() > deadline:
-                raise PeerFailed(f"it has sent nothing for {PATIENCE_S:g} s")
+                raise PeerFailed(f"the source node has sent no data for {PATIENCE_S:g} s")
         arrival.behind = ()
         return message

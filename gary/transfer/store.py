@@ -1,7 +1,8 @@
-"""Content on this host's disk: a directory for each deployment, and in it a file for each blob, named by its digest.
+"""The blob store: this host's on-disk cache of image layers and uploaded files.
 
-A file gets that name only once it is verified. An image is the blob of its configuration, and those of the layers that
-this names. Deployments that have one blob share its file.
+Each deployment has a directory with one file per blob, named by its digest. A file gets that name only after it is
+verified. An image is stored as its config blob plus the layer blobs that the config lists. Deployments that use the
+same blob share one file through hard links.
 """
 
 from __future__ import annotations
@@ -26,7 +27,10 @@ _DEPLOYMENT = re.compile(r"[\w-]{1,64}")
 
 
 def key_of(content: Content) -> str:
-    """The digest of a blob, or of an image's configuration. Where a pin lacks that, a name that stands for it."""
+    """Return the key under which content is stored: a blob's digest, or the digest of an image's config.
+
+    If the config digest is unknown, the key is derived from the image's registry digest and platform.
+    """
     if isinstance(content, Blob):
         return content.digest
     known = next((variant.id for variant in content.pin.variants if variant.platform == content.platform), "")
@@ -34,12 +38,12 @@ def key_of(content: Content) -> str:
 
 
 def digest_of(data: bytes) -> str:
-    """As blobs are named."""
+    """Return the digest of ``data`` in the form ``sha256:HEX``."""
     return SHA256 + hashlib.sha256(data).hexdigest()
 
 
 class Store:
-    """Lies at ``root``, and takes nothing that leaves less than ``free_bytes`` of the disk. Raises ``OSError``."""
+    """A directory of blobs at ``root`` that leaves ``free_bytes`` of disk space free. Methods raise ``OSError``."""
 
     def __init__(self, root: Path, free_bytes: int) -> None:
         self.root = root
@@ -47,12 +51,12 @@ class Store:
 
     def directory(self, deployment: str) -> Path:
         if not _DEPLOYMENT.fullmatch(deployment):
-            raise TransferFailed(f"{deployment[:80]!r} is not the id of a deployment")
+            raise TransferFailed(f"invalid deployment ID {deployment[:80]!r}")
         return self.root / deployment
 
     def path(self, deployment: str, digest: str) -> Path:
         if not _KEY.fullmatch(digest):
-            raise TransferFailed(f"{digest[:80]!r} is not a digest")
+            raise TransferFailed(f"invalid blob digest {digest[:80]!r}")
         return self.directory(deployment) / digest.removeprefix(SHA256)
 
     def partial(self, deployment: str, digest: str) -> Path:
@@ -69,7 +73,7 @@ class Store:
         return self.path(deployment, digest).exists()
 
     def adopt(self, deployment: str, digest: str) -> bool:
-        """Whether it has that blob, if need be from another deployment."""
+        """Hard-link the blob from another deployment if needed, and return whether ``deployment`` now has it."""
         if digest.startswith(SHA256) and not self.has(deployment, digest):
             for other in self.deployments():
                 with suppress(FileNotFoundError, FileExistsError):
@@ -77,7 +81,7 @@ class Store:
         return self.has(deployment, digest)
 
     def configuration(self, deployment: str, key: str) -> bytes | None:
-        """None: it is not there, or has been damaged."""
+        """Return the stored image config ``key``, or None if it is missing or corrupt."""
         try:
             with self.path(deployment, key).open("rb") as file:
                 data = file.read(min(os.fstat(file.fileno()).st_size, CONFIGURATION_BYTES_MAX))
@@ -87,7 +91,7 @@ class Store:
         return data if not key.startswith(SHA256) or digest_of(data) == key else None
 
     def digests(self, deployment: str, content: Content) -> tuple[str, ...]:
-        """What it consists of, as far as that is known here: its key, and then its layers."""
+        """Return the keys of the blobs that make up ``content``: its own, then its layers' if the config is stored."""
         key = key_of(content)
         configuration = None if isinstance(content, Blob) else self.configuration(deployment, key)
         return (key,) if configuration is None else (key, *dict.fromkeys(layers_of(configuration)))
@@ -97,7 +101,7 @@ class Store:
         return is_known and all(self.has(deployment, digest) for digest in self.digests(deployment, content))
 
     def flush(self, deployment: str, content: Content) -> None:
-        """Make it outlast a loss of power: others are about to count on this copy."""
+        """Sync the blobs of ``content`` to disk, so they survive a power loss. Other nodes will rely on this copy."""
         blobs = [self.path(deployment, digest) for digest in self.digests(deployment, content)]
         for path in (*blobs, self.directory(deployment), self.root):
             descriptor = os.open(path, os.O_RDONLY)
@@ -107,26 +111,26 @@ class Store:
                 os.close(descriptor)
 
     def size_bytes(self, deployment: str, digest: str) -> int:
-        """How much of it is here."""
+        """Return how many bytes of the blob are on disk, including a partial download."""
         for path in (self.path(deployment, digest), self.partial(deployment, digest)):
             with suppress(FileNotFoundError):
                 return path.stat().st_size
         return 0
 
     def spare_bytes(self) -> int:
-        """How much more it may take. Below zero, the disk is fuller than it should be."""
+        """Return the free disk space minus the configured reserve. Negative if less than the reserve is free."""
         return shutil.disk_usage(self.root).free - self._free_bytes
 
     def check_room(self, size_bytes: int) -> None:
         if size_bytes > (spare_bytes := self.spare_bytes()):
             raise DiskFull(
-                f"the disk is full: {self.root} has {(spare_bytes + self._free_bytes) // 10**6} MB free, "
-                f"{-(-size_bytes // 10**6)} MB are needed and {self._free_bytes // 10**6} MB are kept free; "
-                "make room there, or lower the setting disk_free_mb"
+                f"the disk is full: {self.root} has {(spare_bytes + self._free_bytes) // 10**6} MB free, but "
+                f"{-(-size_bytes // 10**6)} MB is needed and {self._free_bytes // 10**6} MB is reserved; free up "
+                "space, or lower the setting disk_free_mb"
             )
 
     def discard_if_damaged(self, deployment: str, digest: str) -> bool:
-        """Read it again. Returns whether it had to go, which it does for all deployments that share it."""
+        """Verify a stored blob. If it is corrupt, delete it for all deployments that share it and return True."""
         if not digest.startswith(SHA256) or not self.has(deployment, digest):
             return False
         with self.path(deployment, digest).open("rb") as file:
@@ -143,7 +147,7 @@ class Store:
             shutil.rmtree(self.directory(deployment))
 
     def keep(self, deployment: str, contents: Iterable[Content]) -> None:
-        """Remove all else of that deployment. Nothing of it may be arriving."""
+        """Delete the deployment's blobs that are not part of ``contents``. No transfer for it may be in progress."""
         kept = {digest.removeprefix(SHA256) for content in contents for digest in self.digests(deployment, content)}
         for path in self.directory(deployment).glob("*"):
             if path.stem not in kept or (path.suffix and path.with_suffix("").exists()):

@@ -1,4 +1,7 @@
-"""Bringing content from where a command is given to a member's courier, unreadable to the agent between them."""
+"""Upload an image or file from the CLI to a node's transfer worker, through the local agent.
+
+The upload is encrypted end to end, so the agent that relays it cannot read it.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ TUNNEL_S = 30.0
 
 
 def open_tunnel(socket_path: Path, node: str, ticket: Ticket) -> socket.socket:
-    """A connection to the courier of the node with that id, through the agent's socket. Raises ``CommandError``."""
+    """Open a tunnel through the agent's API socket to the transfer worker of ``node``. Raises ``CommandError``."""
     request = f"POST /v1/nodes/{quote(node, safe='')}/courier/{ticket.port} HTTP/1.1\r\nHost: gary\r\n\r\n"
     with socket.socket(socket.AF_UNIX) as sock:
         try:
@@ -32,24 +35,26 @@ def open_tunnel(socket_path: Path, node: str, ticket: Ticket) -> socket.socket:
             sock.sendall(request.encode())
             head = b""
             while not head.endswith(b"\r\n\r\n") and len(head) < MESSAGE_BYTES_MAX:
-                head += Connection(sock).read(1)  # What follows the head is the courier's.
+                head += Connection(sock).read(1)  # Read byte by byte: the data after the headers is from the worker.
             if head.startswith(b"HTTP/1.1 101 "):
                 return sock.dup()
             with sock.makefile("rb") as body:
                 refusal = error_in(json.loads(body.read(MESSAGE_BYTES_MAX)))
         except (OSError, PeerFailed, ValueError) as error:
-            message = f"the agent at {socket_path} does not pass the upload on: {error}"
-            raise CommandError(ErrorCode.UNAVAILABLE, message, "its log says why; try again once it runs") from error
-    raise refusal or CommandError(ErrorCode.INTERNAL, "the agent's answer cannot be read")
+            message = f"cannot upload through the agent at {socket_path}: {error}"
+            raise CommandError(
+                ErrorCode.UNAVAILABLE, message, "check that the agent is running and read its log, then try again"
+            ) from error
+    raise refusal or CommandError(ErrorCode.INTERNAL, "cannot upload: the agent sent an invalid response")
 
 
 def upload(
     sock: socket.socket, ticket: Ticket, content: Content, stream: IO[bytes], progress: Callable[[int], None]
 ) -> None:
-    """Send what the courier at ``sock`` lacks of ``content``, and close that. Raises ``TransferFailed``.
+    """Upload the parts of ``content`` that the transfer worker at ``sock`` lacks, then close the socket.
 
-    ``stream``: the output of ``docker save``, or the bytes of a blob; it is read to its end. ``progress`` is told how
-    many bytes have been sent.
+    ``stream`` is the output of ``docker save`` or the bytes of a blob, and is read to its end. ``progress`` is called
+    with the number of bytes sent so far. Raises ``TransferFailed``.
     """
     key = key_of(content)
     with closing(begin(sock, ticket, key, PATIENCE_S)) as line:
@@ -65,9 +70,14 @@ def upload(
             raise TransferFailed(str(error)) from error
         except OSError as error:
             place = tempfile.gettempdir()
-            raise TransferFailed(f"{error}; layers wait in {place}: make room there, or set TMPDIR") from error
+            raise TransferFailed(
+                f"{error}; image layers are buffered in {place}: free up space there, or set TMPDIR"
+            ) from error
         if sender.missing:
-            raise TransferFailed(f"the image lacks {sender.missing[0][:19]}; if it has changed meanwhile, deploy again")
+            raise TransferFailed(
+                f"the exported image lacks blob {sender.missing[0][:19]}; if the image changed during the deploy, "
+                "deploy again"
+            )
 
 
 class _Sender:
@@ -82,12 +92,16 @@ class _Sender:
         offset, position = number(self._line.hear(), "offset", size_bytes), 0
         for chunk in chunks:
             if position + len(chunk) > size_bytes:
-                raise TransferFailed(f"{digest[:19]} has more than its {size_bytes} bytes; deploy again")
+                raise TransferFailed(
+                    f"cannot upload blob {digest[:19]}: it is larger than the expected {size_bytes} bytes; deploy again"
+                )
             if wanted := chunk[max(0, offset - position) :]:
                 self._send(wanted)
             position += len(chunk)
         if position < size_bytes:
-            raise TransferFailed(f"{digest[:19]} ends after {position} of its {size_bytes} bytes; deploy again")
+            raise TransferFailed(
+                f"cannot upload blob {digest[:19]}: it has only {position} of {size_bytes} bytes; deploy again"
+            )
         self.missing = texts(self._line.hear(), "missing")
 
     def _send(self, chunk: bytes) -> None:
@@ -95,14 +109,18 @@ class _Sender:
             self._line.send(chunk)
         except PeerFailed:
             self._line.socket.settimeout(1.0)
-            self._line.hear()  # It raises the courier's own reason, if that gave one.
+            self._line.hear()  # Raises the worker's own error message, if it sent one.
             raise
         self._sent_bytes += len(chunk)
         self._progress(self._sent_bytes)
 
 
 def _send_image(sender: _Sender, key: str, found: Iterator[Piece]) -> None:
-    """A courier takes layers only after the configuration. What comes before that, or has no name, waits in a file."""
+    """Upload the missing blobs of an image archive.
+
+    The worker accepts layers only after the image config. Layers that precede the config in the archive, and files
+    whose digest is not known in advance, are buffered in temporary files.
+    """
     waiting: dict[str, IO[bytes]] = {}
     with ExitStack() as files:
         while sender.missing and (piece := next(found, None)) is not None:

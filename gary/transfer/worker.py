@@ -1,6 +1,7 @@
-"""The process that moves content for an agent: ``python -m gary.transfer.worker``.
+"""The transfer worker: an agent's child process that moves images and files (``python -m gary.transfer.worker``).
 
-It ends when its standard input does, whatever it is doing: nothing counts before it is whole.
+It exits as soon as its standard input closes, even during a transfer. That is safe because incomplete blobs are never
+used.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ IDLE_S = 5.0
 
 
 class TransferWorker:
-    """Runs errands, and reports on standard output."""
+    """Executes the agent's ticket, download and cleanup requests, and writes the results to standard output."""
 
     def __init__(self, setup: Setup) -> None:
         self._arrivals = PartialBlobs(Store(setup.root, setup.free_bytes))
@@ -37,7 +38,7 @@ class TransferWorker:
         self._busy_at = time.monotonic()
 
     def take(self, number: int, worker_request: Errand) -> None:
-        """Errands begin in their order. A fetch goes on in a thread of its own."""
+        """Handle one request from the agent. Requests start in order; each download continues in its own thread."""
         try:
             if not isinstance(worker_request, Sweep):
                 self._busy_at = time.monotonic()
@@ -61,7 +62,7 @@ class TransferWorker:
             self._report(0)
 
     def _fetch(self, number: int, worker_request: Get) -> None:
-        failure: str | None = "the courier failed; the agent's log has the details, and this is a fault in Gary"
+        failure: str | None = "the download failed because of a bug in Gary; see the agent's log for details"
         try:
             self._fetches.fetch(
                 worker_request.deployment, worker_request.content, worker_request.sources, loads=worker_request.loads
@@ -86,9 +87,9 @@ class TransferWorker:
 
 
 def main() -> NoReturn:
-    """Serve the agent until it hangs up. No thread is waited for."""
+    """Handle the agent's requests until it closes standard input, then exit without waiting for other threads."""
     os.umask(0o077)
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # At a terminal the agent gets it too, and ends this process.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C also reaches the agent, which then stops this process.
     try:
         worker = TransferWorker(_read())
         threading.Thread(target=worker.tick, daemon=True).start()

@@ -45,19 +45,19 @@ def test_a_compressed_layer_is_unpacked_in_small_chunks_or_left_half_read(progra
     packed = subprocess.run([program], input=LAYER, capture_output=True, check=True).stdout
     assert read(blobs(packed + packed, b"next")) == [LAYER + LAYER, b"next"]
     assert [next(piece.chunks) for piece in pieces(blobs(packed, b"next"))] == [LAYER[:CHUNK_BYTES], b"next"]
-    with pytest.raises(ArchiveError, match="damaged"):
+    with pytest.raises(ArchiveError, match="corrupt"):
         read(blobs(packed[:-100]))
 
 
 def test_a_missing_zstd_is_named(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(ArchiveError, match="install the program zstd"):
+    with pytest.raises(ArchiveError, match="install the zstd program"):
         read(blobs(b"\x28\xb5\x2f\xfd"))
 
 
 @pytest.mark.parametrize("length", [0, 100, 512, 514, 1024])
 def test_an_archive_that_breaks_off_is_not_taken_for_whole(length: int) -> None:
-    with pytest.raises(ArchiveError, match="breaks off"):
+    with pytest.raises(ArchiveError, match="is truncated"):
         read(io.BytesIO(blobs(b"first", b"second").read(length)))
 
 
@@ -82,7 +82,7 @@ def test_attestations_and_platforms_without_their_layers_are_no_images() -> None
 
 @pytest.mark.parametrize("size", [4, 6])
 def test_a_layer_of_another_size_than_announced_ends_the_archive(size: int) -> None:
-    with pytest.raises(ArchiveError, match="announced"):
+    with pytest.raises(ArchiveError, match="expected size"):
         list(archive("web:1", configuration_of([b"layer"]), lambda _: (size, [b"layer"])))
 
 
@@ -95,7 +95,7 @@ def test_only_the_image_that_was_asked_for_counts_in_an_archive_of_several() -> 
     for word, root in roots.items():
         wanted = digest_of(configuration_of(layers_saying(word), "amd64"))
         assert survey(io.BytesIO(both), root["digest"]).ids == {"linux/amd64": wanted}
-    with pytest.raises(ArchiveError, match="another image"):
+    with pytest.raises(ArchiveError, match="a different image"):
         survey(io.BytesIO(both))
 
 

@@ -113,7 +113,7 @@ def test_an_image_that_was_pulled_under_another_name_is_local(docker: Imitation)
 
 def test_an_archive_of_another_image_is_refused(docker: Imitation) -> None:
     docker.answers[SAVE] = tar_of(oci_layout("web:1", {"amd64": layers_saying("other")}))
-    with pytest.raises(EngineError, match="exported another image"):
+    with pytest.raises(EngineError, match="exported a different image"):
         Engine(docker.url).look("web:1")
 
 

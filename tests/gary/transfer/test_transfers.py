@@ -121,7 +121,7 @@ def test_a_transfer_goes_on_where_it_was_unless_that_is_damaged(host: Hosts, beg
 def test_a_damaged_layer_is_named_and_not_loaded_and_its_source_throws_it_away(host: Hosts) -> None:
     bad, second = host().holding(*WEB.blobs.values()), host()
     bad.store.path(APP, BASE_DIGEST).write_bytes(BASE[::-1])
-    with pytest.raises(TransferFailed, match=f"from n0: {BASE_DIGEST[:19]} is damaged"):
+    with pytest.raises(TransferFailed, match=f"from n0: blob {BASE_DIGEST[:19]} is corrupt"):
         second.fetch(WEB.image, bad.source(WEB.image), loads=True)
     assert second.engine.read_bytes < len(BASE)
     assert second.files() == {WEB.id[7:]}
@@ -143,7 +143,7 @@ def test_a_closed_port_and_a_stalled_source_are_both_named(host: Hosts) -> None:
         closed.bind(("127.0.0.1", 0))
         ports = {"closed": closed.getsockname()[1], "mute": mute.getsockname()[1]}
         sources = [Source(name, "127.0.0.1", replace(ticket, port=port)) for name, port in ports.items()]
-        with pytest.raises(TransferFailed, match=f"TCP port {ports['closed']} .*content_port; from mute: .*stalled"):
+        with pytest.raises(TransferFailed, match=f"TCP port {ports['closed']} .*content_port; from mute: .*timed out"):
             host(silence_s=0.1).fetch(BLOB, *sources)
 
 
@@ -190,7 +190,7 @@ def test_a_transfer_ends_with_its_deployment(host: Hosts, pool: ThreadPoolExecut
         fetch = pool.submit(second.fetch, BLOB, first.source(BLOB))
         until(lambda: second.store.size_bytes(APP, BLOB.digest))
         second.fetches.keep({})
-        with pytest.raises(TransferFailed, match="no longer holds"):
+        with pytest.raises(TransferFailed, match="no longer takes part"):
             fetch.result(60)
     assert not second.store.deployments()
 
@@ -199,11 +199,11 @@ def test_a_ticket_is_good_for_what_it_names_alone(host: Hosts) -> None:
     first, second = host().holding(DATA), host()
     good = first.source(BLOB)
     refused = {
-        "not known": replace(good, ticket=replace(good.ticket, secret="0" * 64)),
+        "is unknown": replace(good, ticket=replace(good.ticket, secret="0" * 64)),
         "certificate": replace(good, ticket=replace(good.ticket, certificate="0" * 64)),
-        "not good for that": first.source(WEB.image),
-        "does not have it": first.source(BLOB, deployment=OTHER),
-        "'size' is not": first.source(BLOB, to_upload=True),
+        "does not grant access": first.source(WEB.image),
+        "does not have the requested": first.source(BLOB, deployment=OTHER),
+        "'size' must be": first.source(BLOB, to_upload=True),
     }
     for reason, source in refused.items():
         with pytest.raises(TransferFailed, match=reason):
@@ -231,7 +231,9 @@ def test_a_bad_request_is_refused_with_a_reason(host: Hosts, message: dict[str, 
         if to_upload:
             line.hear()
         line.say(**message)
-        with pytest.raises(TransferFailed, match=r"not good for that|not a number|cannot be read"):
+        with pytest.raises(
+            TransferFailed, match=r"ticket does not (grant|allow)|must be an integer|expected a JSON object"
+        ):
             line.hear()
 
 
@@ -243,7 +245,7 @@ def test_connections_are_bounded_and_those_without_a_ticket_make_way(host: Hosts
         for _ in range(VISITS_MAX):
             stack.enter_context(closing(dial(source.host, source.ticket, BLOB.digest, 60)))
         assert stack.enter_context(idle[0].makefile("rb")).read() in (GREETING, b"")
-        with pytest.raises(TransferFailed, match=f"serves {VISITS_MAX} others"):
+        with pytest.raises(TransferFailed, match=f"maximum of {VISITS_MAX} transfers"):
             dial(source.host, source.ticket, BLOB.digest, 60)
 
 
@@ -253,7 +255,7 @@ def test_the_port_closes_with_the_last_ticket_and_that_stays_void(host: Hosts) -
     first.server.expire(time.monotonic() + TICKET_S + 1)
     assert first.server.is_idle
     new = first.source(BLOB)
-    with pytest.raises(TransferFailed, match="has ended"):
+    with pytest.raises(TransferFailed, match="has expired"):
         host().fetch(BLOB, replace(new, ticket=replace(new.ticket, secret=old.ticket.secret)))
 
 
@@ -270,7 +272,7 @@ def test_an_upload_sends_only_what_is_missing(host: Hosts, names_layers: bool) -
 def test_an_upload_of_something_else_is_refused(host: Hosts) -> None:
     member = host()
     source = member.source(BLOB, WEB.image, to_upload=True)
-    for reason, data in {"is damaged": DATA[::-1], "ends after": DATA[:5], "has more": DATA * 2}.items():
+    for reason, data in {"is corrupt": DATA[::-1], "has only": DATA[:5], "is larger": DATA * 2}.items():
         with pytest.raises(TransferFailed, match=reason):
             send(source, BLOB, io.BytesIO(data))
     with pytest.raises(TransferFailed, match="lacks"):
