@@ -1,1 +1,1 @@
-"""The face to the host: an HTTP API on a unix socket, who may use it, and how much a client may hold."""
+"""The agent's HTTP API on a Unix socket: routes, access control, per-client limits and Prometheus metrics."""

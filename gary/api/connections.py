@@ -1,9 +1,9 @@
-"""The connections of the API: aiohttp's, bounded in all that a client has in its hand.
+"""Timeouts and resource limits for API connections, on top of aiohttp's protocol class.
 
-A connection carries one request. What its client sends ahead of the answer is thrown away, so there is no second
-request that could hide behind the first, and no queue of them. Each client is given a time for its head, for its body
-and for taking what it is sent; whoever exceeds it is told so, and cut off. What it holds meanwhile is bounded by the
-sizes that aiohttp checks and by the buffer of one connection; how many there are is bounded, too.
+A connection carries one request. Anything that the client sends after it is discarded, which rules out request
+smuggling and pipelining. A client has a timeout for sending its headers, for sending its body and for reading the
+response. If it exceeds one, it gets an error and is disconnected. aiohttp's size limits and the connection's buffer
+bound the memory per client, and the number of connections is limited too.
 """
 
 from __future__ import annotations
@@ -34,11 +34,13 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What one listener grants its clients.
+    """The timeouts and the connection limit of one API listener.
 
-    ``head_s``: from the connection to the end of the headers. ``body_s``: from there to the end of the body.
-    ``reader_s``: how long what was written may lie there before all of it is taken. ``farewell_s``: how long somebody
-    who is turned away may take to read why. ``connections_max``: at once; as many again may be on their way out.
+    - ``head_s``: the time from connecting to the end of the request headers.
+    - ``body_s``: the time from the end of the headers to the end of the body.
+    - ``reader_s``: the time that the client has to read all buffered response data.
+    - ``farewell_s``: the time that a rejected client has to read the error.
+    - ``connections_max``: the number of concurrent connections. The same number may additionally be closing.
     """
 
     head_s: float = 10.0
@@ -49,7 +51,7 @@ class Limits:
 
 
 class Connections:
-    """All of one listener: the factory of its protocols. ``counters`` says how often a limit was hit."""
+    """The asyncio protocol factory of one listener, which tracks its connections. ``counters`` counts limit hits."""
 
     def __init__(self, server: Server, limits: Limits, counters: Counter[str]) -> None:
         self.server = server
@@ -62,69 +64,71 @@ class Connections:
         return Connection(self)
 
     def close(self) -> None:
-        """Cut off all that are left."""
+        """Abort all remaining connections."""
         for connection in [*self.admitted, *self.leaving]:
             connection.abort()
 
 
 class Connection(RequestHandler):
-    """One client. The handler of its request says how far that has come: ``has_head``, then ``has_body``.
+    """One API client's connection. The request handler reports progress by calling ``has_head``, then ``has_body``.
 
-    ``last_words``: what its client is told if it does not take its answer; set by whoever streams one.
+    ``last_words`` is the error that is sent if the client reads too slowly. Handlers that stream a response set it.
     """
 
-    __slots__ = ("_all", "_deadline", "_is_discarding", "_line", "last_words")
+    __slots__ = ("_connections", "_deadline", "_is_discarding", "_socket_transport", "last_words")
 
-    def __init__(self, all: Connections) -> None:
+    def __init__(self, connections: Connections) -> None:
         super().__init__(
-            all.server,
+            connections.server,
             loop=asyncio.get_running_loop(),
             keepalive_timeout=0,
             logger=_log,
-            access_log=None,  # type: ignore[arg-type] # This is how aiohttp is told to keep none.
+            access_log=None,  # type: ignore[arg-type]  # None disables aiohttp's access log.
             max_line_size=LINE_SIZE_BYTES_MAX,
             max_field_size=LINE_SIZE_BYTES_MAX,
             max_headers=HEADERS_MAX,
-            lingering_time=all.limits.farewell_s,
+            lingering_time=connections.limits.farewell_s,
             auto_decompress=False,
         )
-        self._all = all
+        self._connections = connections
         self._deadline: asyncio.TimerHandle | None = None
         self._is_discarding = False
         self.last_words = b""
 
-    # What its handler says
+    # Called by the request handler
 
     def has_head(self) -> None:
-        """Its time for the head is over; the handler times the body."""
-        self._within(None)
+        """Cancel the header timeout, because the headers have arrived. The handler enforces the body timeout."""
+        self._set_timeout(None)
 
     def has_body(self) -> None:
-        """The whole request is there. What comes now is too much."""
+        """Mark the request as completely received, and discard any further data from the client."""
         self._is_discarding = True
-        if not self._line.is_reading():
-            self._line.resume_reading()  # Else nobody would notice that the client hangs up.
+        if not self._socket_transport.is_reading():
+            self._socket_transport.resume_reading()  # Keep reading, to notice when the client disconnects.
 
     def take_over(self) -> socket.socket:
-        """HTTP ends here. The caller closes what it gets, and then calls ``abort``."""
-        self._line.pause_reading()
-        return cast(socket.socket, self._line.get_extra_info("socket").dup())
+        """Stop handling HTTP and return a duplicate of the socket. The caller must close it and then call ``abort``."""
+        self._socket_transport.pause_reading()
+        return cast(socket.socket, self._socket_transport.get_extra_info("socket").dup())
 
-    # What the event loop says
+    # Called by the event loop
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._line = cast(asyncio.Transport, transport)
-        # Told of every byte that lies there, we know that nothing does once an answer has been written.
-        self._line.set_write_buffer_limits(high=0)
-        if len(self._all.admitted) < self._all.limits.connections_max:
-            self._all.admitted.add(self)
-            self._within(self._all.limits.head_s, self._head_is_late)
+        self._socket_transport = cast(asyncio.Transport, transport)
+        # With a limit of 0, any unsent byte pauses writing, so the buffer is empty once a response has been written.
+        self._socket_transport.set_write_buffer_limits(high=0)
+        if len(self._connections.admitted) < self._connections.limits.connections_max:
+            self._connections.admitted.add(self)
+            self._set_timeout(self._connections.limits.head_s, self._on_header_timeout)
             super().connection_made(transport)
         else:
-            message = f"{self._all.limits.connections_max} connections are open already"
-            error = CommandError(ErrorCode.UNAVAILABLE, message, "end one of the clients that follow logs or events")
-            self._all.counters["connections_refused"] += 1
-            self._dismiss(_whole_answer(HTTPStatus.SERVICE_UNAVAILABLE, error), self._all.limits.farewell_s)
+            message = f"the agent's API is at its limit of {self._connections.limits.connections_max} connections"
+            error = CommandError(ErrorCode.UNAVAILABLE, message, "stop one of the clients that follow logs or events")
+            self._connections.counters["connections_refused"] += 1
+            self._disconnect(
+                _error_response(HTTPStatus.SERVICE_UNAVAILABLE, error), self._connections.limits.farewell_s
+            )
 
     def data_received(self, data: bytes) -> None:
         if not self._is_discarding:
@@ -132,18 +136,18 @@ class Connection(RequestHandler):
 
     def pause_writing(self) -> None:
         super().pause_writing()
-        if self in self._all.admitted:
-            self._within(self._all.limits.reader_s, self._reader_is_slow)
+        if self in self._connections.admitted:
+            self._set_timeout(self._connections.limits.reader_s, self._on_reader_timeout)
 
     def resume_writing(self) -> None:
         super().resume_writing()
-        if self in self._all.admitted:
-            self._within(None)
+        if self in self._connections.admitted:
+            self._set_timeout(None)
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        self._within(None)
-        self._all.admitted.discard(self)
-        self._all.leaving.discard(self)
+        self._set_timeout(None)
+        self._connections.admitted.discard(self)
+        self._connections.leaving.discard(self)
         super().connection_lost(exc)
 
     def handle_error(
@@ -153,58 +157,61 @@ class Connection(RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> StreamResponse:
-        """What aiohttp answers to what is no request; its own words would repeat the client's, and fill the log."""
+        """Return a JSON error for a malformed request. aiohttp's default would echo the input and flood the log."""
         self.has_head()
         if status == HTTPStatus.INTERNAL_SERVER_ERROR:
             return super().handle_error(request, status, exc, message)
-        self._all.counters["requests_malformed"] += 1
+        self._connections.counters["requests_malformed"] += 1
         reason = (message or "").strip().partition("\n")[0].rstrip(":")
         if isinstance(exc, LineTooLong):
-            reason = f"a line of its head is longer than {LINE_SIZE_BYTES_MAX} bytes"
+            reason = f"the request line or a header is longer than {LINE_SIZE_BYTES_MAX} bytes"
         if isinstance(exc, LineTooLong) or reason.startswith("Too many headers"):
             status = HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE
-        error = CommandError(ErrorCode.BAD_REQUEST, f"the request cannot be read: {reason}")
+        error = CommandError(ErrorCode.BAD_REQUEST, f"invalid HTTP request: {reason}")
         response: Response = json_response(error.to_json(), status=status)
         response.force_close()
         return response
 
-    # Cutting it off
+    # Timeouts and disconnection
 
     def abort(self) -> None:
-        self._line.abort()
+        self._socket_transport.abort()
 
-    def _within(self, delay_s: float | None, otherwise: Callable[[], None] = lambda: None) -> None:
-        """Do ``otherwise`` after ``delay_s`` instead of what was set before; None: do nothing."""
+    def _set_timeout(self, delay_s: float | None, on_timeout: Callable[[], None] = lambda: None) -> None:
+        """Replace the connection's timer with one that calls ``on_timeout`` after ``delay_s``. None only cancels it."""
         if self._deadline is not None:
             self._deadline.cancel()
         loop = asyncio.get_running_loop()
-        self._deadline = None if delay_s is None else loop.call_later(delay_s, otherwise)
+        self._deadline = None if delay_s is None else loop.call_later(delay_s, on_timeout)
 
-    def _head_is_late(self) -> None:
-        self._all.counters["requests_late"] += 1
-        error = CommandError(ErrorCode.BAD_REQUEST, f"no request came within {self._all.limits.head_s:g} s")
-        self._dismiss(_whole_answer(HTTPStatus.REQUEST_TIMEOUT, error), self._all.limits.farewell_s)
+    def _on_header_timeout(self) -> None:
+        self._connections.counters["requests_late"] += 1
+        error = CommandError(
+            ErrorCode.BAD_REQUEST,
+            f"timed out after {self._connections.limits.head_s:g} s waiting for the HTTP request headers",
+        )
+        self._disconnect(_error_response(HTTPStatus.REQUEST_TIMEOUT, error), self._connections.limits.farewell_s)
 
-    def _reader_is_slow(self) -> None:
-        self._all.counters["readers_too_slow"] += 1
-        self._dismiss(self.last_words, self._all.limits.reader_s if self.last_words else 0.0)
+    def _on_reader_timeout(self) -> None:
+        self._connections.counters["readers_too_slow"] += 1
+        self._disconnect(self.last_words, self._connections.limits.reader_s if self.last_words else 0.0)
 
-    def _dismiss(self, words: bytes, farewell_s: float) -> None:
-        """End what is being done for it, say ``words``, and hang up when it has, or when ``farewell_s`` are over."""
-        self._all.admitted.discard(self)
-        if len(self._all.leaving) >= self._all.limits.connections_max:
+    def _disconnect(self, final_bytes: bytes, farewell_s: float) -> None:
+        """Cancel the request and send ``final_bytes``. Close when the client does, or after ``farewell_s``."""
+        self._connections.admitted.discard(self)
+        if len(self._connections.leaving) >= self._connections.limits.connections_max:
             farewell_s = 0.0
-        self._all.leaving.add(self)
+        self._connections.leaving.add(self)
         self._is_discarding = True
-        self.transport = None  # So that aiohttp, which gives up here, does not hang up before that was said.
-        super().connection_lost(ConnectionResetError("cut off"))
-        self._line.write(words)
-        self._line.write_eof()
-        self._within(farewell_s, self._line.abort)
+        self.transport = None  # Keeps aiohttp from closing the socket before the message is sent.
+        super().connection_lost(ConnectionResetError("the agent disconnected the API client"))
+        self._socket_transport.write(final_bytes)
+        self._socket_transport.write_eof()
+        self._set_timeout(farewell_s, self._socket_transport.abort)
 
 
-def _whole_answer(status: HTTPStatus, error: CommandError) -> bytes:
-    """An error as it goes over the line, for somebody whose request is not there."""
+def _error_response(status: HTTPStatus, error: CommandError) -> bytes:
+    """Encode ``error`` as a complete HTTP response, for a client whose request has not been received."""
     body = json.dumps(error.to_json()).encode()
     head = (
         f"HTTP/1.1 {status.value} {status.phrase}",

@@ -1,7 +1,7 @@
-"""The file by which this host's users reach the agent: a unix socket, and who may open it.
+"""Create the agent's Unix socket and set its owner, group and mode.
 
-Whoever may open it may do everything, so it is never more open than it will be: it comes into being without any
-permission and gets its owner and group before its mode.
+Access to the socket gives full control of the agent, so the socket is never more accessible than configured: it is
+created with mode 000, and gets its owner and group before its final mode.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ from gary.errors import SocketUnusable
 
 DIRECTORY_MODE = 0o755
 BACKLOG = 1024
-"""How many may wait to be accepted; then connecting fails at once."""
+"""The number of connections that may wait to be accepted. Further connection attempts fail immediately."""
 STALE_TIMEOUT_S = 1.0
 
 
 def listen(control: ControlSocket) -> socket.socket:
-    """The socket, non-blocking; who connects waits until it is served. Its directory is made if it is missing.
+    """Create the agent's Unix socket, and its directory if needed, and return the non-blocking listener.
 
-    A socket that nobody answers at is replaced, anything else is not. Raises ``SocketUnusable``; nothing is left
-    at ``path`` then that was not there before.
+    Clients that connect wait until the server starts. A stale socket at the path is replaced; any other file is an
+    error. Raises ``SocketUnusable``, and then leaves no new socket file behind.
     """
-    _make_directory(control)
+    _create_directory(control)
     _remove_stale(control.path)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         _bind(control, listener)
         try:
-            _open_to_its_users(control)
+            _set_permissions(control)
             listener.listen(BACKLOG)
         except BaseException:
             remove(control)
@@ -50,7 +50,7 @@ def remove(control: ControlSocket) -> None:
     control.path.unlink(missing_ok=True)
 
 
-def _make_directory(control: ControlSocket) -> None:
+def _create_directory(control: ControlSocket) -> None:
     directory = control.path.parent
     try:
         if not directory.exists():
@@ -58,10 +58,10 @@ def _make_directory(control: ControlSocket) -> None:
             directory.chmod(DIRECTORY_MODE)
         mode = directory.stat().st_mode
     except OSError as error:
-        raise SocketUnusable(f"{directory}, for the agent's socket: {error.strerror}") from error
+        raise SocketUnusable(f"cannot use directory {directory} for the agent's socket: {error.strerror}") from error
     if mode & stat.S_IWOTH and not mode & stat.S_ISVTX:
-        reason = f"anybody may write to {directory}, and so put another socket in the place of {control.path.name}"
-        raise SocketUnusable(f"{reason}; forbid it: chmod o-w {shlex.quote(str(directory))}")
+        reason = f"{directory} is world-writable, so any user could replace the agent's socket {control.path.name}"
+        raise SocketUnusable(f"{reason}; to fix this, run: chmod o-w {shlex.quote(str(directory))}")
 
 
 def _bind(control: ControlSocket, listener: socket.socket) -> None:
@@ -69,20 +69,20 @@ def _bind(control: ControlSocket, listener: socket.socket) -> None:
     try:
         listener.bind(str(control.path))
     except OSError as error:
-        raise SocketUnusable(f"{control.path}: {error.strerror}") from error
+        raise SocketUnusable(f"cannot create socket {control.path}: {error.strerror}") from error
     finally:
         os.umask(before)
 
 
-def _open_to_its_users(control: ControlSocket) -> None:
+def _set_permissions(control: ControlSocket) -> None:
     owner = os.geteuid() if control.owner is None else control.owner
-    # Said even when it is the agent's own: a directory may hand on a group of its own.
+    # Always set the group: in a set-group-ID directory, the socket would inherit the directory's group.
     group = os.getegid() if control.group is None else control.group
     try:
         os.chown(control.path, owner, group, follow_symlinks=False)
     except OSError as error:
-        reason = f"{control.path} cannot be given to user {owner} and group {group}: {error.strerror}"
-        hint = "only root may give it to another user, or to a group that the agent's user is not in"
+        reason = f"cannot change the owner of {control.path} to user {owner} and group {group}: {error.strerror}"
+        hint = "only root can set another owner, or a group that the agent's user is not in"
         raise SocketUnusable(f"{reason}; {hint}") from error
     control.path.chmod(SOCKET_MODE)
 
@@ -93,16 +93,16 @@ def _remove_stale(path: Path) -> None:
     except FileNotFoundError:
         return
     except OSError as error:
-        raise SocketUnusable(f"{path}: {error.strerror}") from error
+        raise SocketUnusable(f"cannot access socket {path}: {error.strerror}") from error
     if not stat.S_ISSOCK(mode):
-        raise SocketUnusable(f"{path} is in the way: it is not a socket")
+        raise SocketUnusable(f"cannot create socket {path}: the path exists and is not a socket")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.settimeout(STALE_TIMEOUT_S)
         try:
             probe.connect(str(path))
         except OSError as error:
             if error.errno != errno.ECONNREFUSED:
-                raise SocketUnusable(f"{path} is in the way: {error}") from error
+                raise SocketUnusable(f"cannot check whether the existing socket {path} is in use: {error}") from error
         else:
-            raise SocketUnusable(f"an agent answers at {path} already")
+            raise SocketUnusable(f"another agent is already listening on {path}")
     path.unlink()

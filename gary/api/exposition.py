@@ -1,4 +1,4 @@
-"""The Prometheus text format. Loaded by the first scrape: an agent that nobody scrapes does not pay for it."""
+"""Render metrics in the Prometheus text format. Imported on the first scrape, to save memory until then."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _NOT_IN_NAMES = re.compile(r"[^a-z0-9_]+")
 
 
 def exposition(sources: Sequence[Source]) -> bytes:
-    """What ``sources`` say now, and what the kernel says of the process; version 0.0.4 of the format."""
+    """Return the current values of ``sources`` and the process metrics, in Prometheus text format 0.0.4."""
     registry = CollectorRegistry(auto_describe=False)
     ProcessCollector(registry=registry)
     registry.register(_Sources(sources))

@@ -1,7 +1,8 @@
-"""Prometheus metrics, read from the subsystems at the moment they are asked for.
+"""The registry of the agent's Prometheus metrics, which are read from the subsystems on each scrape.
 
-A subsystem counts in plain integers and offers ``counters() -> Mapping[str, int]``; nothing is copied, locked or
-computed until somebody scrapes.
+Each subsystem defines its own metrics as a mapping from names to plain numbers. Nothing is copied, locked or computed
+until a scrape. ``Daemon._register_metrics`` in ``gary/daemon/daemon.py`` lists the subsystems, and
+``docs/reference/metrics.md`` describes every metric.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ Provider = Callable[[], Mapping[str, int | float]]
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A subsystem and what it counts; ``monotone``: values that only grow."""
+    """The metrics of one subsystem. ``monotone`` is true for counters and false for gauges."""
 
     subsystem: str
     monotone: bool
@@ -22,21 +23,21 @@ class Source:
 
 
 class Metrics:
-    """``gary_<subsystem>_<name>``, counters with ``_total``, and what the kernel says of the process."""
+    """A registry of metrics named ``gary_<subsystem>_<name>``. Counters get the suffix ``_total``."""
 
     def __init__(self) -> None:
         self._sources: list[Source] = []
 
     def add_counters(self, subsystem: str, provider: Provider) -> None:
-        """Values that only grow while the process lives."""
+        """Register a function that returns a subsystem's counters: values that only increase while the process runs."""
         self._sources.append(Source(subsystem, True, provider))
 
     def add_gauges(self, subsystem: str, provider: Provider) -> None:
-        """Values that go up and down."""
+        """Register a function that returns a subsystem's gauges: values that can go up and down."""
         self._sources.append(Source(subsystem, False, provider))
 
     def render(self) -> bytes:
-        """The Prometheus text format, version 0.0.4."""
+        """Return all registered metrics and the standard process metrics, in Prometheus text format 0.0.4."""
         from gary.api.exposition import exposition
 
         return exposition(self._sources)

@@ -1,7 +1,8 @@
-"""What the agent has said to one client and the client has not taken yet: bounded, however slowly it reads.
+"""A bounded queue of the replies that one API client has not read yet.
 
-The output of containers waits for room, here and on other nodes, so nothing of that is lost. Events, and nodes with
-Gary 0.1, cannot be made to wait; if there is too much the oldest goes, and the client is told how much.
+Container logs, from this node and from others, pause while the queue is full, so no lines are lost. Events, and logs
+from nodes that run Gary 0.1, cannot be paused. If they overflow the queue, the oldest items are dropped and the client
+receives the number of dropped items.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from gary.core.effects import Reply
 
 SIZE_BYTES_MAX = 4 * 1024 * 1024
 ITEM_BYTES = 100
-"""What an item takes beside its texts."""
+"""The estimated size of a queued item, not counting its strings."""
 
 
 class Replies:
@@ -37,9 +38,9 @@ class Replies:
         self._changed.set()
 
     async def get(self) -> Reply:
-        """The next one; ``{"lost": n}`` where n items are missing before it."""
+        """Wait for and return the next reply. If n replies were dropped before it, first return ``{"lost": n}``."""
         while not self._replies:
-            await self._change()
+            await self._wait_for_change()
         if self._lost:
             lost, self._lost = self._lost, 0
             return Reply(self._command, {"lost": lost}, last=False)
@@ -50,21 +51,21 @@ class Replies:
 
     @property
     def is_full(self) -> bool:
-        """More than half of what there may be is left. The other half is for what is on its way."""
+        """Whether producers should pause: the queue is over half its limit. The other half is for replies in flight."""
         return self._size_bytes > self._size_bytes_max // 2
 
     async def room(self) -> None:
-        """Return when it is not full."""
+        """Wait until the queue is no longer full."""
         while self.is_full:
-            await self._change()
+            await self._wait_for_change()
 
-    async def _change(self) -> None:
+    async def _wait_for_change(self) -> None:
         self._changed.clear()
         await self._changed.wait()
 
 
 def _size_bytes(item: Mapping[str, object]) -> int:
-    """Items of streams are flat, strings and numbers, except for the ``lines`` of a failed container."""
+    """Estimate the size of a stream item. Items are flat, except for the log ``lines`` of a failed container."""
     lines = item.get("lines")
     nested = sum(map(_size_bytes, lines)) if isinstance(lines, list) else 0
     return ITEM_BYTES + nested + sum(len(value) for value in item.values() if isinstance(value, str))

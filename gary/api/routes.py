@@ -1,6 +1,6 @@
-"""The agent's HTTP API as data: which request stands for which operation, and what its arguments may be.
+"""The route table of the agent's HTTP API: each route's method, path, operation and arguments.
 
-The agent serves it and the command line asks by it, so this imports nothing that makes either slow to start.
+Both the agent and the CLI use this table, so the module imports nothing that would slow their startup.
 """
 
 from __future__ import annotations
@@ -21,7 +21,11 @@ REQUIRED = object()
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """One argument. ``read`` takes JSON or the text of a query, and raises ``ValueError`` with what it should be."""
+    """One argument of an API route.
+
+    ``read`` validates a JSON value or query string value and returns the result. It raises ``ValueError`` with a
+    description of the expected value, which completes the sentence "NAME must be ...".
+    """
 
     name: str
     read: Read
@@ -30,6 +34,8 @@ class Field:
 
 @dataclass(frozen=True, slots=True)
 class Route:
+    """One API endpoint. ``op`` names the agent's operation. With ``streams``, the response is JSON lines."""
+
     method: str
     path: str
     op: str
@@ -41,65 +47,65 @@ class Route:
 def _text(length_max: int) -> Read:
     def read(value: object) -> str:
         if not isinstance(value, str) or not 0 < len(value) <= length_max or not value.isprintable():
-            raise ValueError(f"a text of 1 to {length_max} printable characters")
+            raise ValueError(f"a string of 1 to {length_max} printable characters")
         return value
 
     return read
 
 
 def _flag(value: object) -> bool:
-    words = {"1": True, "true": True, "": True, "0": False, "false": False, True: True, False: False}
-    if not isinstance(value, str | bool) or value not in words:
+    spellings = {"1": True, "true": True, "": True, "0": False, "false": False, True: True, False: False}
+    if not isinstance(value, str | bool) or value not in spellings:
         raise ValueError("true or false")
-    return words[value]
+    return spellings[value]
 
 
 def _count(value: object) -> int:
     if isinstance(value, str) and value.isascii() and value.isdigit() and len(value) < 10:
         value = int(value)
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < 1_000_000_000:
-        raise ValueError("a whole number, 0 or more")
+        raise ValueError("a non-negative integer of at most 9 digits")
     return value
 
 
 def _seconds(value: object) -> float:
     if not isinstance(value, int | float) or isinstance(value, bool) or not 0 <= value <= 86_400:
-        raise ValueError("a number of seconds, at most a day")
+        raise ValueError("a number of seconds between 0 and 86400 (one day)")
     return float(value)
 
 
 def _overlap(value: object) -> float:
     if not isinstance(value, int | float) or isinstance(value, bool) or not 0 <= value <= 366 * 86_400:
-        raise ValueError("a number of seconds, at most a year")
+        raise ValueError("a number of seconds between 0 and 31622400 (366 days)")
     return float(value)
 
 
 def _object(value: object) -> dict[str, object]:
     if not isinstance(value, dict):
-        raise ValueError("an object")
+        raise ValueError("a JSON object")
     return value
 
 
 def _list(value: object) -> list[object]:
     if not isinstance(value, list):
-        raise ValueError("a list")
+        raise ValueError("a JSON array")
     return value
 
 
 def _replicas(value: object) -> dict[str, int]:
     if not isinstance(value, dict) or not value:
-        raise ValueError("an object of services and their numbers of replicas")
+        raise ValueError("a non-empty JSON object that maps service names to replica counts")
     name = _text(255)
     return {str(name(service)): _count(replicas) for service, replicas in value.items()}
 
 
 def _address(value: object) -> str:
     if not isinstance(value, str):
-        raise ValueError('a text "HOST:PORT"')
+        raise ValueError('a string of the form "HOST:PORT"')
     try:
         split_address(value)
     except ValueError as error:
-        raise ValueError(f"an address: {error}") from error
+        raise ValueError(f"a valid address: {error}") from error
     return value
 
 

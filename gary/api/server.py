@@ -1,10 +1,10 @@
-"""The agent's face to its own host: HTTP with JSON on a unix socket.
+"""The agent's API server: HTTP with JSON on a Unix socket.
 
-This layer checks the shape of what it is given, calls ``Commands``, and carries the answer; it decides nothing. Every
-answer, errors too, is JSON; streams are one JSON object a line, and an error after the first line is the last line.
+This layer validates arguments, calls ``Commands`` and sends the response. It makes no decisions. Responses and errors
+are JSON. A stream has one JSON object per line, and an error during a stream is its last line.
 
-Web pages are not among its clients. What a browser sends for one is refused, even where somebody has put a proxy before
-the socket: it says from which page it comes or, if the page's own name was made to lead here, names a foreign host.
+Requests from web pages are refused, even through a proxy in front of the socket. Such a request has an ``Origin`` or
+``Sec-Fetch-Site`` header or, after DNS rebinding, an unexpected ``Host`` header.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from typing import Protocol
 
 from aiohttp.http_writer import HttpVersion10, HttpVersion11
 
-# Not ``aiohttp.web``, which holds the same and brings a command line of its own: 0.9 MB of argparse and gettext.
+# Avoid ``aiohttp.web``: it exports the same names, but its command line imports 0.9 MB of argparse and gettext.
 from aiohttp.web_app import Application
 from aiohttp.web_exceptions import HTTPException, HTTPRequestEntityTooLarge
 from aiohttp.web_middlewares import middleware
@@ -41,10 +41,10 @@ BODY_SIZE_BYTES_MAX = 4 * 1024 * 1024
 STREAMS_MAX = 64
 TUNNELS_MAX = 8
 FIRST_ITEM_WAIT_S = 0.25
-"""How long a stream may hold back the status line, so that an error known at once still has its own status."""
+"""How long a stream delays its HTTP status line, so that an immediate error still gets the right status code."""
 METRICS_CONNECTIONS_MAX = 16
-OWN_NAMES = frozenset({"", "gary", "localhost"})
-"""What a client of the socket, which has no address, may call the host that it asks."""
+ALLOWED_HOSTS = frozenset({"", "gary", "localhost"})
+"""The ``Host`` header values that are accepted on the Unix socket."""
 
 STATUS = {
     ErrorCode.BAD_REQUEST: 400,
@@ -65,26 +65,26 @@ Answer = Mapping[str, object]
 
 
 class Commands(Protocol):
-    """What the API can ask of the agent. Every failure that a user can do something about is a ``CommandError``.
+    """The agent operations that the API server calls. Failures that a user can act on raise ``CommandError``.
 
-    A caller that goes away cancels; the command may be carried out nevertheless.
+    If the client disconnects, the call is cancelled, but the command may still be executed.
     """
 
     async def call(self, op: str, args: Arguments) -> Answer:
-        """One answer."""
+        """Run the operation ``op`` and return its single result."""
 
     def stream(self, op: str, args: Arguments) -> AsyncGenerator[Answer, None]:
-        """Items until the end, or until it is closed."""
+        """Run the operation ``op`` and yield its results until it finishes or the generator is closed."""
 
     def metrics(self) -> bytes:
-        """Prometheus text."""
+        """Return the agent's metrics in the Prometheus text format."""
 
 
 Handler = Callable[[Request], Awaitable[StreamResponse]]
 
 
 class _Refusal(CommandError):
-    """A request that is turned away because of how it was sent; ``status`` says so more closely than a code."""
+    """An error for a request that is rejected at the HTTP level. ``status`` is the HTTP status code to return."""
 
     def __init__(self, status: int, message: str, hint: str = "") -> None:
         super().__init__(ErrorCode.REFUSED if status == 403 else ErrorCode.BAD_REQUEST, message, hint)
@@ -92,9 +92,10 @@ class _Refusal(CommandError):
 
 
 class Api:
-    """Serves ``commands`` at ``control``, and ``/metrics`` over TCP too when ``metrics_bind`` is ``host:port``.
+    """Serves the HTTP API on the Unix socket ``control``, and ``/metrics`` on TCP if ``metrics_bind`` is set.
 
-    ``host_of``: where the node with that id is, if it is alive. Tunnels lead to couriers there, and nowhere else.
+    ``metrics_bind`` is ``host:port``. ``host_of`` returns the host of a live node, given its ID. Upload tunnels can
+    connect only to transfer workers on those hosts.
     """
 
     def __init__(
@@ -118,25 +119,25 @@ class Api:
         self._counters: Counter[str] = Counter()
 
     def open(self) -> None:
-        """Make the socket; who connects waits for ``start``. Raises ``SocketUnusable``."""
+        """Create the Unix socket. Clients that connect wait until ``start`` is called. Raises ``SocketUnusable``."""
         self._listener = control.listen(self._control)
 
     async def start(self) -> None:
-        """Answer from now on. Raises ``SocketUnusable``, also when the address for metrics cannot be had."""
+        """Start serving requests. Raises ``SocketUnusable`` if the socket or the metrics address cannot be bound."""
         if self._listener is None:
             self.open()
         assert self._listener is not None
         metrics = _route_to("GET", "/metrics", self._metrics)
         routes = [_route_to(route.method, route.path, self._handler(route)) for route in ROUTES]
         routes.append(_route_to("POST", "/v1/nodes/{node}/courier/{port:[0-9]{1,5}}", self._tunnel))
-        await self._serve([*routes, metrics], self._listener, self._limits, OWN_NAMES)
+        await self._serve([*routes, metrics], self._listener, self._limits, ALLOWED_HOSTS)
         if self._metrics_bind:
             listener = _listen_over_tcp(self._metrics_bind)
-            # By which name Prometheus finds this host is not ours to know, and there is nothing here to be protected.
+            # Accept any Host header: Prometheus may use any name for this host, and the metrics are not sensitive.
             await self._serve([metrics], listener, replace(self._limits, connections_max=METRICS_CONNECTIONS_MAX), None)
 
     async def close(self) -> None:
-        """Stop answering, end what is open, and remove the socket."""
+        """Stop serving, close all connections and remove the socket file."""
         for server, _ in self._servers:
             server.close()
         for runner in self._runners:
@@ -151,21 +152,21 @@ class Api:
         self._servers.clear()
 
     def counters(self) -> Mapping[str, int]:
-        """Requests by operation, answers that were errors by code, and limits that were hit, since the start."""
+        """Return the API's metrics: requests by operation, errors by code, limit hits and currently open streams."""
         return self._counters | {"streams_open": self._streams_open}
 
     async def _serve(
         self, routes: list[RouteDef], listener: socket.socket, limits: Limits, names: frozenset[str] | None
     ) -> None:
-        """``names``: by which the host may be called here; None: by any."""
+        """Serve ``routes`` on ``listener``. ``names`` are the accepted ``Host`` header values; None accepts any."""
 
         @middleware
         async def admit(request: Request, handler: Handler) -> StreamResponse:
             return await self._answer(request, handler, names)
 
         application = Application(client_max_size=BODY_SIZE_BYTES_MAX, middlewares=[admit])
-        application.add_routes([*routes, _route_to("*", "/{path:.*}", _nothing)])
-        # A client that goes away cancels its handler: that is how a followed log ends.
+        application.add_routes([*routes, _route_to("*", "/{path:.*}", _not_found)])
+        # Cancel the handler when its client disconnects. This is what stops a followed log.
         runner = AppRunner(application, handler_cancellation=True, shutdown_timeout=1.0)
         await runner.setup()
         self._runners.append(runner)
@@ -179,10 +180,10 @@ class Api:
         connection.has_head()
         try:
             if request.version not in (HttpVersion10, HttpVersion11):
-                raise _Refusal(400, "it is in another version of HTTP than 1.1 and 1.0")
-            if reason := _why_foreign(request, names):
+                raise _Refusal(400, "unsupported HTTP version: expected HTTP/1.1 or HTTP/1.0")
+            if reason := _rejection_reason(request, names):
                 self._counters["requests_foreign"] += 1
-                raise _Refusal(403, reason, "ask with gary, or with curl")
+                raise _Refusal(403, reason, "use the gary CLI or curl, with the host name localhost")
             await self._read_body(request)
             connection.has_body()
             response = await handler(request)
@@ -193,29 +194,31 @@ class Api:
         except HTTPException as error:
             response = self._error(CommandError(ErrorCode.BAD_REQUEST, error.reason), error.status)
         except ConnectionError:
-            raise  # The client went away; there is nobody to answer.
-        except Exception as error:  # noqa: BLE001 - a fault of ours is answered as one, and the agent lives on
-            _log.exception("a request failed", extra={"method": request.method, "path": request.path})
-            response = self._error(_internal(error))
+            raise  # The client disconnected, so no response can be sent.
+        except Exception as error:  # noqa: BLE001 - report a bug as an internal error, and keep running
+            _log.exception(
+                "internal error while handling an API request", extra={"method": request.method, "path": request.path}
+            )
+            response = self._error(_internal_error(error))
         response.force_close()
         return response
 
     async def _read_body(self, request: Request) -> None:
-        """Have ``request`` hold its whole body. Raises ``_Refusal``."""
+        """Read the complete request body, enforcing the timeout and size limit. Raises ``_Refusal``."""
         expected = request.headers.get("Expect", "")
         if expected and expected.lower() != "100-continue":
-            raise _Refusal(417, "it expects something other than 100-continue")
+            raise _Refusal(417, "unsupported Expect header: only 100-continue is supported")
         try:
             async with asyncio.timeout(self._limits.body_s):
                 if expected:
                     await request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-                    request.writer.output_size = 0  # aiohttp takes what was written for the answer.
+                    request.writer.output_size = 0  # Otherwise aiohttp assumes that the response has begun.
                 await request.read()
         except TimeoutError:
             self._counters["requests_late"] += 1
-            raise _Refusal(408, f"the body did not come within {self._limits.body_s:g} s") from None
+            raise _Refusal(408, f"timed out after {self._limits.body_s:g} s waiting for the request body") from None
         except HTTPRequestEntityTooLarge:
-            raise _Refusal(413, f"the body is larger than {BODY_SIZE_BYTES_MAX} bytes") from None
+            raise _Refusal(413, f"the request body is larger than the limit of {BODY_SIZE_BYTES_MAX} bytes") from None
 
     def _error(self, error: CommandError, status: int | None = None) -> Response:
         self._counters[f"errors_{error.code}"] += 1
@@ -225,17 +228,19 @@ class Api:
         return Response(body=self._commands.metrics(), headers={"Content-Type": "text/plain; version=0.0.4"})
 
     async def _tunnel(self, request: Request) -> StreamResponse:
-        from gary.api import tunnel  # Here, because most agents never pass an upload on.
+        from gary.api import tunnel  # Imported late, because most agents never relay an upload.
 
         self._counters["requests_tunnel"] += 1
         node, port = request.match_info["node"], int(request.match_info["port"])
         if not 0 < port <= 65535:
-            raise CommandError(ErrorCode.BAD_REQUEST, f"{port} is no port")
+            raise CommandError(ErrorCode.BAD_REQUEST, f"invalid port {port}: must be between 1 and 65535")
         if (host := self._host_of(node)) is None:
-            raise CommandError(ErrorCode.NOT_FOUND, f"no live node has the id {node!r}", "deploy again")
+            raise CommandError(
+                ErrorCode.NOT_FOUND, f"cannot upload to node {node!r}: no live node has that ID", "deploy again"
+            )
         if self._tunnels_open >= TUNNELS_MAX:
-            message = f"{TUNNELS_MAX} uploads are under way already"
-            raise CommandError(ErrorCode.UNAVAILABLE, message, "deploy again when one has ended")
+            message = f"the agent is already relaying the maximum of {TUNNELS_MAX} uploads"
+            raise CommandError(ErrorCode.UNAVAILABLE, message, "deploy again when another upload has finished")
         self._tunnels_open += 1
         try:
             with await tunnel.reach(host, port) as worker, _connection(request).take_over() as client:
@@ -245,7 +250,7 @@ class Api:
                     _connection(request).abort()
         finally:
             self._tunnels_open -= 1
-        return Response()  # It goes nowhere.
+        return Response()  # Never sent: the connection is already closed.
 
     def _handler(self, route: Route) -> Handler:
         async def handle(request: Request) -> StreamResponse:
@@ -259,8 +264,8 @@ class Api:
 
     async def _stream(self, request: Request, op: str, args: Arguments) -> StreamResponse:
         if self._streams_open >= STREAMS_MAX:
-            message = f"{STREAMS_MAX} streams are open already"
-            raise CommandError(ErrorCode.UNAVAILABLE, message, "end one of the clients that follow logs or events")
+            message = f"the agent's API is at its limit of {STREAMS_MAX} open streams"
+            raise CommandError(ErrorCode.UNAVAILABLE, message, "stop one of the clients that follow logs or events")
         self._streams_open += 1
         try:
             async with contextlib.aclosing(self._commands.stream(op, args)) as items:
@@ -277,7 +282,7 @@ class Api:
             response = StreamResponse(headers={"Content-Type": "application/x-ndjson"})
             response.force_close()
             await response.prepare(request)
-            _connection(request).last_words = self._said_to_slow_readers(is_chunked=request.version >= HttpVersion11)
+            _connection(request).last_words = self._slow_reader_error(is_chunked=request.version >= HttpVersion11)
             try:
                 item = await first
                 while item is not None:
@@ -287,9 +292,9 @@ class Api:
                 await response.write(json.dumps(failed.to_json()).encode() + b"\n")
             except ConnectionError:
                 raise
-            except Exception as failed:  # noqa: BLE001 - as above
-                _log.exception("a stream failed", extra={"path": request.path})
-                await response.write(json.dumps(_internal(failed).to_json()).encode() + b"\n")
+            except Exception as failed:  # noqa: BLE001 - report a bug as an internal error, and keep running
+                _log.exception("internal error while streaming an API response", extra={"path": request.path})
+                await response.write(json.dumps(_internal_error(failed).to_json()).encode() + b"\n")
             await response.write_eof()
             return response
         finally:
@@ -297,10 +302,13 @@ class Api:
                 first.cancel()
                 await asyncio.wait({first})
 
-    def _said_to_slow_readers(self, *, is_chunked: bool) -> bytes:
-        """The last line of a stream of which nothing is taken, with the end of its encoding."""
-        message = f"the stream was ended: for {self._limits.reader_s:g} s its reader did not take what was sent"
-        error = CommandError(ErrorCode.TIMEOUT, message, "read faster, or ask for less")
+    def _slow_reader_error(self, *, is_chunked: bool) -> bytes:
+        """Return the error line that closes a stream whose client reads too slowly, with the final chunk if chunked."""
+        message = (
+            "the agent closed the stream: the client did not read the pending output within "
+            f"{self._limits.reader_s:g} s"
+        )
+        error = CommandError(ErrorCode.TIMEOUT, message, "read the output faster, or request less of it")
         line = json.dumps(error.to_json()).encode() + b"\n"
         return b"%x\r\n%b\r\n0\r\n\r\n" % (len(line), line) if is_chunked else line
 
@@ -310,7 +318,7 @@ def _listen_over_tcp(address: str) -> socket.socket:
     try:
         return socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET)
     except OSError as error:
-        raise SocketUnusable(f"metrics cannot be served at {address}: {error.strerror or error}") from error
+        raise SocketUnusable(f"cannot serve metrics on {address}: {error.strerror or error}") from error
 
 
 def _connection(request: Request) -> Connection:
@@ -318,46 +326,52 @@ def _connection(request: Request) -> Connection:
     return request.protocol
 
 
-def _why_foreign(request: Request, names: frozenset[str] | None) -> str:
-    """Why this is none of our clients' requests; empty if it may be. ``names``: what the host may be called."""
+def _rejection_reason(request: Request, names: frozenset[str] | None) -> str:
+    """Return why the request looks like it comes from a web page, or an empty string if it is acceptable.
+
+    ``names`` are the accepted ``Host`` header values; None accepts any.
+    """
     headers = request.headers
     if "Origin" in headers:
-        return "requests of web pages are refused, and this one has an origin"
+        return "requests from web pages are not allowed: the request has an Origin header"
     if headers.get("Sec-Fetch-Site", "none") not in ("none", "same-origin"):
-        return "requests of web pages are refused, and a browser made this one for a page of another site"
+        return (
+            "requests from web pages are not allowed: the Sec-Fetch-Site header shows that another site sent the "
+            "request"
+        )
     hosts = headers.getall("Host", [])
     if len(hosts) > 1 or not request.raw_path.startswith("/"):
-        return "it does not say clearly which host it is for"
+        return "ambiguous request host: expected at most one Host header and a path that begins with /"
     host = re.sub(r":\d*$", "", hosts[0].lower() if hosts else "")
     if names is not None and host not in names:
-        return f"it is for the host {host!r}, and this one is called {' or '.join(sorted(filter(None, names)))} here"
+        return f"invalid Host header {host!r}: expected {' or '.join(sorted(filter(None, names)))}"
     return ""
 
 
 def _route_to(method: str, path: str, handler: Handler) -> RouteDef:
-    # Otherwise every GET would answer HEAD as well, by carrying out the command and throwing the answer away.
+    # Otherwise a HEAD request would run the GET route's command and discard the result.
     more = {"allow_head": False} if method == "GET" else {}
-    return route(method, path, handler, expect_handler=_let_the_body_wait, **more)
+    return route(method, path, handler, expect_handler=_defer_continue, **more)
 
 
-async def _let_the_body_wait(_request: Request) -> None:
-    """What aiohttp does at once for who expects to be told to go on; here that is done once the head is admitted."""
+async def _defer_continue(_request: Request) -> None:
+    """Disable aiohttp's automatic ``100 Continue``. ``Api._read_body`` sends it after the headers are accepted."""
 
 
-async def _nothing(request: Request) -> StreamResponse:
-    message = f"there is no {request.method} {request.path}"
-    raise CommandError(ErrorCode.NOT_FOUND, message, "the reference of the API lists what there is")
+async def _not_found(request: Request) -> StreamResponse:
+    message = f"no such API route: {request.method} {request.path}"
+    raise CommandError(ErrorCode.NOT_FOUND, message, "see the API reference for the available routes")
 
 
 async def _arguments(route: Route, request: Request) -> Arguments:
-    """The checked arguments of ``route``. Raises ``CommandError`` that names all that is wrong."""
+    """Return the validated path, query and body arguments. Raises one ``CommandError`` that lists all problems."""
     problems: list[str] = []
     path_fields = tuple(field for field in PATH_FIELDS if f"{{{field.name}}}" in route.path)
     arguments = _read_fields(path_fields, dict(request.match_info), "path", problems)
     arguments |= _read_fields(route.query, dict(request.query), "query", problems)
     body = await request.read()
     if body and not route.body:
-        problems.append("body: none is expected here")
+        problems.append("body: this route does not accept a request body")
     elif route.body:
         arguments |= _read_fields(route.body, _json_object(body), "body", problems)
     if problems:
@@ -367,12 +381,12 @@ async def _arguments(route: Route, request: Request) -> Arguments:
 
 def _read_fields(fields: tuple[Field, ...], given: Mapping[str, object], where: str, problems: list[str]) -> Arguments:
     names = {field.name for field in fields}
-    problems += [f"{where}: {name!r} is not known" for name in sorted(given.keys() - names)]
+    problems += [f"{where}: unknown argument {name!r}" for name in sorted(given.keys() - names)]
     arguments: Arguments = {}
     for field in fields:
         value = given.get(field.name, field.default)
         if value is REQUIRED:
-            problems.append(f"{where}: {field.name!r} is missing")
+            problems.append(f"{where}: missing required argument {field.name!r}")
         elif field.name not in given or (value is None and field.default is not REQUIRED):
             arguments[field.name] = field.default
         else:
@@ -385,21 +399,21 @@ def _read_fields(fields: tuple[Field, ...], given: Mapping[str, object], where: 
 
 def _json_object(body: bytes) -> dict[str, object]:
     try:
-        value = json.loads(body or b"{}", parse_constant=_no_constant)
-        # An escape such as \ud800 gives a text that no encoding can carry further.
+        value = json.loads(body or b"{}", parse_constant=_reject_constant)
+        # Reject lone surrogates such as \ud800, which cannot be encoded as UTF-8.
         json.dumps(value, ensure_ascii=False).encode()
     except (ValueError, RecursionError) as error:
-        reason = "it is nested too deeply" if isinstance(error, RecursionError) else str(error)
-        raise CommandError(ErrorCode.BAD_REQUEST, f"the body is not JSON: {reason}") from error
+        reason = "arrays or objects are nested too deeply" if isinstance(error, RecursionError) else str(error)
+        raise CommandError(ErrorCode.BAD_REQUEST, f"the request body is not valid JSON: {reason}") from error
     if not isinstance(value, dict):
-        raise CommandError(ErrorCode.BAD_REQUEST, "the body is not a JSON object")
+        raise CommandError(ErrorCode.BAD_REQUEST, "the request body must be a JSON object")
     return value
 
 
-def _no_constant(name: str) -> object:
+def _reject_constant(name: str) -> object:
     raise ValueError(f"{name} is not a JSON value")
 
 
-def _internal(error: Exception) -> CommandError:
-    message = f"the agent failed to carry this out: {type(error).__name__}"
-    return CommandError(ErrorCode.INTERNAL, message, "the agent's log has the details; this is a fault in Gary")
+def _internal_error(error: Exception) -> CommandError:
+    message = f"internal error in the agent: {type(error).__name__}"
+    return CommandError(ErrorCode.INTERNAL, message, "this is a bug in Gary; see the agent's log for details")

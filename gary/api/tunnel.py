@@ -1,4 +1,4 @@
-"""Bytes between a client of the API and a courier. They are TLS between those two, and none of them is kept."""
+"""Relay an upload from an API client to a node's transfer worker. The data is end-to-end TLS and is not stored."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ _SWITCHED = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade
 
 
 async def reach(host: str, port: int) -> socket.socket:
-    """A connection to that port, if a courier greets there: no other program gets a byte. Raises ``CommandError``."""
+    """Connect to the transfer worker at ``host`` and ``port``. Raises ``CommandError``.
+
+    The worker's greeting is checked first, so the tunnel cannot be used to send data to another program.
+    """
     loop = asyncio.get_running_loop()
     greeting = b""
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as sock:
@@ -31,13 +34,16 @@ async def reach(host: str, port: int) -> socket.socket:
         except OSError as error:
             raise CommandError(ErrorCode.UNAVAILABLE, closed_port(host, port, error)) from error
         if greeting != GREETING:
-            message = f"another program than Gary's courier answers at port {port} of {host}"
-            raise CommandError(ErrorCode.REFUSED, message, "name another there with the setting content_port")
+            message = f"a program other than Gary is listening on transfer port {port} of {host}"
+            raise CommandError(ErrorCode.REFUSED, message, "set content_port to another port on that host")
         return sock.dup()
 
 
 async def carry(client: socket.socket, worker: socket.socket) -> None:
-    """Until the courier hangs up, which it does soon after the client has."""
+    """Send ``101 Switching Protocols``, then relay bytes both ways until the transfer worker disconnects.
+
+    The worker disconnects soon after the client does.
+    """
     await asyncio.get_running_loop().sock_sendall(client, _SWITCHED + GREETING)
     sending = asyncio.create_task(_pump(client, worker))
     try:
@@ -50,10 +56,11 @@ async def carry(client: socket.socket, worker: socket.socket) -> None:
 async def _pump(source: socket.socket, target: socket.socket) -> None:
     loop = asyncio.get_running_loop()
     buffer = memoryview(bytearray(BUFFER_BYTES))
-    with suppress(OSError):  # Both ends notice that they were cut off, and say so themselves.
+    with suppress(OSError):  # Both ends detect a lost connection and report it themselves.
         try:
             while count := await loop.sock_recv_into(source, buffer):
                 await loop.sock_sendall(target, buffer[:count])
-                await asyncio.sleep(0)  # Neither call yields while the sockets keep up, and probes must get their turn.
+                # Neither call yields while the sockets are ready, and gossip probes must still run.
+                await asyncio.sleep(0)
         finally:
             target.shutdown(socket.SHUT_WR)

@@ -1,9 +1,9 @@
-"""The notary makes X.509 certificates for TLS, in a process of its own: ``python -m gary.daemon.certificates``.
+"""The certificate issuer: a child process that creates X.509 certificates (``python -m gary.daemon.certificates``).
 
-Certificates are needed when a node is founded, let in or a root is changed, and never in between. The library that
-makes them takes more memory than all the rest of trust together, so it is loaded in a child that ends when it has
-nothing to do. Keys travel in its pipes only, never in arguments or the environment. A certificate names the node in its
-common name and its alternative names.
+Certificates are needed only when a cluster is created, a node joins, or the root CA is rotated. The ``cryptography``
+library uses more memory than all other trust code together, so it is loaded in a child process that exits when idle.
+Keys are passed only through pipes, never in arguments or the environment. A certificate identifies its node in the
+common name and the subject alternative names.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
 
 def main() -> int:
-    """Answer requests from standard input on standard output until it is closed."""
+    """Read certificate requests from standard input and write responses to standard output, until input closes."""
     while (request := _read(sys.stdin.buffer)) is not None:
         sys.stdout.buffer.write(_answer(request))
         sys.stdout.buffer.flush()
@@ -61,7 +61,7 @@ def _answer(request: bytes) -> bytes:
 
 
 def answer(request: NotaryRequest) -> NotaryAnswer:
-    """Do what is asked. Raises ``ValueError`` or ``TypeError`` for what is no PEM, no key or no certificate."""
+    """Create or verify the requested keys and certificates. Raises ``ValueError`` or ``TypeError`` on invalid input."""
     from cryptography.hazmat.primitives.asymmetric import ec
 
     match request:
@@ -83,14 +83,14 @@ def answer(request: NotaryRequest) -> NotaryAnswer:
             number = key.private_numbers().private_value.to_bytes(NUMBER_SIZE_BYTES, "big")
             return GuestCertified(_pem(leaf), number)
         case Examine(root_certificate, certificate_pem, public, name):
-            _examine(root_certificate, certificate_pem, public, name)
+            _verify(root_certificate, certificate_pem, public, name)
             return Certified(certificate_pem)
         case RotateCa(root_certificate, root_key_pem, root):
             issuer, issuer_key = _issuer(root_certificate, root_key_pem)
             key = _new_key()
-            itself = _certificate(root, key.public_key(), root, key, is_root=True)
+            self_signed = _certificate(root, key.public_key(), root, key, is_root=True)
             cross = _certificate(root, key.public_key(), issuer, issuer_key, is_root=True)
-            return CaRotated(_pem(itself), _key_pem(key), _pem(cross))
+            return CaRotated(_pem(self_signed), _key_pem(key), _pem(cross))
 
 
 def _certificate(
@@ -126,21 +126,21 @@ def _name(text: str) -> x509.Name:
 
 
 def _issuer(certificate: str, key: str) -> tuple[str, ec.EllipticCurvePrivateKey]:
-    """The name in a root's certificate, and its key. Raises ``ValueError`` if they are not of one root."""
+    """Return the CA certificate's common name and the CA's private key. Raises ``ValueError`` if they do not match."""
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
     loaded = load_pem_private_key(key.encode(), None)
     if not isinstance(loaded, ec.EllipticCurvePrivateKey):
-        raise TypeError("the root's key is of another kind")
+        raise TypeError("the root CA key is not an elliptic curve key")
     root = x509.load_pem_x509_certificate(certificate.encode())
     if root.public_key() != loaded.public_key():
-        raise ValueError("the key is not that of the root's certificate")
+        raise ValueError("the private key does not match the root CA certificate")
     return _common_name(root), loaded
 
 
-def _examine(root_certificate: str, certificate: str, public: bytes, name: str) -> None:
+def _verify(root_certificate: str, certificate: str, public: bytes, name: str) -> None:
     from cryptography import x509
     from cryptography.exceptions import InvalidSignature
 
@@ -149,9 +149,9 @@ def _examine(root_certificate: str, certificate: str, public: bytes, name: str) 
     try:
         leaf.verify_directly_issued_by(root)
     except InvalidSignature as error:
-        raise ValueError("the certificate is not signed by the root") from error
+        raise ValueError("the certificate is not signed by the root CA") from error
     if leaf.public_key() != _public(public) or _common_name(leaf) != name:
-        raise ValueError("the certificate is that of another")
+        raise ValueError("the certificate was issued for a different node or key")
 
 
 def _common_name(certificate: x509.Certificate) -> str:
@@ -172,7 +172,7 @@ def _public(der: bytes) -> ec.EllipticCurvePublicKey:
 
     public = load_der_public_key(der)
     if not isinstance(public, ec.EllipticCurvePublicKey) or public.curve.name != "secp256r1":
-        raise TypeError("a key that is not on P-256")
+        raise TypeError("invalid public key: expected an elliptic curve key on P-256")
     return public
 
 

@@ -1,8 +1,7 @@
-"""Answers to the core's questions about images and other content.
+"""Handle the core's IO requests for images and uploaded files: inspect, pull, download and clean up.
 
-What the engine can answer alone is answered here. The rest is for ``ContentCache``, which is not loaded on a host to
-which
-nothing was ever brought.
+Requests that need only the container engine are handled here. The others go to ``ContentCache``, which is not imported
+until this host has pulled or received an image or file.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ _log = logging.getLogger("gary")
 
 
 class HostContent:
-    """``credentials``: what the node shows at present."""
+    """Manages the images and uploaded files on this host. ``credentials`` is the node's current TLS identity."""
 
     def __init__(self, config: AgentConfig, runtimes: Mapping[str, ContainerRuntime], credentials: Credentials) -> None:
         self.credentials = credentials
@@ -45,33 +44,34 @@ class HostContent:
         self._config = config
         self._runtime = next((runtime for runtime in runtimes.values() if isinstance(runtime, ImageRuntime)), None)
         self._holding = next((runtime for runtime in runtimes.values() if isinstance(runtime, ImageHolder)), None)
-        # Not the node's id: an agent that starts over in the same directory removes the tags of the one before it.
+        # Derived from the directory, not the node ID, so that an agent with a new identity removes its predecessor's
+        # tags.
         self._holder = hashlib.sha256(bytes(config.content_dir.absolute())).hexdigest()[:8]
-        self._stock: ContentCache | None = None
+        self._cache: ContentCache | None = None
         self._keep: Keep | None = None
 
-    async def answer(self, question: ContentQuestion) -> object:
-        """What ``Agent.answered`` is to be told."""
+    async def answer(self, request: ContentQuestion) -> object:
+        """Execute a request about images or files, and return its result or an ``IoFailure`` for ``Agent.answered``."""
         try:
-            match question:
+            match request:
                 case InspectImage(name):
                     return None if self._runtime is None else await self._runtime.look_at_image(name)
                 case QueryRegistry(name, login):
                     return await self._engine().ask_registry(name, login)
                 case Pull(deployment, image, login):
-                    async with self._stocked().bringing(deployment, (image,), loads=True):
+                    async with self._open_cache().bringing(deployment, (image,), loads=True):
                         return await self._engine().pull(image, login)
                 case Find(deployment, content):
                     return await self._find(deployment, content)
                 case IssueTicket():
-                    return await self._stocked().admit(question, self.credentials)
+                    return await self._open_cache().admit(request, self.credentials)
                 case Fetch():
-                    await self._fetch(question)
+                    await self._fetch(request)
                 case Keep():
-                    self._keep = question
+                    self._keep = request
                     try:
-                        if self._has_stock():
-                            await self._stocked().keep(question)
+                        if self._has_cache():
+                            await self._open_cache().keep(request)
                     finally:
                         await self._release_images()
         except (TransferFailed, RuntimeFailure, OSError) as error:
@@ -79,56 +79,60 @@ class HostContent:
         return None
 
     def gauges(self) -> Mapping[str, int]:
-        return {"couriers": int(self._stock is not None and self._stock.worker.runs)}
+        return {"couriers": int(self._cache is not None and self._cache.worker.runs)}
 
     async def close(self) -> None:
-        if self._stock is not None:
-            await self._stock.close()
+        if self._cache is not None:
+            await self._cache.close()
 
     def _engine(self) -> ImageRuntime:
         if self._runtime is None:
-            raise TransferFailed("this host has no engine for images")
+            raise TransferFailed("this host has no container engine that can run images")
         return self._runtime
 
-    def _has_stock(self) -> bool:
-        return self._stock is not None or self._config.content_dir.exists()
+    def _has_cache(self) -> bool:
+        return self._cache is not None or self._config.content_dir.exists()
 
-    def _stocked(self) -> ContentCache:
-        if self._stock is None:
+    def _open_cache(self) -> ContentCache:
+        if self._cache is None:
             from gary.daemon.image_cleanup import ContentCache
 
-            self._stock = ContentCache(self._config, self._runtime, self.counters, self._keep)
-        return self._stock
+            self._cache = ContentCache(self._config, self._runtime, self.counters, self._keep)
+        return self._cache
 
     async def _is_loaded(self, content: Content) -> bool:
         return isinstance(content, Image) and self._runtime is not None and await self._runtime.has_image(content)
 
     async def _find(self, deployment: str, content: Content) -> Presence:
-        stored = await self._stocked().find(deployment, content) if self._has_stock() else Presence()
+        stored = await self._open_cache().find(deployment, content) if self._has_cache() else Presence()
         try:
             if isinstance(content, Image) and self._holding is not None:
                 id = await self._holding.hold_image(content, self._holder)
                 return Presence(bool(id), stored.is_stored, stored.stored_bytes, id)
             return Presence(await self._is_loaded(content), stored.is_stored, stored.stored_bytes)
         except RuntimeFailure:
-            return stored  # An engine that is away gives nothing, and the store does without it.
+            return stored  # The engine is down, so report only what the blob store has.
 
     async def _release_images(self) -> None:
-        """Follows the latest ``Keep``, not the one being answered. Nothing is released while a need is unknown."""
+        """Remove this agent's protective tags from images that no deployment needs any more.
+
+        Uses the latest ``Keep`` request, which may be newer than the one being handled. Removes nothing while the
+        images of any deployment are unknown.
+        """
         if self._keep is None or None in self._keep.needed.values() or self._holding is None:
             return
         contents = (content for needed in self._keep.needed.values() for content in needed or ())
         try:
-            await self._holding.release_images([one for one in contents if isinstance(one, Image)], self._holder)
+            await self._holding.release_images([item for item in contents if isinstance(item, Image)], self._holder)
         except RuntimeFailure as error:
-            _log.debug("tags that nobody needs stay until the next sweep: %s", error)
+            _log.debug("cannot remove unused image tags; retrying at the next cleanup: %s", error)
 
-    async def _fetch(self, question: Fetch) -> None:
-        deployment, content, stock = question.deployment, question.content, self._stocked()
-        async with stock.bringing(deployment, (content,), loads=question.loads):
-            if question.loads and isinstance(content, Image):
+    async def _fetch(self, request: Fetch) -> None:
+        deployment, content, cache = request.deployment, request.content, self._open_cache()
+        async with cache.bringing(deployment, (content,), loads=request.loads):
+            if request.loads and isinstance(content, Image):
                 is_there = await self._is_loaded(content)
             else:
-                is_there = (await stock.find(deployment, content)).is_stored
+                is_there = (await cache.find(deployment, content)).is_stored
             if not is_there:
-                await stock.fetch(question)
+                await cache.fetch(request)

@@ -1,7 +1,7 @@
-"""The daemon: the one place where an agent meets the real world (the composition root).
+"""The agent process's main loop, which connects the IO-free ``Agent`` to the network, disk and container engines.
 
-It builds the transport, the runtimes and the storage that the config names, gives their news to the ``Agent`` as
-inputs, and executes the effects that come back. It decides nothing.
+The daemon is the composition root. It builds the configured transport, runtimes and storage, passes their events to the
+``Agent``, and executes the effects (actions) that the ``Agent`` returns. It makes no decisions itself.
 """
 
 from __future__ import annotations
@@ -82,13 +82,13 @@ from gossip import (
 
 ENGINE_RETRY_S = 1.0
 PROGRAMS_PAUSE_S = 3.0
-"""Between two looks at the programs of an engine that does not answer."""
+"""The interval between checks of which container processes are still alive while their engine is down."""
 OBSERVE_PAUSE_S = 0.1
 OBSERVE_PAUSES_MAX = 20
 LOG_PIECE_BYTES = 4096
-"""So much of a container's output is taken in at a time."""
+"""The maximum number of bytes of container output that are passed to the agent at a time."""
 LOG_FRAME_S = 0.0002
-"""For each frame that goes to another node. Gary 0.1 does not say when it has arrived, and a full queue loses it."""
+"""The delay per log frame sent to another node. Gary 0.1 does not acknowledge frames, and a full queue drops them."""
 _DEFAULT_RUNTIMES = ("docker", "process")
 
 _log = logging.getLogger("gary")
@@ -96,7 +96,7 @@ T = TypeVar("T")
 
 
 class Daemon:
-    """Drives one agent. Everything happens on one event loop; only the disk has a thread of its own."""
+    """Runs one ``Agent`` on an asyncio event loop and performs its IO. Database writes use a separate thread."""
 
     def __init__(self, config: AgentConfig, storage: Storage, transport: TransportFactory) -> None:
         self._config = config
@@ -111,14 +111,14 @@ class Daemon:
         self._writes: list[Persist] = []
         self._is_writing = False
         self._tasks: set[asyncio.Task[None]] = set()
-        self._answers: dict[int, Replies] = {}
+        self._replies: dict[int, Replies] = {}
         self._lagging: set[int] = set()
         self._logs: dict[int, asyncio.Task[None]] = {}
-        self._may_have_room = asyncio.Event()
+        self._reader_progressed = asyncio.Event()
         self._timers: dict[int, asyncio.TimerHandle] = {}
-        self._looking: dict[str, asyncio.Event] = {}
-        self._away: dict[str, asyncio.Event] = {}
-        self._under_way: Counter[str] = Counter()
+        self._refresh_needed: dict[str, asyncio.Event] = {}
+        self._engine_down: dict[str, asyncio.Event] = {}
+        self._operations_running: Counter[str] = Counter()
         self._nodes: tuple[NodeId, ...] = ()
         self._command = 0
         self._metrics = Metrics()
@@ -128,34 +128,34 @@ class Daemon:
         self.finished = asyncio.Event()
 
     async def start(self) -> None:
-        """Bring the agent up; when this returns it answers peers and operators."""
-        # First of all, because a socket that cannot be made ends it before the node has said a word.
+        """Start the agent. When this returns, the agent serves peers and API clients."""
+        # Open the API socket first, so that a failure stops the agent before it contacts any peer.
         self._api.open()
         try:
-            await self._come_up()
+            await self._start_components()
         except BaseException:
             await self._api.close()
             raise
 
-    async def _come_up(self) -> None:
+    async def _start_components(self) -> None:
         names = self._config.runtimes or _DEFAULT_RUNTIMES
         for name in names:
-            self._runtimes[name] = load_runtime(name)(self._runtime_place(name))
+            self._runtimes[name] = load_runtime(name)(self._runtime_location(name))
         identity, stored = await self._boot()
-        standing = TrustState(identity.key, identity.cluster, stored.records[Table.TRUST])
+        trust = TrustState(identity.key, identity.cluster, stored.records[Table.TRUST])
         self._transport: Transport = self._make_transport(
             TransportConfig(
                 identity.node,
                 self._config.bind,
                 advertised_address(self._config),
-                credentials=standing.credentials(time.time()),
+                credentials=trust.credentials(time.time()),
                 farewell=self._farewell,
             )
         )
         self._node = identity.node
-        self._content = HostContent(self._config, self._runtimes, standing.credentials(time.time()))
+        self._content = HostContent(self._config, self._runtimes, trust.credentials(time.time()))
         network_obstacles = await self._prepare_network(identity.key)
-        self._world = IoHandler(
+        self._io = IoHandler(
             self._config.state_dir,
             self._issuer,
             self._make_transport,
@@ -163,7 +163,7 @@ class Daemon:
             self._runtimes,
             self._network,
         )
-        for node in standing.ledger.expulsions:
+        for node in trust.ledger.expulsions:
             self._transport.expel(node)
         await self._transport.start(self)
         self._agent = Agent(
@@ -192,12 +192,12 @@ class Daemon:
             entropy=os.urandom,
             agent_wait_s=self._config.agent_wait_s,
         )
-        self._count()
-        _log.info("node %s (%s) listens at %s", self._config.name, identity.node, self._transport.address)
+        self._register_metrics()
+        _log.info("node %s (%s) is listening on %s", self._config.name, identity.node, self._transport.address)
         self._agent.clock(time.time() - self._loop.time())
         self._perform(self._agent.start(self._loop.time()))
         for name, runtime in self._runtimes.items():
-            self._looking[name], self._away[name] = asyncio.Event(), asyncio.Event()
+            self._refresh_needed[name], self._engine_down[name] = asyncio.Event(), asyncio.Event()
             self._spawn(self._watch(name, runtime))
             if isinstance(runtime, ProgramRuntime):
                 self._spawn(self._watch_programs(name, runtime))
@@ -205,7 +205,7 @@ class Daemon:
         await self._api.start()
 
     async def _boot(self) -> tuple[Boot, Stored]:
-        """Who this node is: on a fresh disk a new one, in a cluster of its own."""
+        """Load the node's identity and stored state. On first start, create a new identity and a one-node cluster."""
         stored = self._storage.load()
         identity, writes = boot(stored, os.urandom, _boot_id())
         if not identity.is_founded:
@@ -219,7 +219,7 @@ class Daemon:
         return identity, replace(self._storage.load(), set_aside=stored.set_aside)
 
     async def _prepare_network(self, key: KeyPair) -> Sequence[str]:
-        """Have the means for private networks. Returns what this host lacks, if it is to have some and cannot."""
+        """Set up private container networking, if enabled. Return the requirements that this host does not meet."""
         port = self._config.network_port
         if not port or not any(isinstance(runtime, NetworkRuntime) for runtime in self._runtimes.values()):
             return ()
@@ -227,12 +227,12 @@ class Daemon:
         network = load_network(self._config.network)(settings)
         obstacles = await network.obstacles()
         for obstacle in obstacles:
-            _log.warning("containers here reach none on other hosts by name: %s", obstacle)
+            _log.warning("containers on this host cannot reach containers on other hosts by name: %s", obstacle)
         self._network = None if obstacles else network
         return obstacles
 
     async def close(self) -> None:
-        """Let go of everything. Containers run on, and peers are told that this node will be back."""
+        """Shut down the agent. Containers keep running, and peers are notified that this node will return."""
         if self._agent is not None:
             self._perform(self._agent.pause(self._loop.time()))
         await self._api.close()
@@ -250,16 +250,16 @@ class Daemon:
         self._disk.shutdown()
         self._storage.close()
 
-    def _runtime_place(self, name: str) -> str:
+    def _runtime_location(self, name: str) -> str:
         return self._config.docker_host if name == "docker" else str(self._config.state_dir / name)
 
-    # What the transport tells (``gossip.Receiver``)
+    # Transport callbacks (``gossip.Receiver``)
 
     def received(self, sender: str, lane: Lane, frame: bytes) -> None:
         if self._agent is not None:
             self._agent.clock(time.time() - self._loop.time())
             self._perform(self._agent.received(sender, lane, frame, self._loop.time()))
-            self._may_have_room.set()
+            self._reader_progressed.set()
 
     def unreachable(self, peer: Peer, reason: str) -> None:
         if self._agent is not None:
@@ -267,10 +267,10 @@ class Daemon:
             self._perform(self._agent.unreachable(peer, reason, self._loop.time()))
 
     def _farewell(self, node: str) -> bytes:
-        """What the transport tells an expelled node that comes back."""
+        """Return the message that the transport sends to an expelled node when that node reconnects."""
         return b"" if self._agent is None else self._agent.farewell(node)
 
-    # What operators ask (``gary.api.server.Commands``)
+    # API commands (``gary.api.server.Commands``)
 
     async def call(self, op: str, args: dict[str, object]) -> Mapping[str, object]:
         async with aclosing(self.stream(op, args)) as items:
@@ -283,16 +283,16 @@ class Daemon:
         assert self._agent is not None
         self._command += 1
         number = self._command
-        answers = self._answers[number] = Replies(number)
+        replies = self._replies[number] = Replies(number)
         try:
             self._agent.clock(time.time() - self._loop.time())
             self._perform(self._agent.command(number, op, args, self._loop.time()))
             while True:
-                reply = await answers.get()
-                if number in self._lagging and not answers.is_full:
+                reply = await replies.get()
+                if number in self._lagging and not replies.is_full:
                     self._lagging.remove(number)
                     self._perform(self._agent.reader_caught_up(number, self._loop.time()))
-                    self._may_have_room.set()
+                    self._reader_progressed.set()
                 error = None if reply.error is None else error_in(reply.error)
                 if error is not None:
                     raise error
@@ -301,7 +301,7 @@ class Daemon:
                 if reply.last:
                     return
         finally:
-            del self._answers[number]
+            del self._replies[number]
             self._lagging.discard(number)
             self._perform(self._agent.cancel(number, self._loop.time()))
 
@@ -315,7 +315,8 @@ class Daemon:
         member = self._agent.swim.member(node)
         return split_address(member.address)[0] if member is not None and member.status.live else None
 
-    def _count(self) -> None:
+    def _register_metrics(self) -> None:
+        """Register the counters and gauges of every subsystem as Prometheus metrics."""
         agent = self._agent
         assert agent is not None
         self._metrics.add_counters("agent", lambda: agent.counters)
@@ -351,8 +352,8 @@ class Daemon:
                     self._spawn(self._operate(effect))
                 case Observe(nodes):
                     self._nodes = nodes
-                    for looking in self._looking.values():
-                        looking.set()
+                    for refresh_needed in self._refresh_needed.values():
+                        refresh_needed.set()
                 case Reply():
                     self._reply(effect)
                 case Notify(event):
@@ -364,7 +365,7 @@ class Daemon:
                     if stream in self._logs:
                         self._logs.pop(stream).cancel()
                 case RequestIo():
-                    self._spawn(self._ask(effect))
+                    self._spawn(self._handle_io_request(effect))
                 case Expel(node):
                     self._transport.expel(node)
                 case Exit():
@@ -372,10 +373,10 @@ class Daemon:
 
     def _reply(self, reply: Reply) -> None:
         assert self._agent is not None
-        answers = self._answers.get(reply.command)
-        if answers is not None:
-            answers.put(reply)
-            if answers.is_full:
+        replies = self._replies.get(reply.command)
+        if replies is not None:
+            replies.put(reply)
+            if replies.is_full:
                 self._lagging.add(reply.command)
                 self._agent.reader_lags(reply.command)
 
@@ -392,15 +393,15 @@ class Daemon:
     def _spawn(self, work: Any) -> None:
         task = self._loop.create_task(work)
         self._tasks.add(task)
-        task.add_done_callback(self._ended)
+        task.add_done_callback(self._on_task_done)
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and task.exception() is not None:
-            _log.error("an internal error; please report it", exc_info=task.exception())
+            _log.error("internal error in the agent; please report this bug", exc_info=task.exception())
 
     async def _write(self) -> None:
-        """Write what has gathered, in one transaction, until nothing is left: many promises cost one flush."""
+        """Write the queued records to the database until none is left. Each batch is one transaction and one fsync."""
         while self._writes:
             batch, self._writes = self._writes, []
             writes = [write for persist in batch for write in persist.writes]
@@ -411,16 +412,16 @@ class Daemon:
                 except StorageFailed as error:
                     reason = str(error)
             for persist in batch:
-                # Each by itself: an error of ours in what follows from one must not end all writing.
-                self._loop.call_soon(self._wrote, persist.token, reason)
+                # Use one callback per write, so that a bug in handling one result does not stop this loop.
+                self._loop.call_soon(self._on_write_done, persist.token, reason)
         self._is_writing = False
 
-    def _wrote(self, token: int, reason: str) -> None:
+    def _on_write_done(self, token: int, reason: str) -> None:
         agent, now = self._agent, self._loop.time()
         assert agent is not None
         self._perform(agent.persist_failed(token, reason, now) if reason else agent.persisted(token, now))
 
-    async def _ask(self, effect: RequestIo) -> None:
+    async def _handle_io_request(self, effect: RequestIo) -> None:
         if isinstance(effect.question, InstallCredentials):
             self._content.credentials = effect.question.credentials
         if isinstance(effect.question, ContentQuestion):
@@ -428,7 +429,7 @@ class Daemon:
         elif isinstance(effect.question, FilesQuestion):
             answer = await self._files.answer(effect.question)
         else:
-            answer = await self._world.answer(effect.question)
+            answer = await self._io.answer(effect.question)
         assert self._agent is not None
         self._perform(self._agent.answered(effect.number, answer, self._loop.time()))
 
@@ -436,7 +437,7 @@ class Daemon:
         agent, runtime = self._agent, self._runtimes[effect.runtime]
         assert agent is not None
         container, reason = None, ""
-        self._under_way[effect.runtime] += 1
+        self._operations_running[effect.runtime] += 1
         try:
             if self._policy.declines and not isinstance(effect, StopContainer):
                 await asyncio.to_thread(check_links, self._policy, effect.request.service, self._files.places)
@@ -444,8 +445,9 @@ class Daemon:
                 case CreateContainer(request=request):
                     container = await runtime.create(request)
                     if request.service.fixed_ports:
-                        # Whether it may replace what runs depends on who has its ports by now.
-                        await self._look(effect.runtime, await runtime.capacity())
+                        # Refresh the container list: whether the new container may replace the running one depends on
+                        # which containers now use its ports.
+                        await self._list_containers(effect.runtime, await runtime.capacity())
                 case StartContainer(request=request):
                     container = await runtime.start(request)
                 case StopContainer(container_id=container_id, grace_s=grace_s):
@@ -453,7 +455,7 @@ class Daemon:
         except RuntimeFailure as error:
             reason = str(error)
         finally:
-            self._under_way[effect.runtime] -= 1
+            self._operations_running[effect.runtime] -= 1
         self._perform(agent.operated(effect.operation, container, reason, self._loop.time()))
 
     async def _read_logs(self, effect: ReadLogs) -> None:
@@ -468,83 +470,86 @@ class Daemon:
                         piece = chunk.data[start : start + LOG_PIECE_BYTES]
                         effects = agent.logged(effect.stream, (chunk.stream, piece), self._loop.time())
                         self._perform(effects)
-                        await self._read(effect.stream, effects)
+                        await self._wait_for_log_readers(effect.stream, effects)
         except RuntimeFailure as error:
             line = f"gary: {error}\n".encode()
             self._perform(agent.logged(effect.stream, ("stderr", line), self._loop.time()))
         self._logs.pop(effect.stream, None)
         self._perform(agent.logged(effect.stream, None, self._loop.time()))
 
-    async def _read(self, stream: int, effects: Sequence[Effect]) -> None:
-        """Wait until clients have read enough of the replies in ``effects``, here or at other nodes.
+    async def _wait_for_log_readers(self, stream: int, effects: Sequence[Effect]) -> None:
+        """Apply backpressure to a log stream: wait until local and remote clients have read enough of its output.
 
-        In any case everything else gets its turn: a long log must not keep this node from answering its peers.
+        Always yields to the event loop, so that a long log cannot keep this node from responding to its peers.
         """
-        for command in {effect.command for effect in effects if isinstance(effect, Reply)} & self._answers.keys():
-            await self._answers[command].room()
+        for command in {effect.command for effect in effects if isinstance(effect, Reply)} & self._replies.keys():
+            await self._replies[command].room()
         assert self._agent is not None
         while self._agent.is_log_held(stream):
-            self._may_have_room.clear()
-            await self._may_have_room.wait()
+            self._reader_progressed.clear()
+            await self._reader_progressed.wait()
         await asyncio.sleep(LOG_FRAME_S * sum(isinstance(effect, Send) for effect in effects))
 
-    # Looking at the engines
+    # Watching the container engines
 
     async def _watch(self, name: str, runtime: ContainerRuntime) -> None:
-        """Tell the agent what runs in ``runtime``: when something changed, when it asks, when the engine goes."""
+        """Report the containers of ``runtime`` to the agent on every change and on request. Retry on failure."""
         while True:
             try:
-                await self._follow(name, runtime)
+                await self._follow_events(name, runtime)
             except RuntimeFailure as error:
-                self._saw(name, None, None, str(error))
+                self._report_containers(name, None, None, str(error))
             await asyncio.sleep(ENGINE_RETRY_S)
 
     async def _watch_programs(self, name: str, runtime: ProgramRuntime) -> None:
-        """While ``runtime`` does not answer, tell the agent whose programs run on."""
+        """While the engine is down, periodically report to the agent which containers still have a running process."""
         assert self._agent is not None
         while True:
-            await self._away[name].wait()
+            await self._engine_down[name].wait()
             self._perform(self._agent.programs_seen(name, await runtime.living(), self._loop.time()))
             await asyncio.sleep(PROGRAMS_PAUSE_S)
 
-    async def _follow(self, name: str, runtime: ContainerRuntime) -> None:
+    async def _follow_events(self, name: str, runtime: ContainerRuntime) -> None:
         capacity: Capacity | None = await runtime.capacity()
-        looking = self._looking[name]
+        refresh_needed = self._refresh_needed[name]
         async with aclosing(runtime.changes()) as changes:
             await anext(changes)
-            listening = self._loop.create_task(_set_on_each(changes, looking))
+            listening = self._loop.create_task(_set_on_each(changes, refresh_needed))
             try:
-                looking.set()
+                refresh_needed.set()
                 while not listening.done():
-                    await _first(looking, listening)
-                    await self._quiet(name)
-                    looking.clear()
-                    await self._look(name, capacity)
-                    capacity = None  # As before, or as it was seen meanwhile.
+                    await _wait_for_either(refresh_needed, listening)
+                    await self._debounce(name)
+                    refresh_needed.clear()
+                    await self._list_containers(name, capacity)
+                    capacity = None  # None tells the agent to keep the last reported capacity.
                 await listening
             finally:
                 listening.cancel()
                 with suppress(asyncio.CancelledError, RuntimeFailure):
                     await listening
-        raise EngineUnavailable(name, "its events ended")
+        raise EngineUnavailable(name, "the event stream closed")
 
-    async def _look(self, name: str, capacity: Capacity | None) -> None:
+    async def _list_containers(self, name: str, capacity: Capacity | None) -> None:
         found = [c for node in self._nodes for c in await self._runtimes[name].containers(node)]
-        self._saw(name, found, capacity, "")
+        self._report_containers(name, found, capacity, "")
 
-    async def _quiet(self, name: str) -> None:
-        """Let a swarm of changes pass, so that one look does for all: the agent hears of its own operations anyway."""
+    async def _debounce(self, name: str) -> None:
+        """Wait briefly for running container operations to finish, so that one listing covers a burst of events.
+
+        The delay is harmless, because the agent receives the results of its own operations directly.
+        """
         for _ in range(OBSERVE_PAUSES_MAX):
             await asyncio.sleep(OBSERVE_PAUSE_S)
-            if not self._under_way[name]:
+            if not self._operations_running[name]:
                 return
 
-    def _saw(self, name: str, containers: Any, capacity: Any, reason: str) -> None:
+    def _report_containers(self, name: str, containers: Any, capacity: Any, reason: str) -> None:
         assert self._agent is not None
         if containers is None:
-            self._away[name].set()
+            self._engine_down[name].set()
         else:
-            self._away[name].clear()
+            self._engine_down[name].clear()
         self._perform(self._agent.observed(name, containers, capacity, self._loop.time(), reason))
 
 
@@ -553,8 +558,8 @@ async def _set_on_each(changes: AsyncGenerator[None, None], event: asyncio.Event
         event.set()
 
 
-async def _first(event: asyncio.Event, task: asyncio.Task[None]) -> None:
-    """Wait until ``event`` is set or ``task`` has ended."""
+async def _wait_for_either(event: asyncio.Event, task: asyncio.Task[None]) -> None:
+    """Wait until ``event`` is set or ``task`` has finished."""
     waiting = asyncio.get_running_loop().create_task(event.wait())
     try:
         await asyncio.wait({waiting, task}, return_when=asyncio.FIRST_COMPLETED)
@@ -563,13 +568,13 @@ async def _first(event: asyncio.Event, task: asyncio.Task[None]) -> None:
 
 
 def run(config: AgentConfig) -> int:
-    """Run an agent until it is told to end (SIGTERM, SIGINT) or has left its cluster. Returns the exit code."""
+    """Run an agent until it receives SIGTERM or SIGINT, or leaves its cluster. Return the exit code."""
     configure_logging(config.log_format, config.log_level)
     try:
         lock = _lock(config.state_dir)
     except OSError as error:
-        sys.stderr.write(f"error: {config.state_dir} cannot be used: {error}\n")
-        sys.stderr.write("hint: each agent needs a state directory of its own that it may write to: --state-dir\n")
+        sys.stderr.write(f"error: cannot use state directory {config.state_dir}: {error}\n")
+        sys.stderr.write("hint: each agent needs its own writable state directory; set one with --state-dir\n")
         return 1
     try:
         return asyncio.run(_serve(config))
@@ -581,15 +586,15 @@ def run(config: AgentConfig) -> int:
 
 
 def _lock(state_dir: Path) -> Any:
-    """Hold the state directory for this process alone."""
+    """Lock the state directory against other agents. The lock is held until the returned file is closed."""
     make_private(state_dir)
     lock = os.fdopen(os.open(state_dir / "lock", os.O_WRONLY | os.O_CREAT, 0o600), "w")
-    os.fchmod(lock.fileno(), 0o600)  # Whatever the umask left of it.
+    os.fchmod(lock.fileno(), 0o600)  # The umask may have removed permission bits.
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError as error:
         lock.close()
-        raise OSError("another agent runs on it") from error
+        raise OSError("another agent is using the directory") from error
     return lock
 
 
@@ -600,7 +605,7 @@ async def _serve(config: AgentConfig) -> int:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, daemon.finished.set)
     await daemon.start()
-    # What was loaded stays for the life of the process: the collector need not look at it again.
+    # Objects created during startup live as long as the process, so exclude them from garbage collection.
     gc.collect()
     gc.freeze()
     await daemon.finished.wait()
@@ -609,7 +614,7 @@ async def _serve(config: AgentConfig) -> int:
 
 
 def _boot_id() -> str:
-    """Empty where the kernel has none to show. Then a reboot looks like a restart of the agent."""
+    """Return the kernel's boot ID, or an empty string. Without it, a reboot looks like a restart of the agent."""
     try:
         return linux.boot()
     except OSError as error:

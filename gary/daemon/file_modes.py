@@ -1,4 +1,4 @@
-"""Noticing that somebody has changed the modes or owners of mounted files. It costs nothing until somebody does."""
+"""Detect changes to the modes or owners of mounted files. Uses inotify, so there is no polling."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from pathlib import Path
 from gary.syscalls import open_inotify, watch_attributes
 
 SETTLE_S = 1.0
-"""The time that a recursive ``chmod`` gets to finish. If it takes longer, a second pass follows."""
+"""The delay that lets a recursive ``chmod`` finish before modes are restored. A slower one triggers a second pass."""
 
 _log = logging.getLogger(__name__)
 
 
 class ModeWatch:
-    """Awaits ``repair`` soon after a change in one of the watched directories, one call at a time."""
+    """Watches directories for permission changes, and calls ``repair`` shortly after one. Calls never overlap."""
 
     def __init__(self, repair: Callable[[], Awaitable[None]]) -> None:
         self._repair = repair
@@ -36,7 +36,8 @@ class ModeWatch:
                 watch_attributes(self._inotify, directory)
         except OSError as error:
             _log.warning(
-                "cannot watch mounted files: %s; their modes are restored only when the agent or a container starts",
+                "cannot watch mounted files for permission changes: %s; permissions are restored only when the agent "
+                "or a container starts",
                 error.strerror,
             )
 

@@ -1,4 +1,4 @@
-"""What only this host's files can tell of a node's policy and abilities: where links lead, and what is installed."""
+"""Check the host's file system for the node's access policy: socket paths, symbolic links and GPU support."""
 
 from __future__ import annotations
 
@@ -14,11 +14,14 @@ from gary.spec import Service
 
 _USUAL_SOCKETS = ("/var/run/docker.sock", "/var/run/containerd/containerd.sock")
 _GPU_HOOK = "nvidia-container-runtime-hook"
-"""Docker hands out GPUs if it finds this program, and does not tell whether it has."""
+"""Docker supports GPUs if it finds this program, but its API does not report whether it did."""
 
 
 def policy_of(config: AgentConfig) -> Policy:
-    """The agent's own socket counts as the engine's: whoever has it can have containers started."""
+    """Build the policy that limits which host resources containers may use, from the agent's config.
+
+    The agent's socket is treated like the Docker socket, because access to either allows starting containers.
+    """
     declines = {*config.declines, *([Access.BIND_MOUNTS.value] if config.bind_dirs else [])}
     sockets: set[str] = set()
     if Access.ENGINE_SOCKET in declines:
@@ -29,21 +32,21 @@ def policy_of(config: AgentConfig) -> Policy:
 
 
 def has_gpus(config: AgentConfig) -> bool | None:
-    """None: the engine's runtimes tell."""
+    """Whether this host offers GPUs. None means unknown: the engine's list of OCI runtimes decides."""
     is_local = config.docker_host.startswith("unix:")
     return True if config.gpus is None and is_local and shutil.which(_GPU_HOOK) else config.gpus
 
 
 def check_links(policy: Policy, service: Service, own: MountDirs | None = None) -> None:
-    """Raises ``StartRefused`` if a mount of ``service`` leads to what ``policy`` declines.
+    """Raise ``StartRefused`` if a bind mount of ``service`` resolves to a path that ``policy`` forbids.
 
-    What lies in ``own`` does not count, unless a link leads there or away.
+    Paths in the agent's ``own`` directories are exempt, unless a symbolic link leads into or out of them.
     """
     resolved = replace(policy, bind_dirs=tuple(map(os.path.realpath, policy.bind_dirs)))
     for path in host_paths(service):
-        # After a link, ".." means another thing to the kernel than to an engine that tidies the path first.
+        # After a symbolic link, the kernel resolves ".." differently from an engine that normalizes the path first.
         targets = (os.path.realpath(path), os.path.realpath(normalised(path)))
         if own is not None and targets == (path, path) and own.holds(path):
             continue
         if reason := resolved.objection(HostUse(paths=targets)):
-            raise StartRefused(f"{reason}: {path} leads there")
+            raise StartRefused(f"{reason}: the bind mount {path} resolves to that path")

@@ -1,4 +1,8 @@
-"""What Gary has brought to this host, in the store and in the engine, and for how long it stays."""
+"""Image cleanup (garbage collection): remove unused images and uploads from the blob store and the engine.
+
+Only content that Gary pulled or received is removed. Transfers go through this module too, so that cleanup never
+removes content that is still arriving.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ from gary.transfer.store import Store
 from gossip.transport import Credentials
 
 UNCLAIMED_S = 900.0
-"""A deploy brings content before any document names it. For so long that stays without being needed."""
+"""How long unreferenced images and files are kept. A deploy uploads them before the deployment refers to them."""
 SWEEP_PAUSE_S = 300.0
 
 Needed = Mapping[str, tuple[Content, ...] | None]
@@ -31,7 +35,11 @@ _log = logging.getLogger("gary")
 
 
 class ContentCache:
-    """``keep``: the core's last word, if any. Methods raise ``TransferFailed``, ``RuntimeFailure`` and ``OSError``."""
+    """Tracks the images and files that Gary stored on this host, and removes those that no deployment needs.
+
+    ``keep`` is the core's latest list of needed content, if any. Methods raise ``TransferFailed``, ``RuntimeFailure``
+    and ``OSError``.
+    """
 
     def __init__(
         self, config: AgentConfig, runtime: ImageRuntime | None, counters: Counter[str], keep: Keep | None
@@ -45,22 +53,25 @@ class ContentCache:
         self._unclaimed: dict[tuple[str, Content], float] = {}
         self._arriving: Counter[tuple[str, Content]] = Counter()
         self._held: set[str] = set()
-        """The deployments of the last ``Keep``, and those for which something was asked since."""
-        self._turn = asyncio.Lock()
-        self._engine_turn = asyncio.Lock()
-        """Apart from that of the store, which serves others while the engine hangs."""
+        """The deployments in the last ``Keep`` request, plus those that have requested a transfer since."""
+        self._store_lock = asyncio.Lock()
+        self._engine_lock = asyncio.Lock()
+        """Separate from the blob store's lock, so that the store can serve other nodes while the engine hangs."""
         self._may_sweep = asyncio.Event()
-        self._sweeping = asyncio.create_task(self._sweep_now_and_then())
+        self._sweeping = asyncio.create_task(self._sweep_periodically())
         self.worker = TransferWorkerProcess(setup, counters, self._may_sweep.set)
 
     @asynccontextmanager
     async def bringing(self, deployment: str, contents: tuple[Content, ...], *, loads: bool) -> AsyncIterator[None]:
-        """No sweep takes these away meanwhile, nor before the core has had time to name them."""
+        """Protect ``contents`` from cleanup during the block, and afterwards until the deployment refers to them.
+
+        The protection expires ``UNCLAIMED_S`` seconds after the block.
+        """
         subjects = Counter((deployment, content) for content in contents)
         self._held.add(deployment)
         self._arriving += subjects
         try:
-            async with self._engine_turn if loads else self._turn:
+            async with self._engine_lock if loads else self._store_lock:
                 self._store.root.mkdir(0o700, exist_ok=True)
             yield
         finally:
@@ -72,24 +83,24 @@ class ContentCache:
 
     async def find(self, deployment: str, content: Content) -> Presence:
         def look() -> Presence:
-            is_whole = self._store.is_whole(deployment, content)
+            is_complete = self._store.is_whole(deployment, content)
             sizes = (self._store.size_bytes(deployment, digest) for digest in self._store.digests(deployment, content))
-            return Presence(is_stored=is_whole, stored_bytes=sum(sizes))
+            return Presence(is_stored=is_complete, stored_bytes=sum(sizes))
 
         return await asyncio.to_thread(look) if self._store.directory(deployment).exists() else Presence()
 
-    async def admit(self, question: IssueTicket, credentials: Credentials) -> Ticket | None:
-        deployment, contents = question.deployment, question.contents
-        worker_request = Admit(deployment, contents, question.to_upload, credentials.certificate, credentials.key)
+    async def admit(self, request: IssueTicket, credentials: Credentials) -> Ticket | None:
+        deployment, contents = request.deployment, request.contents
+        worker_request = Admit(deployment, contents, request.to_upload, credentials.certificate, credentials.key)
         async with self.bringing(deployment, contents, loads=False):
             return await self._run(worker_request)
 
-    async def fetch(self, question: Fetch) -> None:
-        """Within ``bringing``."""
-        await self._run(Get(question.deployment, question.content, question.sources, question.loads))
+    async def fetch(self, request: Fetch) -> None:
+        """Download an image or file through the transfer worker. Call this only inside a ``bringing`` block."""
+        await self._run(Get(request.deployment, request.content, request.sources, request.loads))
 
-    async def keep(self, question: Keep) -> None:
-        self._needed, self._held = question.needed, set(question.needed)
+    async def keep(self, request: Keep) -> None:
+        self._needed, self._held = request.needed, set(request.needed)
         await self._sweep()
 
     async def close(self) -> None:
@@ -98,9 +109,9 @@ class ContentCache:
         await self.worker.close()
 
     async def _run(self, worker_request: Admit | Get) -> Ticket | None:
-        async with self._turn:
+        async with self._store_lock:
             if worker_request.deployment not in self._held:
-                raise TransferFailed("this host no longer holds the deployment")
+                raise TransferFailed("transfer cancelled: this host no longer takes part in the deployment")
             report = await self.worker.send(worker_request)
         return outcome(await report)
 
@@ -113,7 +124,7 @@ class ContentCache:
             and time.monotonic() < since + UNCLAIMED_S
         }
 
-    async def _sweep_now_and_then(self) -> None:
+    async def _sweep_periodically(self) -> None:
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(SWEEP_PAUSE_S):
@@ -122,11 +133,12 @@ class ContentCache:
             try:
                 await self._sweep()
             except RuntimeFailure as error:
-                _log.debug("images that nobody needs stay for now: %s", error)
+                _log.debug("cannot remove unused images; retrying at the next cleanup: %s", error)
             except (TransferFailed, OSError) as error:
-                _log.warning("content that nobody needs stays for now: %s", error)
+                _log.warning("cannot remove unused image layers and uploads; retrying at the next cleanup: %s", error)
 
     async def _sweep(self) -> None:
+        """Remove unneeded blobs from the store, and then unneeded images from the engine."""
         self._forget_claimed()
         if self._needed is None or not self._store.root.exists():
             return
@@ -134,12 +146,12 @@ class ContentCache:
         if not self.worker.runs:
             wanted = self._wanted()
             stored = {content for deployment in self._store.deployments() for content in wanted.get(deployment) or ()}
-            if spare := {content for content in stored if await self._is_spare(content)}:
-                await self._sweep_store(spare)
-        async with self._engine_turn:
+            if redundant := {content for content in stored if await self._is_redundant(content)}:
+                await self._sweep_store(redundant)
+        async with self._engine_lock:
             wanted = self._wanted()
             if self._runtime is not None and None not in wanted.values():
-                images = [each for contents in wanted.values() for each in contents or () if isinstance(each, Image)]
+                images = [item for contents in wanted.values() for item in contents or () if isinstance(item, Image)]
                 await self._runtime.keep_images(images)
 
     def _wanted(self) -> Needed:
@@ -149,21 +161,21 @@ class ContentCache:
                 wanted[deployment] = (*contents, content)
         return wanted
 
-    async def _sweep_store(self, spare: Collection[Content]) -> None:
-        async with self._turn:
+    async def _sweep_store(self, redundant: Collection[Content]) -> None:
+        async with self._store_lock:
             wanted = self._wanted()
             if self.worker.runs:
                 outcome(await (await self.worker.send(Sweep(wanted))))
                 return
-            # Removing gigabytes takes its time, which is worth a thread only if there is anything.
+            # Deleting gigabytes is slow, so use a thread, but only if the store has any deployment.
             if stored := self._store.deployments():
                 await asyncio.to_thread(self._store.keep_deployments, wanted)
             for deployment in stored:
                 if (contents := wanted.get(deployment)) is not None:
-                    await asyncio.to_thread(self._store.keep, deployment, set(contents).difference(spare))
+                    await asyncio.to_thread(self._store.keep, deployment, set(contents).difference(redundant))
 
-    async def _is_spare(self, content: Content) -> bool:
-        """Whether the store does without it: the engine has it, and it is public or the disk is short of room."""
+    async def _is_redundant(self, content: Content) -> bool:
+        """Whether a stored image can be deleted: the engine has it, and it is public or disk space is low."""
         if not isinstance(content, Image) or self._runtime is None:
             return False
         if content.pin.origin is not Origin.PUBLIC and self._store.spare_bytes() > 0:
@@ -171,4 +183,4 @@ class ContentCache:
         try:
             return await self._runtime.has_image(content)
         except RuntimeFailure:
-            return False  # While the engine is away, the store has the only copy here.
+            return False  # While the engine is down, the store has the only usable copy on this host.

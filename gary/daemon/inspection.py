@@ -1,4 +1,4 @@
-"""What can be seen of a host from outside of the agent: its disk, and whether an address answers."""
+"""Host diagnostics: free disk space, state directory permissions, DNS lookups and TCP connectivity checks."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _OTHER_USERS = stat.S_IRWXG | stat.S_IRWXO
 
 
 def inspect_disk(state_dir: Path) -> DiskFacts:
-    """The state directory and its file system."""
+    """Return the free space and inodes of the state directory's file system, and the paths open to other users."""
     try:
         system = os.statvfs(state_dir)
         exposed = tuple(f"{path} ({mode:04o})" for path, mode in _exposed(state_dir))
@@ -28,9 +28,10 @@ def inspect_disk(state_dir: Path) -> DiskFacts:
 
 
 def _exposed(state_dir: Path) -> Iterator[tuple[Path, int]]:
-    """The state directory if other users can enter or list it, then its entries that they can read, with the modes.
+    """Yield the path and mode of the state directory and of its direct entries, if other users can access them.
 
-    A closed directory protects everything in it. Files that containers mount are readable by all on purpose.
+    Yields nothing if the state directory is private, because that protects everything in it. Files that containers
+    mount are world-readable on purpose.
     """
     mode = stat.S_IMODE(state_dir.stat().st_mode)
     if not mode & _OTHER_USERS:
@@ -40,34 +41,34 @@ def _exposed(state_dir: Path) -> Iterator[tuple[Path, int]]:
         try:
             mode = path.lstat().st_mode
         except FileNotFoundError:
-            continue  # An agent that runs makes and removes files.
+            continue  # A running agent creates and deletes files.
         if (stat.S_ISREG(mode) or stat.S_ISDIR(mode)) and mode & _OTHER_USERS:
             yield path, stat.S_IMODE(mode)
 
 
 async def resolved(endpoint: str) -> str:
-    """``endpoint`` with an IP address for its host's name; as it is if there is none, so that its user can say so."""
+    """Resolve the host name in ``HOST:PORT`` to an IP address. On failure, return ``endpoint`` unchanged."""
     try:
         host, port = split_address(endpoint)
         found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_DGRAM)
     except (ValueError, OSError):
         return endpoint
-    first = min(found, key=lambda one: one[0] != socket.AF_INET)  # Agents listen on IPv4 by default.
+    first = min(found, key=lambda info: info[0] != socket.AF_INET)  # Agents listen on IPv4 by default.
     return join_address(str(first[4][0]), port)
 
 
 async def dial(address: str, ports: int) -> list[str]:
-    """Connect to all ``ports`` of a node, from that of its ``address`` on; why that failed, for each where it did."""
+    """Connect to ``ports`` consecutive TCP ports, starting at ``address``. Return an error for each failure."""
     try:
         host, port = split_address(address)
-    except ValueError as error:  # It is as its node says, and that may say anything.
+    except ValueError as error:  # The address comes from another node and may be invalid.
         return [str(error)]
     reasons = await asyncio.gather(*(_connect(host, number) for number in range(port, port + ports)))
     return [reason for reason in reasons if reason]
 
 
 async def try_port(address: str, port: int) -> str:
-    """See ``ProbePort``."""
+    """Return why TCP cannot reach ``port`` on the host of ``address``. Empty if it connects or is actively refused."""
     try:
         host, _ = split_address(address)
     except ValueError as error:
@@ -76,12 +77,12 @@ async def try_port(address: str, port: int) -> str:
 
 
 async def _connect(host: str, port: int, *, may_refuse: bool = False) -> str:
-    """Empty if it worked."""
+    """Try a TCP connection. Return an error message, or an empty string on success."""
     try:
         async with asyncio.timeout(DIAL_TIMEOUT_S):
             _, writer = await asyncio.open_connection(host, port)
     except TimeoutError:
-        reason = f"no answer within {DIAL_TIMEOUT_S:g} s"
+        reason = f"connection timed out after {DIAL_TIMEOUT_S:g} s"
     except (OSError, ValueError, OverflowError) as error:
         if may_refuse and isinstance(error, ConnectionRefusedError):
             return ""

@@ -1,4 +1,4 @@
-"""What the world answers to the questions of the core (``gary.core.io_requests``)."""
+"""Execute the core's IO requests (``gary.core.io_requests``) for joins, certificates, networks and volumes."""
 
 from __future__ import annotations
 
@@ -35,31 +35,34 @@ from gossip import GossipError, Transport, TransportFactory
 
 
 class IoHandler:
-    """``make_transport``: for guests, who have one of their own."""
+    """Dispatches IO requests to the transport, certificate issuer, host network and container runtimes.
+
+    ``make_transport`` creates the temporary transport over which this node sends a join request.
+    """
 
     def __init__(
         self,
         state_dir: Path,
-        notary: CertificateIssuer,
+        issuer: CertificateIssuer,
         make_transport: TransportFactory,
         transport: Transport,
         runtimes: Mapping[str, ContainerRuntime],
         network: HostNetwork | None,
     ) -> None:
         self._state_dir = state_dir
-        self._issuer = notary
+        self._issuer = issuer
         self._make_transport = make_transport
         self._transport = transport
         self._runtimes = runtimes
         self._network = network
         self._endpoints = Endpoints()
 
-    async def answer(self, question: IoRequest[Any]) -> object:
-        """What ``Agent.answered`` is to be told."""
+    async def answer(self, request: IoRequest[Any]) -> object:
+        """Execute an IO request, and return its result or an ``IoFailure`` for ``Agent.answered``."""
         try:
-            match question:
+            match request:
                 case SendJoinRequest():
-                    return await knock(self._make_transport, question)
+                    return await knock(self._make_transport, request)
                 case InstallCredentials(credentials):
                     await self._transport.renew(credentials)
                     return None
@@ -75,7 +78,7 @@ class IoHandler:
                     await self._remove_volume(runtime, name)
                     return None
                 case ApplyNetwork(wanted):
-                    await self._shape_network(wanted)
+                    await self._apply_network(wanted)
                     return None
                 case AnswerNames(networks):
                     assert self._network is not None
@@ -88,7 +91,7 @@ class IoHandler:
                     assert self._network is not None
                     return await self._network.taken()
                 case _:
-                    return await self._issuer.ask(question)
+                    return await self._issuer.ask(request)
         except (IssuerFailed, JoinConnectionFailed, GossipError, NetworkFailed, RuntimeFailure) as error:
             return IoFailure(str(error))
 
@@ -104,11 +107,11 @@ class IoHandler:
         return VolumesSeen(found, failures)
 
     async def _remove_volume(self, runtime: str, name: str) -> None:
-        having = self._runtimes[runtime]
-        assert isinstance(having, VolumeRuntime)
-        await having.remove_volume(name)
+        volume_runtime = self._runtimes[runtime]
+        assert isinstance(volume_runtime, VolumeRuntime)
+        await volume_runtime.remove_volume(name)
 
-    async def _shape_network(self, wanted: Wanted) -> None:
+    async def _apply_network(self, wanted: Wanted) -> None:
         assert self._network is not None
         await self._endpoints.refresh(wanted.peers)
         failures = []

@@ -1,4 +1,4 @@
-"""Going to somebody's door as a guest: a transport of its own that dials, says one thing, and hears one answer."""
+"""Send one request to join a cluster over a temporary transport, and return the response."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from gossip import GossipError, Lane, Peer, TransportConfig, TransportFactory
 from gossip.transport import NOT_TRUSTED
 
 ANSWER_WAIT_S = 10.0
-COME_AGAIN_S = (0.1, 0.4)
+RETRY_DELAY_RANGE_S = (0.1, 0.4)
 HUNG_UP = "hung up"
-"""What is in the reason of a transport whose peer closed the connection without a word."""
+"""The phrase in a transport's failure reason that shows that the peer closed the connection without replying."""
 
 
 class JoinConnectionFailed(Exception):
-    """The world failed: nobody answered at the door. Nothing has changed."""
+    """The node to be joined could not be reached or did not reply. No state has changed."""
 
 
 class _ReplyReceiver:
-    """The receiver of one answer, which begins with ``addressee``."""
+    """A transport receiver that waits for the first frame that begins with ``addressee``."""
 
     def __init__(self, addressee: bytes) -> None:
         self._addressee = addressee
@@ -35,31 +35,31 @@ class _ReplyReceiver:
             self.answer.set_exception(JoinConnectionFailed(reason))
 
 
-async def knock(make: TransportFactory, visit: SendJoinRequest) -> bytes:
-    """Say what ``visit`` has to say; the answer. Raises ``JoinConnectionFailed``."""
+async def knock(make_transport: TransportFactory, request: SendJoinRequest) -> bytes:
+    """Send a join request and return the response, retrying after a disconnect. Raises ``JoinConnectionFailed``."""
     try:
         async with asyncio.timeout(ANSWER_WAIT_S):
             while True:
                 try:
-                    return await _once(make, visit)
+                    return await _send_once(make_transport, request)
                 except JoinConnectionFailed as closed:
                     if HUNG_UP not in str(closed):
                         raise
-                # So many guests are there that there was no room for this one.
-                await asyncio.sleep(random.uniform(*COME_AGAIN_S))
+                # The peer has reached its limit of joining nodes. Retry after a random delay.
+                await asyncio.sleep(random.uniform(*RETRY_DELAY_RANGE_S))
     except TimeoutError as error:
-        raise JoinConnectionFailed(f"no answer within {ANSWER_WAIT_S:g} s") from error
+        raise JoinConnectionFailed(f"no response to the join request within {ANSWER_WAIT_S:g} s") from error
 
 
-async def _once(make: TransportFactory, visit: SendJoinRequest) -> bytes:
-    ear = _ReplyReceiver(visit.addressee)
-    transport = make(TransportConfig(visit.guest, bind="", credentials=visit.credentials))
+async def _send_once(make_transport: TransportFactory, request: SendJoinRequest) -> bytes:
+    receiver = _ReplyReceiver(request.addressee)
+    transport = make_transport(TransportConfig(request.guest, bind="", credentials=request.credentials))
     try:
-        await transport.start(ear)
+        await transport.start(receiver)
     except GossipError as error:
         raise JoinConnectionFailed(f"{NOT_TRUSTED}: the invitation cannot be used: {error}") from error
     try:
-        transport.send(Peer("", visit.address), Lane.BULK, visit.frame)
-        return await ear.answer
+        transport.send(Peer("", request.address), Lane.BULK, request.frame)
+        return await receiver.answer
     finally:
         await transport.close()

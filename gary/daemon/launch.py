@@ -1,8 +1,7 @@
-"""The process that becomes an agent: ``python -m gary.daemon.launch CONFIG``, with the settings in
-JSON as ``gary agent`` resolved them.
+"""The entry point of the agent process: ``python -m gary.daemon.launch CONFIG``.
 
-It runs for months, and what it has imported stays in its memory. So it is a process of its own, which does not load
-the command line.
+``CONFIG`` is the settings as JSON, as resolved by ``gary agent``. An agent runs for months and keeps every imported
+module in memory, so it has its own entry point that does not import the CLI.
 """
 
 from __future__ import annotations
@@ -18,11 +17,11 @@ from gary.errors import ConfigError
 
 
 def main() -> int:
-    """Become the agent. Returns the exit code."""
+    """Run the agent with the JSON config from the command line. Return the exit code."""
     try:
         config = decode("".join(sys.argv[1:2]))
     except ConfigError as error:
-        sys.stderr.write(f"error: {error}\nhint: this is what 'gary agent' starts; use that\n")
+        sys.stderr.write(f"error: {error}\nhint: do not run this module directly; start the agent with 'gary agent'\n")
         return 2
     load()
     from gary.daemon.daemon import run
@@ -31,15 +30,15 @@ def main() -> int:
 
 
 def load() -> None:
-    """Import the daemon without what no agent has a use for."""
-    # The compiled one is all that needs the C++ library, 1 MB; aiohttp keeps a dozen short lists that hardly change.
-    with _variable("FROZENLIST_NO_EXTENSIONS", "1"):
+    """Import the daemon without the C extension of ``frozenlist``, to save memory."""
+    # Only that extension needs the C++ library (1 MB), and aiohttp uses it for just a dozen short, stable lists.
+    with _temporary_env("FROZENLIST_NO_EXTENSIONS", "1"):
         importlib.import_module("gary.daemon.daemon")
 
 
 @contextmanager
-def _variable(name: str, value: str) -> Iterator[None]:
-    """Set it here, and not for what the agent will start."""
+def _temporary_env(name: str, value: str) -> Iterator[None]:
+    """Set an environment variable only during the block, so that the agent's child processes do not inherit it."""
     former = os.environ.get(name)
     os.environ[name] = value
     try:

@@ -1,7 +1,7 @@
-"""Logging that a person can read, or one JSON object a line.
+"""Format the agent's log as human-readable text or as one JSON object per line.
 
-Fields given with ``extra={…}`` follow the message as ``key=value``, or become keys of the object. Control characters
-are escaped in both: what a peer or a container said cannot forge a line or move the terminal's cursor.
+Fields given with ``extra={…}`` follow the message as ``key=value``, or become keys of the object. Both formats escape
+control characters, so that text from a peer or container cannot forge a log line or move the terminal's cursor.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", 
 
 
 class TextFormatter(logging.Formatter):
-    """``2026-01-31 12:00:00.000 warning  gary.core.agent: message  key=value``, local time."""
+    """Formats a log record in local time: ``2026-01-31 12:00:00.000 warning  gary.core.agent: message  key=value``."""
 
     def format(self, record: logging.LogRecord) -> str:
         at = datetime.fromtimestamp(record.created).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
@@ -28,7 +28,10 @@ class TextFormatter(logging.Formatter):
 
 
 class JsonFormatter(logging.Formatter):
-    """``{"at", "level", "logger", "message", …, "exception"}``, UTC."""
+    """Formats a log record as a JSON object with ``at`` (UTC), ``level``, ``logger``, ``message`` and extra fields.
+
+    A traceback is in ``exception``.
+    """
 
     def format(self, record: logging.LogRecord) -> str:
         entry: dict[str, object] = {
@@ -55,7 +58,7 @@ def configure_logging(log_format: str, log_level: str, stream: TextIO | None = N
         root.removeHandler(former)
     root.addHandler(handler)
     root.setLevel(log_level.upper())
-    # One line for each request is the client's business, not the node's.
+    # Do not log every API request.
     logging.getLogger("aiohttp.access").setLevel(logging.WARNING)
 
 

@@ -1,4 +1,4 @@
-"""Answers to the core's questions about the files that containers mount. Threads do the work."""
+"""Handle the core's IO requests for mounted secrets, configs and bind mounts. The work runs in threads."""
 
 from __future__ import annotations
 
@@ -28,76 +28,81 @@ if TYPE_CHECKING:
 
 FilesQuestion = PrepareMounts | CountUnpacked | GuardFiles | KeepFiles | Search
 
-LAYINGS_MAX = 3
-"""At one time. The loop's other threads stay free."""
+MOUNT_THREADS_MAX = 3
+"""The maximum number of concurrent mount operations, so that the event loop's thread pool has threads left."""
 
 _log = logging.getLogger(__name__)
 
 
 class Files:
+    """Prepares, searches and cleans up the files on this host that containers mount."""
+
     def __init__(self, config: AgentConfig, runtimes: Mapping[str, ContainerRuntime], policy: Policy) -> None:
         self.places = MountDirs.of(config.state_dir)
         self._config = config
         self._runtimes = runtimes
         self._policy = policy
         self._needed: dict[str, frozenset[str] | None] = {}
-        """The core's last word, and what it has asked for since."""
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._threads = asyncio.Semaphore(LAYINGS_MAX)
-        self._searching = asyncio.Lock()
+        """For each deployment, the container fingerprints whose files to keep: the last ``KeepFiles`` plus later
+        requests.
+        """
+        self._deployment_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._threads = asyncio.Semaphore(MOUNT_THREADS_MAX)
+        self._search_lock = asyncio.Lock()
         self._sees_files: dict[str, bool] = {}
         self._guarded: dict[tuple[str, str], Service] = {}
-        """By deployment and fingerprint, those whose files are to keep their modes."""
+        """The services whose mounted files are watched for permission changes, by deployment and container fingerprint.
+        """
         self._watch: ModeWatch | None = None
 
     async def close(self) -> None:
         if self._watch is not None:
             await self._watch.close()
 
-    async def answer(self, question: FilesQuestion) -> object:
-        """What ``Agent.answered`` is to be told."""
+    async def answer(self, request: FilesQuestion) -> object:
+        """Execute a request about mounted files, and return its result or an ``IoFailure`` for ``Agent.answered``."""
         try:
-            match question:
+            match request:
                 case PrepareMounts():
-                    return await self._lay_down(question)
+                    return await self._prepare_mounts(request)
                 case CountUnpacked(deployment):
                     return self._host.unpacked(deployment)
                 case GuardFiles(deployment, fingerprint, service):
                     self._guard(deployment, fingerprint, service)
                     await self._restore(deployment, fingerprint, service)
                 case Search():
-                    return await self._search(question)
+                    return await self._search(request)
                 case KeepFiles(needed):
                     self._needed = dict(needed)
-                    await self._sweep()
+                    await self._remove_unused()
         except (MountError, RuntimeFailure, OSError) as error:
             return IoFailure(str(error))
         return None
 
     @cached_property
     def _host(self) -> HostFiles:
-        """Not loaded on a host that has no such files."""
+        """Return the ``HostFiles``, imported on first use to save memory on hosts without mounted files."""
         from gary.mounts.host import HostFiles
         from gary.transfer.store import Store
 
         free_bytes = self._config.disk_free_mb * 10**6
         return HostFiles(self.places, Store(self._config.content_dir, free_bytes), free_bytes)
 
-    async def _lay_down(self, question: PrepareMounts) -> tuple[Mount, ...]:
+    async def _prepare_mounts(self, request: PrepareMounts) -> tuple[Mount, ...]:
         from gary.mounts.host import ordinary
 
-        deployment, fingerprint, service = question.deployment, question.fingerprint, question.service
+        deployment, fingerprint, service = request.deployment, request.fingerprint, request.service
         if (needed := self._needed.get(deployment, frozenset())) is not None:
             self._needed[deployment] = needed | {fingerprint}
-        async with self._turns.setdefault(deployment, asyncio.Lock()), self._threads:
-            if not await self._is_local(question.runtime):
+        async with self._deployment_locks.setdefault(deployment, asyncio.Lock()), self._threads:
+            if not await self._is_local(request.runtime):
                 if service.files:
                     raise MountError(NO_FILES)
-                return tuple(ordinary(service, mount, question.seedable) for mount in service.mounts)
+                return tuple(ordinary(service, mount, request.seedable) for mount in service.mounts)
             if self._policy.declines:
                 await asyncio.to_thread(check_links, self._policy, service)
             mounts = await asyncio.to_thread(
-                self._host.lay_down, deployment, fingerprint, service, question.seedable, question.creatable
+                self._host.lay_down, deployment, fingerprint, service, request.seedable, request.creatable
             )
             self._guard(deployment, fingerprint, service)
             return mounts
@@ -111,7 +116,7 @@ class Files:
             self._watch.add(directories)
 
     async def _restore(self, deployment: str, fingerprint: str, service: Service) -> None:
-        async with self._turns.setdefault(deployment, asyncio.Lock()), self._threads:
+        async with self._deployment_locks.setdefault(deployment, asyncio.Lock()), self._threads:
             await asyncio.to_thread(self._host.restore, deployment, fingerprint, service)
 
     async def _restore_all(self) -> None:
@@ -121,40 +126,45 @@ class Files:
             except (MountError, OSError) as error:
                 _log.warning("%s: %s", service.name, error)
 
-    async def _search(self, question: Search) -> object:
+    async def _search(self, request: Search) -> object:
         from gary.mounts.search import search
 
         try:
-            async with self._searching:
-                found = await asyncio.to_thread(search, question)
+            async with self._search_lock:
+                found = await asyncio.to_thread(search, request)
         except OSError as error:
-            return IoFailure(str(error.strerror))  # Without the path: this node may be no member.
+            return IoFailure(str(error.strerror))  # Omit the path: this node may not be a member of the deployment.
         try:
-            counts = all([await self._is_local(name) for name in self._runtimes])
+            is_mountable = all([await self._is_local(name) for name in self._runtimes])
         except RuntimeFailure:
-            counts = True  # An engine that is away does not make the data less.
-        return found if counts else (HIDDEN,) * len(found)
+            is_mountable = True  # The data still exists while the engine is down.
+        return found if is_mountable else (HIDDEN,) * len(found)
 
     async def _is_local(self, name: str) -> bool:
-        """Whether that runtime sees this agent's files. A socket may lead out of a container, or into a machine."""
+        """Whether the runtime ``name`` sees the same file system as the agent.
+
+        It may not if the agent runs in a container, or if the engine runs in a virtual machine.
+        """
         runtime = self._runtimes[name]
         if isinstance(runtime, PathRuntime) and name not in self._sees_files:
             self.places.disk.mkdir(0o700, exist_ok=True)
-            mark = self.places.disk / f".{os.urandom(8).hex()}"
-            mark.touch(0o600)
+            marker = self.places.disk / f".{os.urandom(8).hex()}"
+            marker.touch(0o600)
             try:
-                self._sees_files[name] = await runtime.sees(str(mark))
+                self._sees_files[name] = await runtime.sees(str(marker))
             finally:
-                mark.unlink()
+                marker.unlink()
         return self._sees_files.get(name, True)
 
-    async def _sweep(self) -> None:
+    async def _remove_unused(self) -> None:
         if not self.places.in_use() or not (deployments := self._host.deployments()):
             return
-        # The core does not know the containers of an id that this host has lost.
-        present = [one.labels for runtime in self._runtimes.values() for one in await runtime.containers(None)]
+        # Ask the engines too: the core does not know containers that were created under an earlier node ID.
+        present = [
+            container.labels for runtime in self._runtimes.values() for container in await runtime.containers(None)
+        ]
         for deployment in deployments:
-            async with self._turns.setdefault(deployment, asyncio.Lock()), self._threads:
+            async with self._deployment_locks.setdefault(deployment, asyncio.Lock()), self._threads:
                 if (needed := self._needed.get(deployment, frozenset())) is not None:
                     kept = needed | {labels.fingerprint for labels in present if labels.deployment == deployment}
                     for key in [key for key in self._guarded if key[0] == deployment and key[1] not in kept]:

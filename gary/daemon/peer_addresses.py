@@ -1,4 +1,4 @@
-"""The IP addresses of peers that advertise a host name: the tunnel takes no names."""
+"""Resolve and cache the IP addresses of peers that advertise a host name. The WireGuard tunnel needs addresses."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ from gary.network.base import Peer
 
 FIRST_WAIT_S = 5.0
 LATER_WAIT_S = 0.1
-"""For a name that was asked for before. Changes of virtual addresses wait meanwhile."""
+"""How long to wait for DNS when all names were looked up before. Short, because network updates wait meanwhile."""
 
 
 class Endpoints:
-    """A peer keeps its last address while name servers are slow or away. ``resolve``: as ``inspection.resolved``."""
+    """A DNS cache for peer endpoints. A peer keeps its last IP address while DNS is slow or down.
+
+    ``resolve`` has the contract of ``inspection.resolved``.
+    """
 
     def __init__(self, resolve: Callable[[str], Awaitable[str]] = resolved) -> None:
         self._resolve = resolve
@@ -23,7 +26,10 @@ class Endpoints:
         self._lookups: dict[str, asyncio.Task[None]] = {}
 
     async def refresh(self, peers: Sequence[Peer]) -> None:
-        """Look these up, all at once, and forget all others. An answer that is late counts from then on."""
+        """Look up the host names of ``peers`` concurrently, and forget all other peers.
+
+        Waits only for a limited time. A lookup that finishes later still updates the cache.
+        """
         has_new = any(peer.endpoint not in self._known for peer in peers)
         self._known = {peer.endpoint: self._known.get(peer.endpoint, peer.endpoint) for peer in peers}
         for endpoint in sorted(self._known.keys() - self._lookups.keys()):
@@ -32,7 +38,7 @@ class Endpoints:
             await asyncio.wait(self._lookups.values(), timeout=FIRST_WAIT_S if has_new else LATER_WAIT_S)
 
     def of(self, peers: Sequence[Peer]) -> tuple[Peer, ...]:
-        """The same with their addresses. A name that never had one stays, so that the network can say so."""
+        """Return ``peers`` with IP addresses in place of host names. Unresolved names are kept for error messages."""
         return tuple(replace(peer, endpoint=self._known.get(peer.endpoint, peer.endpoint)) for peer in peers)
 
     async def _look_up(self, endpoint: str) -> None:

@@ -1,4 +1,4 @@
-"""The agent's end of its courier: a child that is started for an errand, and ended when it is idle."""
+"""Start the child process that transfers images and files on demand, send it requests, and stop it when idle."""
 
 from __future__ import annotations
 
@@ -14,11 +14,14 @@ from gary.transfer.errors import TransferFailed
 from gary.transfer.ipc import LENGTH_BYTES, Errand, Get, Report, Setup, framed
 
 FETCHES_MAX = 64
-END_S = 2.0
+EXIT_TIMEOUT_S = 2.0
 
 
 class TransferWorkerProcess:
-    """Adds what the courier counts to ``counters``, and calls ``ended`` whenever it has gone."""
+    """The agent's handle on the transfer worker, its child process for image and file transfers.
+
+    Adds the worker's metrics to ``counters``, and calls ``ended`` each time the process exits.
+    """
 
     def __init__(self, setup: Setup, counters: Counter[str], ended: Callable[[], None]) -> None:
         self._setup = setup
@@ -34,9 +37,11 @@ class TransferWorkerProcess:
         return self._pipe is not None
 
     async def send(self, worker_request: Errand) -> asyncio.Future[Report]:
-        """Its report is to come. One caller at a time."""
+        """Send a request, starting the worker if needed, and return a future for its report. Calls must not overlap."""
         if isinstance(worker_request, Get) and len(self._waiting) >= FETCHES_MAX:
-            raise TransferFailed(f"{FETCHES_MAX} transfers are under way already")
+            raise TransferFailed(
+                f"cannot start a download: the maximum of {FETCHES_MAX} transfers is already in progress"
+            )
         pipe = self._pipe or await self._start()
         self._number += 1
         report = self._waiting[self._number] = asyncio.get_running_loop().create_future()
@@ -45,7 +50,7 @@ class TransferWorkerProcess:
 
     async def close(self) -> None:
         if self._listening is not None:
-            await asyncio.sleep(0)  # A task that has not begun would not clean up.
+            await asyncio.sleep(0)  # Let the task start: if it is cancelled before that, it skips its cleanup.
             if self.runs:
                 self._listening.cancel()
             await asyncio.wait({self._listening})
@@ -66,15 +71,19 @@ class TransferWorkerProcess:
         assert process.stdin is not None
         assert process.stdout is not None
         try:
-            with suppress(asyncio.IncompleteReadError):  # It has died. Those who wait are told below.
+            with suppress(asyncio.IncompleteReadError):  # The worker died. Pending requests are failed below.
                 await self._read_until_idle(process.stdout)
         finally:
             self._pipe = None
             for number in list(self._waiting):
-                self._take(Report({}, number, failure="the courier's process has ended; the agent's log may say why"))
+                self._handle_report(
+                    Report(
+                        {}, number, failure="the process that transfers images and files exited; see the agent's log"
+                    )
+                )
             process.stdin.close()
             try:
-                await asyncio.wait_for(process.wait(), END_S)
+                await asyncio.wait_for(process.wait(), EXIT_TIMEOUT_S)
             except TimeoutError:
                 process.kill()
                 await process.wait()
@@ -83,11 +92,11 @@ class TransferWorkerProcess:
     async def _read_until_idle(self, reports: asyncio.StreamReader) -> None:
         while True:
             report = pickle.loads(await reports.readexactly(int.from_bytes(await reports.readexactly(LENGTH_BYTES))))
-            self._take(report)
+            self._handle_report(report)
             if report.is_idle and not self._waiting:
                 return
 
-    def _take(self, report: Report) -> None:
+    def _handle_report(self, report: Report) -> None:
         self._counters.update(report.counted)
         waiting = self._waiting.pop(report.number, None)
         if waiting is not None and not waiting.done():
@@ -95,7 +104,7 @@ class TransferWorkerProcess:
 
 
 def outcome(report: Report) -> Ticket | None:
-    """What came of an errand. Raises ``TransferFailed``."""
+    """Return the ticket in a transfer worker's report, if any. Raises ``TransferFailed`` if the request failed."""
     if report.failure is not None:
         raise TransferFailed(report.failure)
     return report.ticket

@@ -1,1 +1,1 @@
-"""The files of this host that containers mount: secrets, configs, and what lay beside a Compose file."""
+"""Prepare the host files that containers mount: secrets, configs and uploaded relative bind mounts."""

@@ -1,7 +1,7 @@
-"""Making files and trees out of payloads, with their owners and modes.
+"""Safely extract uploaded files and tar archives, with their owners and modes.
 
-Everything is made in a directory that only the agent can enter, and gets its name when it is whole. An entry is made
-only in a directory that the same archive has made, and never over another. So no link is followed.
+Files are created in a staging directory that only the agent can enter, and renamed when complete. An entry is created
+only in a directory from the same archive, and never overwrites another entry, so no symbolic link is followed.
 """
 
 from __future__ import annotations
@@ -22,11 +22,13 @@ from gary.syscalls import syncfs
 
 PIECE_BYTES = 2**16
 DIRECTORIES_BYTES_MAX = 2**25
-"""Of memory, for the directories of one archive. Each takes its name and ``_DIRECTORY_BYTES``."""
+"""The memory limit for tracking one archive's directories. Each counts as its name plus ``_DIRECTORY_BYTES``."""
 _DIRECTORY_BYTES = 200
 FLUSHED_SINGLY_MAX = 64
-"""A tree with more entries is made durable by one flush of its file system. That also waits for what others have
-written there, so it is slower for a few files and much faster for many."""
+"""Up to this many entries are synced one by one with ``fsync``; a larger archive is synced with one ``syncfs``.
+
+``syncfs`` also waits for other programs' writes, so it is slower for a few files but much faster for many.
+"""
 _ROOT = "."
 
 Archive = io.FileIO | io.BytesIO
@@ -39,32 +41,37 @@ class Permissions:
     mode: int
 
 
-class _InPieces(io.BufferedReader):
-    """``tarfile`` reads a header at once, however large that says it is."""
+class _BoundedReader(io.BufferedReader):
+    """A reader that rejects large reads. ``tarfile`` would read a header in one call, whatever size it claims."""
 
     def read(self, size: int | None = -1) -> bytes:
         if size is None or not 0 <= size <= PIECE_BYTES:
-            raise tarfile.ReadError("a header is too large")
+            raise tarfile.ReadError("a tar header is too large")
         return super().read(size)
 
 
 @contextmanager
 def atomic_create(path: Path, *, replaces: bool = False) -> Iterator[Path]:
-    """Gives a place at which to make a file or a tree. That becomes ``path`` at once, or not at all."""
+    """Yield a temporary path for a new file or directory, and move it to ``path`` atomically if the block succeeds.
+
+    An existing file at ``path`` is overwritten only with ``replaces``.
+    """
     staging = path.with_name(f".{path.name[:50]}.gary-part")
     remove(staging)
     staging.mkdir(0o700)
     descriptor = os.open(staging, os.O_DIRECTORY | os.O_NOFOLLOW)
     try:
-        # By its descriptor: a container may be able to rename things beside ``path``.
+        # Use the descriptor, not the name: a container may be able to rename entries in the parent of ``path``.
         if os.fstat(descriptor).st_uid != os.geteuid():
-            raise MountError(f"{staging} does not belong to the agent's user; make {path} by hand")
-        made = Path(f"/proc/self/fd/{descriptor}/made")
-        yield made
-        if replaces or made.is_dir():
-            made.rename(path)  # It fails if a directory with anything in it has come meanwhile.
+            raise MountError(
+                f"the staging directory {staging} is not owned by the agent's user; create {path} manually"
+            )
+        staged = Path(f"/proc/self/fd/{descriptor}/made")
+        yield staged
+        if replaces or staged.is_dir():
+            staged.rename(path)  # Fails if a non-empty directory has appeared at ``path`` meanwhile.
         else:
-            os.link(made, path)
+            os.link(staged, path)
         flush(path.parent)
     finally:
         os.close(descriptor)
@@ -72,7 +79,7 @@ def atomic_create(path: Path, *, replaces: bool = False) -> Iterator[Path]:
 
 
 def remove(path: Path) -> None:
-    """Whatever is there, if anything. No link is followed."""
+    """Delete the file or directory tree at ``path``, if it exists, without following symbolic links."""
     if path.is_symlink() or not path.is_dir():
         path.unlink(missing_ok=True)
         return
@@ -85,76 +92,80 @@ def remove(path: Path) -> None:
     shutil.rmtree(path)
 
 
-def write(source: IO[bytes], path: Path, rights: Permissions) -> None:
-    """Make the file ``path``, durably."""
-    _write(source, str(path), rights, is_written=False, flushes=True)
+def write(source: IO[bytes], path: Path, permissions: Permissions) -> None:
+    """Create the file ``path`` from ``source`` with the given owner and mode, and sync it to disk."""
+    _write(source, str(path), permissions, is_written=False, flushes=True)
 
 
-def _write(source: IO[bytes], path: str, rights: Permissions, *, is_written: bool, flushes: bool) -> None:
+def _write(source: IO[bytes], path: str, permissions: Permissions, *, is_written: bool, flushes: bool) -> None:
     with io.FileIO(path, "x") as raw, io.BufferedWriter(raw) as file:
         shutil.copyfileobj(source, file, PIECE_BYTES)
         file.flush()
-        grant(path, rights, is_written=is_written)
+        grant(path, permissions, is_written=is_written)
         if flushes:
             os.fsync(file.fileno())
 
 
-def grant(path: Path | str, rights: Permissions, *, is_written: bool) -> bool:
-    """Give ``path`` these rights, and return whether that changed it. ``is_written``: a container will write to it.
+def grant(path: Path | str, permissions: Permissions, *, is_written: bool) -> bool:
+    """Set the owner and mode of ``path``, and return whether either changed.
 
-    An agent that may not set an owner does without, where nobody in a container loses anything by that.
+    If the agent may not change the owner, it continues only if the mode gives container users the same access anyway.
+    Otherwise it raises ``MountError``. ``is_written`` means that a container also needs write access.
     """
-    mode, own, is_given = rights.mode, os.lstat(path), False
-    is_link = stat.S_ISLNK(own.st_mode)
+    mode, current, owner_changed = permissions.mode, os.lstat(path), False
+    is_link = stat.S_ISLNK(current.st_mode)
     try:
-        if (own.st_uid, own.st_gid) != (rights.uid, rights.gid):
-            os.lchown(path, rights.uid, rights.gid)
-            is_given = True
+        if (current.st_uid, current.st_gid) != (permissions.uid, permissions.gid):
+            os.lchown(path, permissions.uid, permissions.gid)
+            owner_changed = True
     except OSError as error:
-        not_for_all = ~mode & (0o7 if is_written else 0o5)
-        owner_loses = rights.uid not in (0, own.st_uid) and mode >> 6 & not_for_all
-        group_loses = rights.gid not in (0, own.st_gid) and mode >> 3 & not_for_all
+        denied_to_others = ~mode & (0o7 if is_written else 0o5)
+        owner_loses = permissions.uid not in (0, current.st_uid) and mode >> 6 & denied_to_others
+        group_loses = permissions.gid not in (0, current.st_gid) and mode >> 3 & denied_to_others
         if (owner_loses or group_loses) and not is_link:
             raise MountError(
-                f"the agent may not give a file to {rights.uid}:{rights.gid} ({error.strerror}); run it as root"
+                f"cannot change a file's owner to {permissions.uid}:{permissions.gid} ({error.strerror}); "
+                "run the agent as root"
             ) from error
         mode &= ~(stat.S_ISUID | stat.S_ISGID)
-    # A new owner clears the set-user-ID bit.
-    if is_link or (stat.S_IMODE(own.st_mode) == mode and not is_given):
-        return is_given
-    os.chmod(path, mode)  # noqa: PTH101 - a Path for each entry would take longer than the call
+    # chown clears the set-user-ID bit, so the mode must be set again after it.
+    if is_link or (stat.S_IMODE(current.st_mode) == mode and not owner_changed):
+        return owner_changed
+    os.chmod(path, mode)  # noqa: PTH101 - creating a Path for each entry is slower than the call
     return True
 
 
 def unpack(
     source: Archive, path: Path, *, is_written: bool, progress: Callable[[int], None] = lambda offset: None
 ) -> None:
-    """Make ``path`` what the archive holds, durably; see ``Mount.payload``. It closes ``source``.
+    """Extract the tar archive ``source`` (see ``Mount.payload``) to ``path``, sync it to disk, and close ``source``.
 
-    ``progress`` is told how many bytes of the archive are done.
+    ``progress`` is called with the number of archive bytes processed so far.
     """
     directories: dict[str, Permissions] = {}
     count = 0
-    with _reading(source) as archive, _opened(path.parent) as parent:
+    with _open_archive(source) as archive, _open_directory(path.parent) as parent:
         for count, entry in enumerate(_entries(archive), 1):
             progress(entry.offset)
             target = _target(path, entry)
             if entry.isdir():
                 os.mkdir(target, 0o700)  # noqa: PTH102 - see grant
-                directories[target] = _rights(entry)  # It gets them last, since they may forbid writing.
+                directories[target] = _permissions_of(entry)  # Applied last, because the mode may forbid writing.
             elif entry.issym():
                 Path(target).symlink_to(entry.linkname)
-                grant(target, _rights(entry), is_written=is_written)
+                grant(target, _permissions_of(entry), is_written=is_written)
             else:
-                # Its buffer would read more at once than ``_InPieces`` allows: 128 KiB since Python 3.14.
+                # Bypass the buffer, which reads more than ``_BoundedReader`` allows (128 KiB since Python 3.14).
                 buffered = cast("io.BufferedReader", archive.extractfile(entry))
                 content = cast("IO[bytes]", buffered.raw)
-                _write(content, target, _rights(entry), is_written=is_written, flushes=count <= FLUSHED_SINGLY_MAX)
+                _write(
+                    content, target, _permissions_of(entry), is_written=is_written, flushes=count <= FLUSHED_SINGLY_MAX
+                )
         if not count:
-            raise tarfile.ReadError("it is empty")
-        for target, rights in reversed(directories.items()):
-            with _opened(target) as directory:
-                grant(target, rights, is_written=is_written)
+            raise tarfile.ReadError("the archive is empty")
+        for target, permissions in reversed(directories.items()):
+            with _open_directory(target) as directory:
+                grant(target, permissions, is_written=is_written)
                 if count <= FLUSHED_SINGLY_MAX:
                     os.fsync(directory)
         if count > FLUSHED_SINGLY_MAX:
@@ -162,22 +173,23 @@ def unpack(
 
 
 def restore_rights(source: Archive, path: Path) -> bool:
-    """Give what ``unpack`` has made at ``path`` its modes and owners again, in place. Returns whether any differed.
+    """Reset the files under ``path`` to the owners and modes in the archive. Return whether any of them differed.
 
-    What has been removed or replaced by another kind of entry is passed over, with all below it. It closes ``source``.
+    Entries that were deleted or replaced by another file type are skipped, with everything below them. Closes
+    ``source``.
     """
-    has_changed, foreign = False, set[str]()
-    with _reading(source) as archive:
+    has_changed, skipped = False, set[str]()
+    with _open_archive(source) as archive:
         for entry in _entries(archive):
             target = _target(path, entry)
-            if target.rpartition("/")[0] not in foreign and _is_like(target, entry):
-                has_changed |= grant(target, _rights(entry), is_written=False)
+            if target.rpartition("/")[0] not in skipped and _has_same_type(target, entry):
+                has_changed |= grant(target, _permissions_of(entry), is_written=False)
             elif entry.isdir():
-                foreign.add(target)
+                skipped.add(target)
     return has_changed
 
 
-def _is_like(path: str, entry: tarfile.TarInfo) -> bool:
+def _has_same_type(path: str, entry: tarfile.TarInfo) -> bool:
     try:
         kind = stat.S_IFMT(os.lstat(path).st_mode)
     except FileNotFoundError:
@@ -189,51 +201,51 @@ def _target(root: Path, entry: tarfile.TarInfo) -> str:
     return str(root) if entry.name == _ROOT else f"{root}/{entry.name}"
 
 
-def _rights(entry: tarfile.TarInfo) -> Permissions:
+def _permissions_of(entry: tarfile.TarInfo) -> Permissions:
     # Only root may move a directory that is not writable.
     is_moved = entry.name == _ROOT and entry.isdir() and os.geteuid() != 0
     return Permissions(entry.uid, entry.gid, stat.S_IMODE(entry.mode) | (stat.S_IWUSR if is_moved else 0))
 
 
 @contextmanager
-def _reading(source: Archive) -> Iterator[tarfile.TarFile]:
+def _open_archive(source: Archive) -> Iterator[tarfile.TarFile]:
     try:
-        with _InPieces(source) as pieces, tarfile.open(fileobj=pieces, mode="r:") as archive:
+        with _BoundedReader(source) as pieces, tarfile.open(fileobj=pieces, mode="r:") as archive:
             yield archive
     except (tarfile.TarError, ValueError, OverflowError, RecursionError) as error:
-        raise MountError(f"its archive is not valid: {error}; deploy it again") from error
+        raise MountError(f"the uploaded archive is invalid: {error}; deploy again") from error
 
 
 def _entries(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
-    """Its files, directories and symbolic links. Each lies in a directory that came before it."""
+    """Yield the archive's files, directories and symbolic links, checking that each follows its parent directory."""
     directories: set[str] = set()
     remembered_bytes = 0
     while (entry := archive.next()) is not None:
-        archive.members.clear()  # type: ignore[attr-defined]  # It would remember every entry.
+        archive.members.clear()  # type: ignore[attr-defined]  # Otherwise tarfile keeps every entry in memory.
         parent, _, last = entry.name.rpartition("/")
         is_inside = (parent or _ROOT) in directories and last not in ("", ".", "..") and entry.name[0] != "/"
         if not is_inside and (entry.name != _ROOT or entry.issym()):
-            raise tarfile.ReadError(f"{entry.name[:80]!r} is in none of its directories")
+            raise tarfile.ReadError(f"entry {entry.name[:80]!r} is outside the archive's directories")
         if archive.pax_headers or entry.issparse() or entry.size < 0:
-            raise tarfile.ReadError("it has headers that Gary does not write")
+            raise tarfile.ReadError("the archive has unsupported tar headers")
         if entry.isdir():
             remembered_bytes += len(entry.name) + _DIRECTORY_BYTES
             if remembered_bytes > DIRECTORIES_BYTES_MAX:
-                raise MountError("it has too many directories; put them into the image")
+                raise MountError("the upload has too many directories; put them into the image instead")
             directories.add(entry.name)
         elif not entry.issym() and not entry.isfile():
-            raise tarfile.ReadError(f"{entry.name[:80]!r} is no file, directory or symbolic link")
+            raise tarfile.ReadError(f"entry {entry.name[:80]!r} is not a file, directory or symbolic link")
         yield entry
 
 
 def flush(directory: Path) -> None:
-    """Make its entries durable."""
-    with _opened(directory) as descriptor:
+    """Sync the directory's entries to disk with ``fsync``."""
+    with _open_directory(directory) as descriptor:
         os.fsync(descriptor)
 
 
 @contextmanager
-def _opened(directory: Path | str) -> Iterator[int]:
+def _open_directory(directory: Path | str) -> Iterator[int]:
     descriptor = os.open(directory, os.O_DIRECTORY)
     try:
         yield descriptor

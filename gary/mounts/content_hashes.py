@@ -1,4 +1,4 @@
-"""Imprints: what tells whether two files or trees hold the same, whatever their times, modes and owners."""
+"""Hash files and directory trees to compare their contents, ignoring timestamps, modes and owners."""
 
 from __future__ import annotations
 
@@ -16,16 +16,17 @@ from gary.spec.data import EMPTY, FILE, TREE, UNKNOWN
 
 SIZE_BYTES_MAX = 1 << 30
 FREE_ENTRIES = 20_000
-"""A tree may have so many entries whatever the size limit. Each further one counts as its header in an archive."""
+"""Directory entries that do not count toward the size limit. Each additional one counts as a 512-byte tar header."""
 _HEADER_BYTES = 512
 _PIECE_BYTES = 2**16
 _PLACEHOLDERS = frozenset({b".gitkeep", b".gitignore", b".keep", b"lost+found"})
 
 
 def imprint(path: Path, size_bytes_max: int = SIZE_BYTES_MAX, deadline: float = math.inf) -> str:
-    """That of ``path``, as ``Mount.imprint`` has it. No text: nothing is there.
+    """Return the content hash of a file or directory (see ``Mount.imprint``), or an empty string if it is missing.
 
-    A tree that is not read by ``deadline``, a value of ``time.monotonic``, is ``UNKNOWN``.
+    Returns ``UNKNOWN`` if the path is unreadable or larger than ``size_bytes_max``, or if a directory cannot be hashed
+    by ``deadline``, a ``time.monotonic`` value.
     """
     try:
         found = path.stat()
@@ -36,15 +37,15 @@ def imprint(path: Path, size_bytes_max: int = SIZE_BYTES_MAX, deadline: float = 
     try:
         if stat.S_ISREG(found.st_mode) and found.st_size <= size_bytes_max:
             return FILE + _digest(bytes(path)).decode()
-        return _of_tree(bytes(path), size_bytes_max, deadline) if stat.S_ISDIR(found.st_mode) else UNKNOWN
+        return _hash_tree(bytes(path), size_bytes_max, deadline) if stat.S_ISDIR(found.st_mode) else UNKNOWN
     except OSError:
         return UNKNOWN
 
 
-def _of_tree(root: bytes, left_bytes: int, deadline: float) -> str:
+def _hash_tree(root: bytes, left_bytes: int, deadline: float) -> str:
     hashed, is_empty = hashlib.sha256(), True
     left_entries = FREE_ENTRIES + left_bytes // _HEADER_BYTES
-    pending = [b""]  # Names from the root, the next one last. That of a directory ends with a slash.
+    pending = [b""]  # A stack of paths relative to the root. Directory paths end with a slash.
     while pending:
         name = pending.pop()
         path = root + b"/" + name

@@ -1,4 +1,4 @@
-"""Where a node keeps what it lays down. Only its agent's user can enter these directories."""
+"""The host directories in which an agent keeps files for mounting. Only the agent's user can enter them."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from pathlib import Path
 
 from gary.mounts.errors import MountError
 
-_MEMORIES = ("/run", "/dev/shm")
+_TMPFS_PATHS = ("/run", "/dev/shm")
 
 
 @dataclass(frozen=True, slots=True)
 class MountDirs:
-    """``memories``: where secrets may lie, the best first."""
+    """An agent's directories for mounted files: ``disk``, and the tmpfs candidates for secrets, best first."""
 
     state_dir: Path
     memories: tuple[Path, ...]
@@ -24,7 +24,7 @@ class MountDirs:
     def of(cls, state_dir: Path) -> MountDirs:
         state_dir = state_dir.resolve()
         name = f"gary-secrets-{hashlib.sha256(bytes(state_dir)).hexdigest()[:12]}"
-        return cls(state_dir, tuple(Path(memory).resolve() / name for memory in _MEMORIES))
+        return cls(state_dir, tuple(Path(memory).resolve() / name for memory in _TMPFS_PATHS))
 
     @property
     def disk(self) -> Path:
@@ -34,19 +34,19 @@ class MountDirs:
         return [root for root in (self.disk, *self.memories) if _is_private(root)]
 
     def holds(self, path: str) -> bool:
-        """Whether ``path`` leads into one of them."""
+        """Whether ``path``, after resolving symbolic links, is inside the agent's directories for mounted files."""
         return any(Path(os.path.realpath(path)).is_relative_to(root) for root in (self.disk, *self.memories))
 
     def make_memory(self) -> Path:
-        """The directory for secrets."""
+        """Create and return the tmpfs directory for secrets. Raises ``MountError`` if no tmpfs is usable."""
         for root in self.memories:
             if os.access(root.parent, os.W_OK) and _is_in_memory(root.parent):
                 root.mkdir(0o700, exist_ok=True)
                 if not _is_private(root):
-                    raise MountError(f"{root} is not the agent's alone; remove it")
+                    raise MountError(f"the secrets directory {root} is not private to the agent's user; remove it")
                 return root
         tried = " or ".join(str(root.parent) for root in self.memories)
-        raise MountError(f"secrets are kept in memory; mount a tmpfs that the agent may write to at {tried}")
+        raise MountError(f"no writable tmpfs was found for secrets; mount one that the agent can write to at {tried}")
 
 
 def _is_private(path: Path) -> bool:
@@ -60,4 +60,4 @@ def _is_in_memory(path: Path) -> bool:
     device = path.stat().st_dev
     number = f"{os.major(device)}:{os.minor(device)}".encode()
     mounts = (line.split() for line in Path("/proc/self/mountinfo").read_bytes().splitlines())
-    return any(words[2] == number and words[words.index(b"-") + 1] in (b"tmpfs", b"ramfs") for words in mounts)
+    return any(fields[2] == number and fields[fields.index(b"-") + 1] in (b"tmpfs", b"ramfs") for fields in mounts)

@@ -1,5 +1,5 @@
-"""What goes wrong when files are laid down."""
+"""The error raised when files for a container's mounts cannot be prepared."""
 
 
 class MountError(Exception):
-    """Nothing was left half made. The message has no content of any file."""
+    """A mount could not be prepared. No partial files remain, and the message never includes file contents."""

@@ -1,4 +1,7 @@
-"""Following the trails of ``gary.core.path_search`` through this host's directories."""
+"""Check whether a bind mount path exists on this host, given only hashes of the path and its parents.
+
+``gary.core.path_search`` explains the hashing.
+"""
 
 from __future__ import annotations
 
@@ -14,30 +17,33 @@ from gary.mounts.content_hashes import SIZE_BYTES_MAX, imprint
 from gary.spec.data import lies_in
 
 LISTED_MAX = 100_000
-"""So many entries of each directory on the way are looked at."""
+"""The maximum number of entries to examine in each parent directory of the path."""
 COMPARING_S = 5.0
-"""After this long, trees are reported without their contents. The node that asks waits only twice as long."""
+"""After this many seconds, directories are reported without a content hash. The requesting node waits twice as long."""
 
 
-def search(question: Search) -> tuple[str, ...]:
-    """The answer. It blocks, and raises ``OSError`` if a disk fails."""
+def search(request: Search) -> tuple[str, ...]:
+    """Return the content hash of each requested path: empty if absent or not allowed, ``HIDDEN`` if undecidable.
+
+    Blocks, and raises ``OSError`` on a disk error.
+    """
     deadline = time.monotonic() + COMPARING_S
-    return tuple(_content_hash(question, sought, deadline) for sought in question.sought)
+    return tuple(_content_hash(request, sought, deadline) for sought in request.sought)
 
 
-def _content_hash(question: Search, sought: Sought, deadline: float) -> str:
+def _content_hash(request: Search, sought: Sought, deadline: float) -> str:
     path = "/"
     for step in sought.trail:
-        entry = _entry(path, question.salt, step)
+        entry = _entry(path, request.salt, step)
         if entry is None:
-            leads_to_allowed = any(lies_in(one, path) for one in question.policy.bind_dirs)
-            return HIDDEN if leads_to_allowed or not _is_declined(question.policy, path) else ""
+            leads_to_allowed = any(lies_in(allowed, path) for allowed in request.policy.bind_dirs)
+            return HIDDEN if leads_to_allowed or not _is_declined(request.policy, path) else ""
         if not entry:
             return ""
         path = entry
-    if _is_declined(question.policy, path):
+    if _is_declined(request.policy, path):
         return ""
-    # Without an imprint it is a link that leads nowhere, perhaps to a disk that is not mounted.
+    # An empty hash here means a dangling symbolic link, perhaps to a disk that is not mounted.
     return imprint(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX), deadline) or HIDDEN
 
 
@@ -49,10 +55,13 @@ def _is_declined(policy: Policy, path: str) -> bool:
 
 
 def _entry(directory: str, salt: str, step: str) -> str | None:
-    """The path that ``step`` stands for. Empty: ``directory`` has no such entry. None: it cannot be listed in full."""
+    """Return the path of the entry in ``directory`` whose salted hash is ``step``.
+
+    Returns an empty string if there is no such entry, and None if the directory cannot be listed completely.
+    """
     try:
         with os.scandir(directory) as entries:
-            found = next((one.path for one in islice(entries, LISTED_MAX) if veiled(salt, one.path) == step), "")
+            found = next((entry.path for entry in islice(entries, LISTED_MAX) if veiled(salt, entry.path) == step), "")
             return found or ("" if next(entries, None) is None else None)
     except (FileNotFoundError, NotADirectoryError, PermissionError):
-        return None  # Such as another user's home, to an agent that is not root.
+        return None  # For example, another user's home directory when the agent is not root.

@@ -205,28 +205,28 @@ def test_what_does_not_exist_is_a_404_in_json(
 @pytest.mark.parametrize(
     ("method", "path", "body", "says"),
     [
-        ("POST", "/v1/deployments", b"{", "not JSON"),
-        ("POST", "/v1/deployments", b"[]", "not a JSON object"),
-        ("POST", "/v1/deployments", b"\xff", "not JSON"),
+        ("POST", "/v1/deployments", b"{", "not valid JSON"),
+        ("POST", "/v1/deployments", b"[]", "must be a JSON object"),
+        ("POST", "/v1/deployments", b"\xff", "not valid JSON"),
         ("POST", "/v1/deployments", b"[" * 100_000, "nested too deeply"),
         ("POST", "/v1/deployments", b'{"spec": NaN}', "NaN"),
-        ("POST", "/v1/deployments", b'{"spec": {"a": "\\ud800"}}', "not JSON"),
-        ("POST", "/v1/deployments", b"", "'spec' is missing"),
+        ("POST", "/v1/deployments", b'{"spec": {"a": "\\ud800"}}', "not valid JSON"),
+        ("POST", "/v1/deployments", b"", "missing required argument 'spec'"),
         (
             "POST",
             "/v1/deployments",
             b'{"spec": 1, "dryrun": true}',
-            "'dryrun' is not known; body: 'spec' must be an object",
+            "unknown argument 'dryrun'; body: 'spec' must be a JSON object",
         ),
-        ("POST", "/v1/deployments/a/scale", b'{"services": {"web": -1}}', "0 or more"),
-        ("POST", "/v1/deployments/a/scale", b'{"services": {"web": true}}', "0 or more"),
+        ("POST", "/v1/deployments/a/scale", b'{"services": {"web": -1}}', "non-negative integer"),
+        ("POST", "/v1/deployments/a/scale", b'{"services": {"web": true}}', "non-negative integer"),
         ("POST", "/v1/deployments/a/release", b'{"slot": ""}', "'slot' must be"),
-        ("POST", "/v1/join", b'{"peer": "node-1"}', "'peer' must be an address: 'node-1' is not HOST:PORT"),
-        ("POST", "/v1/leave", b'{"timeout_s": 1e9}', "at most a day"),
-        ("GET", "/v1/nodes?x=1", None, "'x' is not known"),
-        ("GET", "/v1/nodes", b"{}", "none is expected"),
+        ("POST", "/v1/join", b'{"peer": "node-1"}', "'peer' must be a valid address: 'node-1' is not HOST:PORT"),
+        ("POST", "/v1/leave", b'{"timeout_s": 1e9}', "between 0 and 86400"),
+        ("GET", "/v1/nodes?x=1", None, "unknown argument 'x'"),
+        ("GET", "/v1/nodes", b"{}", "does not accept a request body"),
         ("GET", "/v1/events?follow=perhaps", None, "true or false"),
-        ("GET", "/v1/deployments/a/logs?tail=-1", None, "0 or more"),
+        ("GET", "/v1/deployments/a/logs?tail=-1", None, "non-negative integer"),
         ("GET", "/v1/deployments/%00", None, "printable"),
     ],
 )
@@ -343,7 +343,7 @@ def test_a_stale_socket_is_replaced_and_a_live_one_is_not(tmp_path: Path) -> Non
     with socket.socket(socket.AF_UNIX) as stale:
         stale.bind(str(path))
     with AgentDouble(path, PreparedCommands(answers={"version": {"version": "1"}})) as first:
-        with pytest.raises(SocketUnusable, match="answers"), AgentDouble(path, PreparedCommands()):
+        with pytest.raises(SocketUnusable, match="already listening"), AgentDouble(path, PreparedCommands()):
             pass
         assert _ask(first, "GET", "/v1/version")[0] == 200
 

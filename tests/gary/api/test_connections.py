@@ -67,7 +67,7 @@ def test_whoever_does_not_come_to_the_end_of_its_head_is_cut_off_with_the_reason
     agent = serve(HASTY)
     slow = client(agent).say(said)
     assert client(agent).say(GET).answer() == (200, {"version": "1"})
-    assert _words(*slow.answer()) == (408, "no request came within 0.5 s")
+    assert _words(*slow.answer()) == (408, "timed out after 0.5 s waiting for the HTTP request headers")
     assert agent.api.counters()["requests_late"] == 1
 
 
@@ -85,7 +85,7 @@ def test_a_body_that_does_not_come_is_not_waited_for(serve: Serve, client: Clien
     head = b"POST /v1/leave HTTP/1.1\r\nHost: gary\r\nContent-Length: 100\r\n\r\n"
     slow = client(agent).say(head, b"{")
     assert client(agent).say(GET).answer()[0] == 200
-    assert _words(*slow.answer()) == (408, "the body did not come within 0.2 s")
+    assert _words(*slow.answer()) == (408, "timed out after 0.2 s waiting for the request body")
     assert agent.commands.asked == [("version", {})]
 
 
@@ -124,7 +124,7 @@ def test_a_stream_that_nobody_takes_ends_and_its_last_line_says_so(serve: Serve,
     assert heard.endswith(b"\r\n0\r\n\r\n"), "the end of a whole answer"
     last = heard.removesuffix(b"\r\n0\r\n\r\n").splitlines()[-1]
     error = json.loads(last)["error"]
-    assert (error["code"], "for 0.2 s its reader did not take" in error["message"]) == ("timeout", True)
+    assert (error["code"], "did not read the pending output within 0.2 s" in error["message"]) == ("timeout", True)
     _until(lambda: agent.api.counters()["streams_open"] == 0)
 
 
@@ -138,7 +138,7 @@ def test_a_stream_is_read_at_leisure_as_long_as_it_is_read(serve: Serve, client:
 def test_one_too_many_is_told_so_until_somebody_goes(serve: Serve, client: Client) -> None:
     agent = serve(Limits(connections_max=3))
     idle = [client(agent) for _ in range(3)]
-    assert _words(*client(agent).say(GET).answer()) == (503, "3 connections are open already")
+    assert _words(*client(agent).say(GET).answer()) == (503, "the agent's API is at its limit of 3 connections")
     idle[0].close()
     _until(lambda: client(agent).say(GET).answer()[0] == 200)
     assert agent.api.counters()["connections_refused"] >= 1
@@ -208,8 +208,8 @@ def test_what_is_too_large_is_refused(serve: Serve, client: Client, request_: by
 def test_whoever_is_turned_away_is_told_why_and_counted(serve: Serve, client: Client) -> None:
     agent = serve(PATIENT)
     foreign = client(agent).say(_get(b"Host: gary", b"Origin: http://evil.example")).answer()
-    assert _words(*foreign) == (403, "requests of web pages are refused, and this one has an origin")
-    assert foreign[1]["error"]["hint"] == "ask with gary, or with curl"
+    assert _words(*foreign) == (403, "requests from web pages are not allowed: the request has an Origin header")
+    assert foreign[1]["error"]["hint"] == "use the gary CLI or curl, with the host name localhost"
     assert client(agent).say(b"\0").answer()[0] == 400
     counted = agent.api.counters()
     assert (counted["requests_foreign"], counted["requests_malformed"]) == (1, 1)

@@ -128,7 +128,7 @@ def test_a_directory_in_which_anybody_could_replace_it_is_refused(place: Path) -
 
 def test_a_directory_that_cannot_be_made_is_named(place: Path) -> None:
     (place / "file").write_text("")
-    with pytest.raises(SocketUnusable, match="file/run, for the agent's socket"):
+    with pytest.raises(SocketUnusable, match="file/run for the agent's socket"):
         listen(ControlSocket(place / "file" / "run" / "agent.sock"))
 
 
@@ -139,7 +139,9 @@ def test_whoever_may_not_give_it_away_is_told_to_whom_and_leaves_nothing(place: 
     os.setegid(NOBODY)
     os.seteuid(NOBODY)
     try:
-        with pytest.raises(SocketUnusable, match=f"cannot be given to user {NOBODY} and group {FRIENDS}: .*only root"):
+        with pytest.raises(
+            SocketUnusable, match=f"change the owner .* to user {NOBODY} and group {FRIENDS}: .*only root"
+        ):
             listen(ControlSocket(path, group=FRIENDS))
     finally:
         os.seteuid(0)

@@ -132,7 +132,7 @@ async def test_the_child_answers_many_at_once_says_what_it_cannot_do_and_comes_b
         assert isinstance(founded, CaCreated)
         made = await asyncio.gather(*(notary.ask(MakeKeys(NUMBER)) for _ in range(20)))
         assert len({keys.tls_key for keys in made if isinstance(keys, Keys)}) == 20
-        with pytest.raises(IssuerFailed, match="no certificate can be made"):
+        with pytest.raises(IssuerFailed, match="cannot create a certificate"):
             await notary.ask(Certify("", "", b"", NODE))
         [child] = children() - before
         os.kill(child, signal.SIGKILL)

@@ -99,9 +99,9 @@ async def test_a_tunnel_leads_to_couriers_of_live_nodes_alone() -> None:
             closed = unused.getsockname()[1]
             for name, port, reason in (
                 ("stranger", closed, "no live node"),
-                ("member", 70000, "is no port"),
+                ("member", 70000, "invalid port 70000"),
                 ("member", closed, f"TCP port {closed} "),
-                ("member", other.sockets[0].getsockname()[1], "another program"),
+                ("member", other.sockets[0].getsockname()[1], "a program other than Gary"),
             ):
                 with pytest.raises(CommandError, match=reason):
                     await asyncio.to_thread(open_tunnel, path, name, Ticket(port, "", ""))
@@ -174,7 +174,7 @@ async def test_a_port_that_is_taken_is_an_error_only_if_it_was_asked_for(tmp_pat
     with socket.create_server(("127.0.0.1", 0)) as neighbour:
         port = neighbour.getsockname()[1]
         async with node(tmp_path, content_port=port) as content:
-            assert f"TCP port {port} cannot be opened" in str(await content.answer(IssueTicket(APP, (BLOB,))))
+            assert f"cannot listen on TCP port {port}" in str(await content.answer(IssueTicket(APP, (BLOB,))))
         async with node(tmp_path, bind=f"127.0.0.1:{port - 2}", advertise="node.invalid:1") as content:
             assert (await ticket_of(content)).port != port
 

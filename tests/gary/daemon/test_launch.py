@@ -60,7 +60,7 @@ def test_a_configuration_that_is_none_ends_it_with_a_hint() -> None:
         check=False,
     )
     assert ended.returncode == 2
-    assert "this is what 'gary agent' starts" in ended.stderr
+    assert "start the agent with 'gary agent'" in ended.stderr
 
 
 @pytest.mark.parametrize("setting", [{"runtimes": ("nomad",)}, {"transport": "pigeons"}])

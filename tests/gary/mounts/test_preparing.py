@@ -108,7 +108,7 @@ def test_a_tree_is_shared_and_stays_until_the_last_that_mounts_it_has_gone(node:
     ],
 )
 def test_a_bad_archive_leaves_nothing_anywhere(node: Node, entries: tuple[Entry, ...]) -> None:
-    with pytest.raises(MountError, match="cannot lay down data"):
+    with pytest.raises(MountError, match="cannot prepare the mount of data"):
         node.lay(node.mount(packed(*entries)))
     assert not list(node.data.parent.iterdir())
 
@@ -125,15 +125,15 @@ def test_a_large_file_takes_little_memory(node: Node) -> None:
 
 def test_a_damaged_blob_is_thrown_away(node: Node) -> None:
     blob = node.stored(replace(TREE, data=packed(ROOT).data))
-    with pytest.raises(MountError, match="damaged"):
+    with pytest.raises(MountError, match="corrupt"):
         node.lay(node.mount(blob))
     assert not node.store.has("shop", blob.digest)
 
 
 def test_no_seed_hides_data_or_their_loss(node: Node) -> None:
-    with pytest.raises(MountError, match="its data are gone"):
+    with pytest.raises(MountError, match="mount's data is missing"):
         node.lay(node.mount(TREE), may_seed=False)
-    with pytest.raises(MountError, match="did not go along"):
+    with pytest.raises(MountError, match="was not uploaded"):
         node.lay(node.mount(None, imprint=UNKNOWN))
     (node.lay(node.mount(None)) / "rows").touch()
     assert list(node.lay(node.mount(TREE, imprint="tree:1")).iterdir()) == [node.data / "rows"]
@@ -141,7 +141,7 @@ def test_no_seed_hides_data_or_their_loss(node: Node) -> None:
 
 def test_no_seed_goes_into_the_state_directory(node: Node) -> None:
     node.data.parent.symlink_to(node.places.state_dir)
-    with pytest.raises(MountError, match="a directory of the agent"):
+    with pytest.raises(MountError, match="the agent's own directories"):
         node.lay(node.mount(TREE))
 
 
@@ -159,7 +159,7 @@ def test_an_agent_that_may_set_no_owner_refuses_where_that_matters(node: Node, m
 
     monkeypatch.setattr(os, "lchown", refuse)
     assert node.lay(replace(SECRET, uid=54321)).read_text() == "sesame"
-    with pytest.raises(MountError, match="the secret key: the agent may not give a file to 54321:0"):
+    with pytest.raises(MountError, match="secret key: cannot change a file's owner to 54321:0"):
         node.lay(replace(SECRET, uid=54321, mode=0o400), "f2")
 
 
@@ -202,7 +202,7 @@ def test_an_absolute_path_is_created_only_below_what_has_to_exist(node: Node) ->
 
     with pytest.raises(MountError, match="may have held data"):
         create(node.data, node.data.parent)
-    with pytest.raises(MountError, match="a directory of the agent"):
+    with pytest.raises(MountError, match="the agent's own directories"):
         create(node.places.state_dir / "new", Path("/"))
     assert not node.data.parent.exists()
     create(node.data, Path("/"))
