@@ -49,7 +49,7 @@ class Readable(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Piece:
+class ArchiveFile:
     """One file of an image archive (a layer or an image config), as a stream of uncompressed chunks.
 
     ``digest`` is empty and ``size_bytes`` is None if the archive does not state them in advance. ``chunks`` is valid
@@ -67,12 +67,12 @@ class _File:
     def __init__(self, stream: Readable, size_bytes: int) -> None:
         self._stream = stream
         self.size_bytes = size_bytes
-        self.head = self._unread = _exactly(stream, min(size_bytes, len(_ZSTD)))
+        self.head = self._unread = _read_exactly(stream, min(size_bytes, len(_ZSTD)))
         self._left = size_bytes - len(self.head)
 
     def read(self, size: int = CHUNK_BYTES, /) -> bytes:
         first, self._unread = self._unread[:size], self._unread[size:]
-        rest = _exactly(self._stream, min(size - len(first), self._left))
+        rest = _read_exactly(self._stream, min(size - len(first), self._left))
         self._left -= len(rest)
         return first + rest
 
@@ -80,7 +80,7 @@ class _File:
         yield from iter(self.read, b"")
 
 
-def _exactly(stream: Readable, size: int) -> bytes:
+def _read_exactly(stream: Readable, size: int) -> bytes:
     parts = []
     while size:
         if not (part := stream.read(size)):
@@ -97,7 +97,7 @@ def _files(stream: Readable) -> Iterator[tuple[str, _File]]:
     between two files.
     """
     extended: dict[bytes, bytes] = {}
-    while any(block := _exactly(stream, _BLOCK_BYTES)):
+    while any(block := _read_exactly(stream, _BLOCK_BYTES)):
         try:
             entry = tarfile.TarInfo.frombuf(block, "utf-8", "replace")
             size = max(0, int(extended.get(b"size", entry.size)))
@@ -110,10 +110,10 @@ def _files(stream: Readable) -> Iterator[tuple[str, _File]]:
             yield entry.name.removeprefix("./"), file
         while file.read():
             pass
-        _exactly(stream, -size % _BLOCK_BYTES)
+        _read_exactly(stream, -size % _BLOCK_BYTES)
 
 
-def pieces(stream: Readable) -> Iterator[Piece]:
+def pieces(stream: Readable) -> Iterator[ArchiveFile]:
     """Yield each file of a ``docker save`` stream that may be an image config or a layer.
 
     The files come in any order and may belong to any platform. Raises ``ArchiveError``.
@@ -124,9 +124,9 @@ def pieces(stream: Readable) -> Iterator[Piece]:
             continue
         if file.head.startswith((_GZIP, _ZSTD)):
             with contextlib.closing(_from_zstd(file) if file.head == _ZSTD else _from_gzip(file)) as chunks:
-                yield Piece("", None, chunks)
+                yield ArchiveFile("", None, chunks)
         else:
-            yield Piece(f"sha256:{named[1]}" if named else "", file.size_bytes, file.chunks())
+            yield ArchiveFile(f"sha256:{named[1]}" if named else "", file.size_bytes, file.chunks())
 
 
 def _from_gzip(file: _File) -> Generator[bytes, None, None]:

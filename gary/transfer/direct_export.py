@@ -18,7 +18,7 @@ from gary.transfer.base import Image
 from gary.transfer.engine import Engine
 from gary.transfer.errors import PeerFailed
 from gary.transfer.exports import keys_of
-from gary.transfer.partial_blobs import PULSE_S, PartialBlobs
+from gary.transfer.partial_blobs import KEEPALIVE_INTERVAL_S, PartialBlobs
 from gary.transfer.protocol import Connection
 from gary.transfer.store import SHA256
 
@@ -28,39 +28,39 @@ T = TypeVar("T")
 class DirectExport:
     """Sends the blobs of one image from ``docker save`` output to one client, without writing them to disk."""
 
-    def __init__(self, arrivals: PartialBlobs, engine: Engine, image: Image, line: Connection) -> None:
-        self._arrivals = arrivals
+    def __init__(self, partials: PartialBlobs, engine: Engine, image: Image, connection: Connection) -> None:
+        self._partials = partials
         self._engine = engine
         self._image = image
-        self._line = line
+        self._connection = connection
 
     def send(self, key: str, offset: int) -> None:
         """Send the size of the blob ``key``, and then its bytes from ``offset`` on."""
-        place = self._awaited(lambda: self._places).get(key)
-        if place is None:
+        location = self._run_with_keepalives(lambda: self._locations).get(key)
+        if location is None:
             raise PeerFailed("the transfer ticket does not grant access to the requested data")
-        index, size_bytes = place
-        self._line.say(size=size_bytes)
+        index, size_bytes = location
+        self._connection.send_message(size=size_bytes)
         with closing(self._chunks(index, offset)) as chunks:
             while offset < size_bytes:
-                if not (chunk := self._awaited(lambda: next(chunks, b""))):
+                if not (chunk := self._run_with_keepalives(lambda: next(chunks, b""))):
                     raise PeerFailed("the exported image changed during the transfer")
                 offset += len(chunk)
-                self._arrivals.count("sent_bytes", len(chunk))
-                self._line.send(chunk)
+                self._partials.count("sent_bytes", len(chunk))
+                self._connection.send(chunk)
 
-    def _awaited(self, work: Callable[[], T]) -> T:
+    def _run_with_keepalives(self, work: Callable[[], T]) -> T:
         """Run ``work`` in a thread and return its result. Meanwhile, send the client "wait" messages as keepalives."""
         with ThreadPoolExecutor(1) as pool:
             future = pool.submit(work)
-            while wait([future], PULSE_S).not_done:
-                self._line.say(wait=[])
+            while wait([future], KEEPALIVE_INTERVAL_S).not_done:
+                self._connection.send_message(wait=[])
             return future.result()
 
     @functools.cached_property
-    def _places(self) -> dict[str, tuple[int, int]]:
+    def _locations(self) -> dict[str, tuple[int, int]]:
         """Map each blob's key to its position among the archive's files and its size in bytes."""
-        keys, places = keys_of(self._engine, self._image), {}
+        keys, locations = keys_of(self._engine, self._image), {}
         with self._engine.export(self._image) as stream:
             for index, piece in enumerate(pieces(stream)):
                 hashed, size_bytes = hashlib.sha256(), 0
@@ -68,8 +68,8 @@ class DirectExport:
                     hashed.update(chunk)
                     size_bytes += len(chunk)
                 if key := keys.get(SHA256 + hashed.hexdigest()):
-                    places[key] = (index, size_bytes)
-        return places
+                    locations[key] = (index, size_bytes)
+        return locations
 
     def _chunks(self, index: int, offset: int) -> Generator[bytes, None, None]:
         with self._engine.export(self._image) as stream:

@@ -14,7 +14,7 @@ from gary.transfer.base import Blob, Content, Image, Source
 from gary.transfer.engine import Engine, EngineError
 from gary.transfer.errors import TransferFailed
 from gary.transfer.exports import export
-from gary.transfer.partial_blobs import PULSE_S, PartialBlobs, Reading
+from gary.transfer.partial_blobs import KEEPALIVE_INTERVAL_S, OpenBlob, PartialBlobs
 from gary.transfer.protocol import SILENCE_S
 from gary.transfer.sources import Sources
 from gary.transfer.store import CONFIGURATION_BYTES_MAX, key_of
@@ -26,7 +26,7 @@ GRACE_S = 1.0
 """How long to wait before reporting a blob as missing. A peer may request it just before its download starts here."""
 
 
-def reason_of(error: BaseException) -> str:
+def describe_error(error: BaseException) -> str:
     """Return a user-facing message for an exception of one of the ``FAILURES`` types."""
     if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
         return "the disk is full; free up space in the agent's state directory"
@@ -46,33 +46,33 @@ class Downloads:
     ``engine`` is None on a host without a container engine. Methods block and raise one of ``FAILURES``.
     """
 
-    def __init__(self, arrivals: PartialBlobs, engine: Engine | None, silence_s: float = SILENCE_S) -> None:
-        self.arrivals = arrivals
-        self._store = arrivals.store
+    def __init__(self, partials: PartialBlobs, engine: Engine | None, timeout_s: float = SILENCE_S) -> None:
+        self.partials = partials
+        self._store = partials.store
         self.engine = engine
-        self._silence_s = silence_s
+        self._timeout_s = timeout_s
         self._exports = ThreadPoolExecutor(EXPORTS_MAX)
-        self._under_way: dict[tuple[str, str], str] = {}
+        self._in_progress: dict[tuple[str, str], str] = {}
         """Maps each transfer in progress, by deployment and content key, to the digest of the blob it is waiting for.
         """
 
     @property
     def is_idle(self) -> bool:
-        return not self._under_way
+        return not self._in_progress
 
     @contextmanager
-    def turn(self, deployment: str, content: Content) -> Iterator[None]:
+    def lock(self, deployment: str, content: Content) -> Iterator[None]:
         """Lock ``content`` for this deployment, so that only one thread at a time downloads, receives or exports it."""
-        subject, changed = (deployment, key_of(content)), self.arrivals.changed
+        subject, changed = (deployment, key_of(content)), self.partials.changed
         with changed:
-            changed.wait_for(lambda: subject not in self._under_way)
-            self._under_way[subject] = ""
+            changed.wait_for(lambda: subject not in self._in_progress)
+            self._in_progress[subject] = ""
         try:
-            self.arrivals.check_wanted(deployment)
+            self.partials.check_wanted(deployment)
             yield
         finally:
             with changed:
-                del self._under_way[subject]
+                del self._in_progress[subject]
                 changed.notify_all()
 
     def fetch(self, deployment: str, content: Content, sources: Sequence[Source], *, loads: bool) -> None:
@@ -81,14 +81,14 @@ class Downloads:
         With ``loads``, load the image into the engine, and download only the layers that the engine lacks.
         """
         key = key_of(content)
-        with self.turn(deployment, content), closing(Sources(self.arrivals, key, sources, self._silence_s)) as others:
+        with self.lock(deployment, content), closing(Sources(self.partials, key, sources, self._timeout_s)) as peers:
 
             def get(digests: Iterable[str]) -> None:
                 for digest in digests:
-                    self._under_way[deployment, key] = digest
-                    with self.arrivals.claim(deployment, digest) as arrival:
-                        if arrival is not None:
-                            others.get(arrival, size_bytes_max(content, digest))
+                    self._in_progress[deployment, key] = digest
+                    with self.partials.claim(deployment, digest) as partial:
+                        if partial is not None:
+                            peers.get(partial, size_bytes_max(content, digest))
 
             if self._store.adopt(deployment, key):
                 self._store.discard_if_damaged(deployment, key)
@@ -106,20 +106,20 @@ class Downloads:
             if isinstance(content, Blob) or not loads:
                 self._store.flush(deployment, content)
 
-    def find(self, deployment: str, content: Content, digest: str, wait: Callable[[Sequence[str]], None]) -> Reading:
+    def find(self, deployment: str, content: Content, digest: str, wait: Callable[[Sequence[str]], None]) -> OpenBlob:
         """Open the blob ``digest`` for reading, waiting until its download or its export from the engine has begun.
 
-        While waiting, call ``wait`` every ``PULSE_S`` seconds with the tokens of the downloads that this one depends
-        on.
+        While waiting, call ``wait`` every ``KEEPALIVE_INTERVAL_S`` seconds with the tokens of the downloads that this
+        one depends on.
         """
-        subject, changed = (deployment, key_of(content)), self.arrivals.changed
+        subject, changed = (deployment, key_of(content)), self.partials.changed
         exporting = None
         requested_at = notified_at = time.monotonic()
         while True:
             with changed:
-                if (reading := self.arrivals.open(deployment, digest)) is not None:
-                    return reading
-                awaited = self._under_way.get(subject)
+                if (blob := self.partials.open(deployment, digest)) is not None:
+                    return blob
+                awaited = self._in_progress.get(subject)
                 if awaited is not None:
                     exporting = exporting if awaited == "" else None
                 elif exporting is None:
@@ -127,9 +127,9 @@ class Downloads:
                 elif exporting.done() and time.monotonic() > requested_at + GRACE_S:
                     exporting.result()
                     raise TransferFailed("the node does not have the requested image or file")
-                changed.wait(PULSE_S)
-                chain = self.arrivals.chain(awaited or digest)
-            if time.monotonic() >= notified_at + PULSE_S:
+                changed.wait(KEEPALIVE_INTERVAL_S)
+                chain = self.partials.chain(awaited or digest)
+            if time.monotonic() >= notified_at + KEEPALIVE_INTERVAL_S:
                 notified_at = time.monotonic()
                 wait(chain)
 
@@ -138,17 +138,17 @@ class Downloads:
 
         A listed deployment keeps all its blobs if its value is None or if it has a transfer in progress.
         """
-        with self.arrivals.changed:
+        with self.partials.changed:
             self._store.keep_deployments(needed)
-            busy = {deployment for deployment, _ in self._under_way}
+            busy = {deployment for deployment, _ in self._in_progress}
             for deployment, contents in needed.items():
                 if contents is not None and deployment not in busy:
                     self._store.keep(deployment, contents)
 
     def _export(self, deployment: str, content: Content) -> None:
         if isinstance(content, Image) and self.engine is not None and self.engine.has(content):
-            with self.turn(deployment, content):
-                export(self.arrivals, self.engine, deployment, content)
+            with self.lock(deployment, content):
+                export(self.partials, self.engine, deployment, content)
 
     def _is_from_engine(self, deployment: str, image: Image, *, loads: bool, has_sources: bool) -> bool:
         """Whether the local engine has the image, so that no download is needed. Unless ``loads``, also export it."""
@@ -156,11 +156,11 @@ class Downloads:
             if self.engine is None or not self.engine.has(image):
                 return False
             if not loads:
-                export(self.arrivals, self.engine, deployment, image)
+                export(self.partials, self.engine, deployment, image)
         except FAILURES:
             if loads or not has_sources:
                 raise
-            self.arrivals.count("sources_failed")
+            self.partials.count("sources_failed")
             return False
         return True
 
@@ -174,40 +174,40 @@ class Downloads:
             raise TransferFailed("this host has no container engine that can load images")
         layers = layers_of(configuration)
         present = self.engine.present_layers(layers)
-        is_over = threading.Event()
+        is_finished = threading.Event()
         with ThreadPoolExecutor(1) as pool:
-            loading = pool.submit(self._feed, deployment, image, configuration, present, is_over)
+            loading = pool.submit(self._feed, deployment, image, configuration, present, is_finished)
             try:
                 get(layers[present:])
             finally:
-                is_over.set()
+                is_finished.set()
         try:
             loading.result()
         except (TransferFailed, EngineError) as error:
             damaged = [layer for layer in layers if self._store.discard_if_damaged(deployment, layer)]
-            self.arrivals.count("blobs_damaged", len(damaged))
+            self.partials.count("blobs_damaged", len(damaged))
             if isinstance(error, EngineError) and not damaged:
                 if not present:
                     raise
                 present = 0
             get(layers[present:])
-            self._feed(deployment, image, configuration, present, is_over)
-        self.arrivals.count("loads")
+            self._feed(deployment, image, configuration, present, is_finished)
+        self.partials.count("loads")
 
     def _feed(
-        self, deployment: str, image: Image, configuration: bytes, present: int, is_over: threading.Event
+        self, deployment: str, image: Image, configuration: bytes, present: int, is_finished: threading.Event
     ) -> None:
-        """Load the image into the engine, waiting for each layer until ``is_over`` signals the end of the download."""
+        """Load the image into the engine, waiting for each layer until the download sets ``is_finished``."""
         assert self.engine is not None
 
         def layer(digest: str) -> tuple[int, Iterable[bytes]]:
-            with self.arrivals.changed:
-                while (reading := self.arrivals.open(deployment, digest)) is None:
-                    if is_over.is_set():
+            with self.partials.changed:
+                while (blob := self.partials.open(deployment, digest)) is None:
+                    if is_finished.is_set():
                         raise TransferFailed(f"image layer {digest[:19]} was not downloaded")
-                    self.arrivals.changed.wait(PULSE_S)
-            files.enter_context(reading.file)
-            return reading.size_bytes, filter(None, self.arrivals.follow(reading, 0))
+                    self.partials.changed.wait(KEEPALIVE_INTERVAL_S)
+            files.enter_context(blob.file)
+            return blob.size_bytes, filter(None, self.partials.follow(blob, 0))
 
         with ExitStack() as files:
             self.engine.load(image, configuration, layer, present)

@@ -21,11 +21,11 @@ from gary.transfer.base import Image
 from gary.transfer.engine_socket import dial
 
 REQUEST_S_MAX: Final = 30.0
-SILENCE_S_MAX: Final = 1800.0
+ARCHIVE_TIMEOUT_S: Final = 1800.0
 """The socket timeout for saving and loading images. An engine sends nothing while it packs or unpacks an image."""
 COMPARED_MAX: Final = 200
 """How many of the engine's newest images are searched for a matching image or for shared layers."""
-_ANSWER_BYTES_MAX: Final = 32 << 20
+_RESPONSE_BYTES_MAX: Final = 32 << 20
 
 
 class EngineError(Exception):
@@ -45,7 +45,7 @@ class Found:
 
 
 @contextlib.contextmanager
-def _translated() -> Iterator[None]:
+def _engine_errors() -> Iterator[None]:
     """Convert connection errors and errors from parsing a response to ``EngineError``."""
     try:
         yield
@@ -57,19 +57,19 @@ def _translated() -> Iterator[None]:
         raise EngineError(f"invalid container engine address or API response: {error}") from error
 
 
-class _Answer:
+class _Response:
     """The body of an HTTP response from the engine. Read errors are raised as ``EngineError``."""
 
     def __init__(self, response: http.client.HTTPResponse) -> None:
         self._response = response
 
     def read(self, size: int = archives.CHUNK_BYTES, /) -> bytes:
-        with _translated():
+        with _engine_errors():
             return self._response.read(size)
 
-    def whole(self) -> bytes:
+    def read_all(self) -> bytes:
         data = b""
-        while len(data) < _ANSWER_BYTES_MAX and (part := self.read()):
+        while len(data) < _RESPONSE_BYTES_MAX and (part := self.read()):
             data += part
         return data
 
@@ -81,16 +81,16 @@ class Engine:
         self._url = url
         self._connections: set[socket.socket] = set()
         self._surveys = functools.lru_cache(COMPARED_MAX)(self._survey)
-        self._surveying = threading.Lock()
+        self._survey_lock = threading.Lock()
         self._manifests: dict[str, str] = {}
         """Maps the digest of an image config to the ID under which the containerd image store was seen to hold it."""
         self._layers = functools.lru_cache(COMPARED_MAX)(self._layers_of)
-        self._completing = threading.Lock()
-        self._described = functools.cache(self._describe)
+        self._copy_lock = threading.Lock()
+        self._cached_get = functools.cache(self._get)
 
     def forget_version(self) -> None:
         """Clear the cached ``/version`` and ``/info``. A restarted engine may have another version or image store."""
-        self._described.cache_clear()
+        self._cached_get.cache_clear()
 
     def interrupt(self) -> None:
         """Shut down all open connections to the engine, so that requests in other threads fail."""
@@ -98,7 +98,7 @@ class Engine:
             with contextlib.suppress(OSError):  # Another thread has just closed the socket.
                 connection.shutdown(socket.SHUT_RDWR)
 
-    @_translated()
+    @_engine_errors()
     def look(self, name: str) -> Pin | None:
         """Resolve an image name to the IDs and digest that it has in this engine, or return None if it is missing.
 
@@ -111,11 +111,11 @@ class Engine:
             return image_identity.pin_of(name, inspected, id)
         survey = self._surveyed(inspected)
         if not survey.ids:
-            copies = filter(None, map(self._complete, survey.incomplete))
+            copies = filter(None, map(self._create_complete_copy, survey.incomplete))
             survey = replace(survey, ids=dict(pair for copy in copies for pair in self._surveyed(copy).ids.items()))
         return survey.pin(name, inspected)
 
-    @_translated()
+    @_engine_errors()
     def find(self, image: Image) -> Found | None:
         """Return the engine's copy of exactly this image (by ID or digest, not just by tag), or None."""
         for name in self._candidates(image):
@@ -144,7 +144,7 @@ class Engine:
     def has(self, image: Image) -> bool:
         return self.find(image) is not None
 
-    @_translated()
+    @_engine_errors()
     def id_of(self, image: Image) -> str:
         """Return the digest of the image's config, or an empty string if the engine does not have the image."""
         found = self.find(image)
@@ -154,7 +154,7 @@ class Engine:
             return id
         return self._surveyed(found.inspected).id_for(image.platform)
 
-    @_translated()
+    @_engine_errors()
     def layers(self, image: Image) -> tuple[str, ...]:
         """Return the diff IDs (digests of the uncompressed layers) of the image, base layer first."""
         inspected = self._require(image).inspected
@@ -169,7 +169,7 @@ class Engine:
         """Open a ``docker save`` stream of the image, to be read with ``archives.pieces``."""
         return self._save(self._require(image).inspected["Id"])
 
-    @_translated()
+    @_engine_errors()
     def present_layers(self, layers: Sequence[str]) -> int:
         """Return how many of these layers, counted from the base, the engine has and ``load`` can therefore skip.
 
@@ -185,7 +185,7 @@ class Engine:
         pairs = {id: zip(self._layers(id), layers, strict=False) for id in ids}
         return {id: len(list(itertools.takewhile(lambda pair: pair[0] == pair[1], pairs[id]))) for id in pairs}
 
-    @_translated()
+    @_engine_errors()
     def exportable(self, inspected: Mapping[str, Any], platform: str) -> tuple[str, str]:
         """Return the image ID to export and its config digest, for the inspected image on ``platform``.
 
@@ -194,31 +194,31 @@ class Engine:
         """
         if id := image_identity.id_in(inspected):
             return inspected["Id"], id
-        copies = filter(None, map(self._complete, self._surveyed(inspected).incomplete))
+        copies = filter(None, map(self._create_complete_copy, self._surveyed(inspected).incomplete))
         for candidate in itertools.chain([inspected], copies):
             if id := self._surveyed(candidate).id_for(platform):
                 return candidate["Id"], id
         return "", ""
 
-    def _complete(self, manifest: archives.Document) -> Mapping[str, Any] | None:
+    def _create_complete_copy(self, manifest: archives.Document) -> Mapping[str, Any] | None:
         """Create an untagged, exportable copy of an image that lacks layer blobs, and return the copy's inspect data.
 
         The containerd image store does not pull a layer that it has already unpacked, even from a blob that was
         compressed differently. It can then run the image, but not export it (moby#49473). The copy has the same config,
         and refers to the blobs of another image with those layers. Returns None if no other image has them.
         """
-        with self._completing:
+        with self._copy_lock:
             # The engine reports diff IDs only for complete images, and a manifest without layers counts as complete.
-            if (probe := self._assemble(manifest["config"], [])) is None:
+            if (probe := self._load_manifest(manifest["config"], [])) is None:
                 return None
-            self._discard(probe)
+            self._remove_if_untagged(probe)
             layers = image_identity.layers_in(probe)
             blobs = self._blobs_for(layers)
             if not blobs or len(layers) != len(manifest["layers"]):
                 return None
-            copy = self._assemble(manifest["config"], [*blobs, *manifest["layers"][len(blobs) :]])
+            copy = self._load_manifest(manifest["config"], [*blobs, *manifest["layers"][len(blobs) :]])
             if copy is not None and not self._surveyed(copy).ids:
-                self._discard(copy)
+                self._remove_if_untagged(copy)
                 return None
             return copy
 
@@ -231,18 +231,18 @@ class Engine:
                     return [blobs[layer] for layer in layers[:count]]
         return []
 
-    def _assemble(
+    def _load_manifest(
         self, configuration: archives.Document, layers: Sequence[archives.Document]
     ) -> Mapping[str, Any] | None:
         """Load a manifest that refers to blobs already in the engine, and return the new image's inspect data."""
         id, archive = archives.manifest_archive(configuration, layers)
-        with self._request("POST", "/images/load?quiet=1", SILENCE_S_MAX, [archive]) as answer:
-            answer.whole()  # Errors in the response are ignored: the caller checks the resulting image.
+        with self._request("POST", "/images/load?quiet=1", ARCHIVE_TIMEOUT_S, [archive]) as answer:
+            answer.read_all()  # Errors in the response are ignored: the caller checks the resulting image.
         return self.inspect(id)
 
-    def _discard(self, inspected: Mapping[str, Any]) -> None:
+    def _remove_if_untagged(self, inspected: Mapping[str, Any]) -> None:
         if not image_identity.tags_in(inspected):
-            self._ask(f"/images/{inspected['Id']}?noprune=1", "DELETE")
+            self._request_json(f"/images/{inspected['Id']}?noprune=1", "DELETE")
 
     def load(self, image: Image, configuration: bytes, layer: archives.OpenLayer, present: int = 0) -> None:
         """Load an image into the engine, as ``docker load`` does, and tag it under ``gary.local/``.
@@ -255,14 +255,14 @@ class Engine:
             raise EngineError(f"cannot load image {image.name}: its config does not match the deployed image ID")
         name = image_identity.own_name(image)
         body = archives.archive(name, configuration, layer, present)
-        with self._request("POST", "/images/load?quiet=1", SILENCE_S_MAX, body) as answer:
-            lines = answer.whole().splitlines()
+        with self._request("POST", "/images/load?quiet=1", ARCHIVE_TIMEOUT_S, body) as answer:
+            lines = answer.read_all().splitlines()
         for line in lines:
             if b"Error unpacking image" in line:  # The containerd image store reports this and still keeps the tag.
-                self._ask(f"/images/{name}", "DELETE")
+                self._request_json(f"/images/{name}", "DELETE")
             elif b'"errorDetail"' not in line and b'"error"' not in line:
                 continue
-            raise EngineError(f"cannot load image {image.name} into the container engine: {_words(line)}")
+            raise EngineError(f"cannot load image {image.name} into the container engine: {_error_message(line)}")
 
     def _require(self, image: Image) -> Found:
         found = self.find(image)
@@ -274,22 +274,22 @@ class Engine:
 
     @property
     def _has_containerds_store(self) -> bool:
-        return not self._is_podman and "io.containerd.snapshotter" in str(self._described("/info").get("DriverStatus"))
+        return not self._is_podman and "io.containerd.snapshotter" in str(self._cached_get("/info").get("DriverStatus"))
 
     @property
     def _is_podman(self) -> bool:
-        return any(part.get("Name") == "Podman Engine" for part in self._described("/version").get("Components") or ())
+        return any(part.get("Name") == "Podman Engine" for part in self._cached_get("/version").get("Components") or ())
 
-    @_translated()
+    @_engine_errors()
     def _api_version(self) -> str:
-        return api_versions.negotiate(self._described("/version"))
+        return api_versions.negotiate(self._cached_get("/version"))
 
-    def _describe(self, target: str) -> Any:
-        return self._ask(target)
+    def _get(self, target: str) -> Any:
+        return self._request_json(target)
 
     def _newest(self) -> list[Mapping[str, Any]]:
         """Return the engine's image list (``GET /images/json``), newest first."""
-        return sorted(self._ask("/images/json"), key=lambda entry: -entry.get("Created", 0))
+        return sorted(self._request_json("/images/json"), key=lambda entry: -entry.get("Created", 0))
 
     def _layers_of(self, id: str) -> tuple[str, ...]:
         inspected = self.inspect(id)
@@ -297,7 +297,7 @@ class Engine:
 
     def _surveyed(self, inspected: Mapping[str, Any]) -> archives.Survey:
         """Export the inspected image to find its platforms and blobs. The result is cached."""
-        with self._surveying:  # Several replicas request the same image at once; export it only once.
+        with self._survey_lock:  # Several replicas request the same image at once; export it only once.
             survey = self._surveys(inspected["Id"], str([inspected.get(key) for key in ("Metadata", "Size", "RootFS")]))
             known = list(self._manifests.items())[-COMPARED_MAX:]
             self._manifests = dict(known) | dict.fromkeys(survey.ids.values(), inspected["Id"])
@@ -314,27 +314,27 @@ class Engine:
         except archives.ArchiveError as error:
             raise EngineError(str(error)) from error
 
-    def _save(self, id: str) -> contextlib.AbstractContextManager[_Answer]:
-        return self._request("GET", f"/images/{id}/get", SILENCE_S_MAX)
+    def _save(self, id: str) -> contextlib.AbstractContextManager[_Response]:
+        return self._request("GET", f"/images/{id}/get", ARCHIVE_TIMEOUT_S)
 
     def inspect(self, name: str) -> Mapping[str, Any] | None:
         """Return the ``docker inspect`` data of the image with this name or ID, or None if the engine has none."""
         version = self._api_version()
         try:
-            return dict(self._ask(f"/images/{quote(image_identity.exact_name(name), safe='/:@')}/json"))
+            return dict(self._request_json(f"/images/{quote(image_identity.exact_name(name), safe='/:@')}/json"))
         except EngineError as error:
             if error.status not in (301, 400, 404):  # The engine returns 301 or 400 for an invalid name.
                 raise
         return None if self._api_version() == version else self.inspect(name)
 
-    def _ask(self, target: str, method: str = "GET") -> Any:
-        with self._request(method, target, REQUEST_S_MAX) as answer, _translated():
-            return json.loads(answer.whole())
+    def _request_json(self, target: str, method: str = "GET") -> Any:
+        with self._request(method, target, REQUEST_S_MAX) as answer, _engine_errors():
+            return json.loads(answer.read_all())
 
     @contextlib.contextmanager
     def _request(
-        self, method: str, target: str, silence_s: float, body: Iterable[bytes] | None = None
-    ) -> Iterator[_Answer]:
+        self, method: str, target: str, timeout_s: float, body: Iterable[bytes] | None = None
+    ) -> Iterator[_Response]:
         """Send an HTTP request to the engine and yield the response body. Raises ``EngineError`` from status 300 up.
 
         ``body`` is streamed as a tar archive. Exceptions from ``body`` or from the caller's block propagate unchanged.
@@ -342,26 +342,28 @@ class Engine:
         target = target if target == "/version" else f"/v{self._api_version()}{target}"
         kind = "" if body is None else "Content-Type: application/x-tar\r\nTransfer-Encoding: chunked\r\n"
         with contextlib.ExitStack() as stack:
-            with _translated():
+            with _engine_errors():
                 connection = stack.enter_context(dial(self._url))
                 self._connections.add(connection)
                 stack.callback(self._connections.discard, connection)
-                connection.settimeout(silence_s)
+                connection.settimeout(timeout_s)
                 connection.sendall(f"{method} {target} HTTP/1.1\r\nHost: localhost\r\n{kind}\r\n".encode())
             if body is not None and all(_send(connection, chunk) for chunk in body if chunk):
                 _send(connection, b"")
-            with _translated():
+            with _engine_errors():
                 response = stack.enter_context(http.client.HTTPResponse(connection))
                 response.begin()
-            answer = _Answer(response)
+            answer = _Response(response)
             if response.status == 400:  # The engine also returns 400 for an unsupported API version.
                 self.forget_version()
             if response.status >= 300:
-                raise EngineError(f"the container engine returned an error: {_words(answer.read())}", response.status)
+                raise EngineError(
+                    f"the container engine returned an error: {_error_message(answer.read())}", response.status
+                )
             yield answer
 
 
-@_translated()
+@_engine_errors()
 def _send(connection: socket.socket, chunk: bytes) -> bool:
     """False: the engine listens no more, as when its disk is full. Its answer says why."""
     try:
@@ -371,7 +373,7 @@ def _send(connection: socket.socket, chunk: bytes) -> bool:
     return True
 
 
-def _words(body: bytes) -> str:
+def _error_message(body: bytes) -> str:
     """Extract the message from an engine's error response, truncated to its last 300 characters."""
     try:
         value = json.loads(body)

@@ -6,11 +6,11 @@ import hashlib
 import os
 from collections.abc import Collection, Mapping
 
-from gary.transfer.archives import Piece, pieces
+from gary.transfer.archives import ArchiveFile, pieces
 from gary.transfer.base import Image
 from gary.transfer.engine import Engine
 from gary.transfer.errors import TransferFailed
-from gary.transfer.partial_blobs import PartialBlobs, beside
+from gary.transfer.partial_blobs import PartialBlobs, consume_in_thread
 from gary.transfer.protocol import CHUNK_BYTES
 from gary.transfer.store import SHA256, key_of
 
@@ -20,20 +20,20 @@ def keys_of(engine: Engine, image: Image) -> dict[str, str]:
     return {engine.id_of(image): key_of(image)} | {layer: layer for layer in engine.layers(image)}
 
 
-def export(arrivals: PartialBlobs, engine: Engine, deployment: str, image: Image) -> None:
+def export(partials: PartialBlobs, engine: Engine, deployment: str, image: Image) -> None:
     """Copy the image's config and layers from the engine into the blob store, skipping those already stored."""
-    store = arrivals.store
+    store = partials.store
     keys = keys_of(engine, image)
 
     def missing() -> dict[str, str]:
         return {digest: key for digest, key in keys.items() if not store.adopt(deployment, key)}
 
     def read(sizes_skipped: Collection[int]) -> None:
-        arrivals.count("exports")
+        partials.count("exports")
         with engine.export(image) as stream:
             for piece in pieces(stream):
                 if piece.digest or piece.size_bytes not in sizes_skipped:
-                    _take(arrivals, deployment, piece, missing())
+                    _store_file(partials, deployment, piece, missing())
                 if not missing():
                     return
 
@@ -51,35 +51,37 @@ def export(arrivals: PartialBlobs, engine: Engine, deployment: str, image: Image
         )
 
 
-def _take(arrivals: PartialBlobs, deployment: str, piece: Piece, missing: Mapping[str, str]) -> None:
+def _store_file(partials: PartialBlobs, deployment: str, piece: ArchiveFile, missing: Mapping[str, str]) -> None:
     """Store one file of the image archive if it is among the ``missing`` blobs."""
     if piece.digest and piece.digest not in missing:
         return
     if piece.digest and piece.size_bytes is not None:
-        with arrivals.claim(deployment, missing[piece.digest], waits=False) as arrival:
-            if arrival is not None:
-                arrivals.discard(arrival)
-                arrivals.receive(arrival, piece.size_bytes, piece.chunks)
+        with partials.claim(deployment, missing[piece.digest], waits=False) as partial:
+            if partial is not None:
+                partials.discard(partial)
+                partials.receive(partial, piece.size_bytes, piece.chunks)
                 return
-    _take_unnamed(arrivals, deployment, piece, missing)
+    _store_unnamed_file(partials, deployment, piece, missing)
 
 
-def _take_unnamed(arrivals: PartialBlobs, deployment: str, piece: Piece, missing: Mapping[str, str]) -> None:
+def _store_unnamed_file(
+    partials: PartialBlobs, deployment: str, piece: ArchiveFile, missing: Mapping[str, str]
+) -> None:
     """Write a file of the image archive to disk while hashing it, and keep it only if it is a ``missing`` blob."""
-    path = arrivals.store.directory(deployment) / f"{os.urandom(8).hex()}.part"
+    path = partials.store.directory(deployment) / f"{os.urandom(8).hex()}.part"
     hashed = hashlib.sha256()
-    arrivals.store.check_room(piece.size_bytes or 0)
+    partials.store.check_free_space(piece.size_bytes or 0)
     try:
         with path.open("wb") as file:
 
             def write(chunk: bytes | bytearray) -> bytes | bytearray:
-                arrivals.write(deployment, file, chunk)
+                partials.write(deployment, file, chunk)
                 return chunk
 
-            beside(map(write, piece.chunks), hashed.update)
+            consume_in_thread(map(write, piece.chunks), hashed.update)
         if key := missing.get(SHA256 + hashed.hexdigest()):
-            with arrivals.changed:
-                path.rename(arrivals.store.path(deployment, key))
-                arrivals.changed.notify_all()
+            with partials.changed:
+                path.rename(partials.store.path(deployment, key))
+                partials.changed.notify_all()
     finally:
         path.unlink(missing_ok=True)

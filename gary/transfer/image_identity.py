@@ -60,12 +60,12 @@ def own_name(image: Image) -> str:
     repository = repository_of(image.name)
     tag = re.sub(r"^\W+|[^\w.-]", "", image.name.partition("@")[0].removeprefix(repository), flags=re.ASCII)
     parts = re.findall(r"[a-z0-9]+", repository.rpartition("/")[2].lower()[:100])
-    return f"{OWN_PREFIX}{'-'.join(parts) or 'image'}:{tag[:80] or 'latest'}{_ending(image)}"
+    return f"{OWN_PREFIX}{'-'.join(parts) or 'image'}:{tag[:80] or 'latest'}{_tag_suffix(image)}"
 
 
-def _ending(image: Image) -> str:
+def _tag_suffix(image: Image) -> str:
     architecture = "".join(image.platform.split("/")[1:])[:24]
-    return f"-{architecture}-{_mark(image.pin.digest or variant_of(image).id)}"
+    return f"-{architecture}-{_short_digest(image.pin.digest or variant_of(image).id)}"
 
 
 def held_name(image: Image, holder: str) -> str:
@@ -78,7 +78,7 @@ def held_name(image: Image, holder: str) -> str:
 
 def is_tagged_as(image: Image, described: Mapping[str, Any]) -> bool:
     """Whether the engine's image ``described`` has a ``gary.local/`` tag for ``image``, under any image name."""
-    return any(tag.startswith(OWN_PREFIX) and tag.endswith(_ending(image)) for tag in tags_in(described))
+    return any(tag.startswith(OWN_PREFIX) and tag.endswith(_tag_suffix(image)) for tag in tags_in(described))
 
 
 def tags_in(described: Mapping[str, Any]) -> list[str]:
@@ -86,7 +86,7 @@ def tags_in(described: Mapping[str, Any]) -> list[str]:
     return [tag for tag in described.get("RepoTags") or () if "@" not in tag and tag != "<none>:<none>"]
 
 
-def _mark(digest: str) -> str:
+def _short_digest(digest: str) -> str:
     return digest.rpartition(":")[2][:16]
 
 
@@ -97,8 +97,8 @@ def own_names_in(described: Mapping[str, Any]) -> list[str]:
 
 def brought_digests(described: Mapping[str, Any], names: Iterable[str]) -> list[str]:
     """Return those digest references in ``names`` (``REPOSITORY@sha256:…``) by which Gary pulled the image."""
-    marks = {name.rpartition("-")[2] for name in own_names_in(described)}
-    return [name for name in names if _mark(name) in marks and not name.startswith(OWN_PREFIX)]
+    short_digests = {name.rpartition("-")[2] for name in own_names_in(described)}
+    return [name for name in names if _short_digest(name) in short_digests and not name.startswith(OWN_PREFIX)]
 
 
 def name_at_registry(image: Image) -> str:

@@ -23,7 +23,7 @@ MESSAGE_BYTES_MAX = 2**16
 CONNECT_S = 3.0
 SILENCE_S = 10.0
 """The read timeout of a download. A source that is itself waiting for data sends "wait" messages to stay alive."""
-PATIENCE_S = 600.0
+WAIT_TIMEOUT_S = 600.0
 """The timeout for a peer that may have to wait for its container engine or for its own download."""
 
 Message = dict[str, Any]
@@ -37,7 +37,7 @@ def number(message: Message, name: str, largest: int = 2**50) -> int:
     return value
 
 
-def texts(message: Message, name: str) -> list[str]:
+def string_list(message: Message, name: str) -> list[str]:
     """Return the field ``name`` of a message. Raises ``PeerFailed`` unless it is a list of strings."""
     value = message.get(name)
     if not isinstance(value, list) or not all(isinstance(text, str) for text in value):
@@ -59,23 +59,23 @@ class Connection:
     def __init__(self, sock: socket.socket) -> None:
         self.socket = sock
 
-    def say(self, **message: object) -> None:
+    def send_message(self, **message: object) -> None:
         text = json.dumps(message).encode()
-        with _translated():
+        with _peer_errors():
             self.socket.sendall(len(text).to_bytes(4) + text)
 
     def send(self, data: bytes) -> None:
         """Send raw bytes as a series of chunks, each announced by a ``data`` message."""
         for start in range(0, len(data), CHUNK_BYTES):
             chunk = memoryview(data)[start : start + CHUNK_BYTES]
-            self.say(data=len(chunk))
-            with _translated():
+            self.send_message(data=len(chunk))
+            with _peer_errors():
                 # Without TCP_CORK, each 16 kB TLS record is sent as a separate packet and wakes the receiver.
                 self._cork(is_on=True)
                 self.socket.sendall(chunk)
                 self._cork(is_on=False)
 
-    def hear(self) -> Message:
+    def receive_message(self) -> Message:
         """Read the next message. Raises ``PeerFailed`` if it is invalid or reports an error."""
         size_bytes = int.from_bytes(self.read(4))
         try:
@@ -97,7 +97,7 @@ class Connection:
     def read(self, size_bytes: int) -> bytearray:
         data = bytearray(size_bytes)
         rest = memoryview(data)
-        with _translated():
+        with _peer_errors():
             while rest:
                 if not (count := self.socket.recv_into(rest)):
                     raise PeerFailed("the peer closed the transfer connection")
@@ -112,47 +112,47 @@ class Connection:
             self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, is_on)
 
 
-def dial(host: str, ticket: Ticket, key: str, silence_s: float) -> Connection:
+def dial(host: str, ticket: Ticket, key: str, timeout_s: float) -> Connection:
     """Connect to the transfer worker on ``host`` that issued ``ticket``, and start a session for content ``key``."""
     try:
         sock = socket.create_connection((host, ticket.port), CONNECT_S)
     except OSError as error:
         raise PeerFailed(closed_port(host, ticket.port, error)) from error
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return begin(sock, ticket, key, silence_s)
+    return begin(sock, ticket, key, timeout_s)
 
 
-def begin(sock: socket.socket, ticket: Ticket, key: str, silence_s: float) -> Connection:
+def begin(sock: socket.socket, ticket: Ticket, key: str, timeout_s: float) -> Connection:
     """Start a transfer session on a connected socket: check the greeting, start TLS and present the ticket.
 
-    Takes ownership of ``sock``. ``key`` identifies the image or file, and ``silence_s`` is the socket timeout.
+    Takes ownership of ``sock``. ``key`` identifies the image or file, and ``timeout_s`` is the socket timeout.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     # The ticket pins the server's certificate. The fingerprint is checked below, before the secret is sent.
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    line = Connection(sock)
+    connection = Connection(sock)
     try:
-        sock.settimeout(silence_s)
-        if line.read(len(GREETING)) != GREETING:
+        sock.settimeout(timeout_s)
+        if connection.read(len(GREETING)) != GREETING:
             raise PeerFailed(f"a program other than Gary is listening on transfer port {ticket.port}")
-        with _translated():
-            line.socket = secured = context.wrap_socket(sock)
-            shown = secured.getpeercert(binary_form=True) or b""
-        if hashlib.sha256(shown).hexdigest() != ticket.certificate:
+        with _peer_errors():
+            connection.socket = secured = context.wrap_socket(sock)
+            certificate = secured.getpeercert(binary_form=True) or b""
+        if hashlib.sha256(certificate).hexdigest() != ticket.certificate:
             raise PeerFailed(
                 f"the TLS certificate on port {ticket.port} does not match the fingerprint in the transfer ticket"
             )
-        line.say(ticket=ticket.secret, content=key)
-        line.hear()
+        connection.send_message(ticket=ticket.secret, content=key)
+        connection.receive_message()
     except BaseException:
-        line.close()
+        connection.close()
         raise
-    return line
+    return connection
 
 
 @contextmanager
-def _translated() -> Iterator[None]:
+def _peer_errors() -> Iterator[None]:
     try:
         yield
     except TimeoutError as error:

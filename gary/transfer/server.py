@@ -14,10 +14,10 @@ from dataclasses import dataclass
 
 from gary.syscalls import memfd_create
 from gary.transfer.base import Content, Ticket
-from gary.transfer.downloads import FAILURES, Downloads, reason_of
+from gary.transfer.downloads import FAILURES, Downloads, describe_error
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.ipc import Admit
-from gary.transfer.protocol import CHUNK_BYTES, GREETING, PATIENCE_S, SILENCE_S, Connection
+from gary.transfer.protocol import CHUNK_BYTES, GREETING, SILENCE_S, WAIT_TIMEOUT_S, Connection
 from gary.transfer.sessions import Session
 from gary.transfer.store import key_of
 
@@ -25,10 +25,10 @@ TICKET_S = 60.0
 UPLOAD_TICKET_S = 300.0
 """A ticket (access token) expires after this many seconds without use: ``TICKET_S`` for downloads, this for uploads."""
 TICKETS_MAX = 1024
-VISITS_MAX = 64
-STRANGERS_MAX = 64
+SESSIONS_MAX = 64
+UNAUTHENTICATED_MAX = 64
 """The limit on connections that have not presented a ticket yet. At the limit, a new one replaces the oldest."""
-FAREWELL_S = 2.0
+CLOSE_TIMEOUT_S = 2.0
 
 
 @dataclass(eq=False, slots=True)
@@ -44,16 +44,16 @@ class _Grant:
 class Server:
     """Serves downloads and uploads to clients with a ticket, on the first free port of ``ports`` (0 means any)."""
 
-    def __init__(self, fetches: Downloads, host: str, ports: tuple[int, ...]) -> None:
-        self._fetches = fetches
+    def __init__(self, downloads: Downloads, host: str, ports: tuple[int, ...]) -> None:
+        self._downloads = downloads
         self._host = host
         self._ports = ports
         self._lock = threading.Lock()
         self._listener: socket.socket | None = None
         self._certificate = ""
         self._grants: dict[bytes, _Grant] = {}
-        self._strangers: dict[socket.socket, float] = {}
-        self._visits: dict[socket.socket, _Grant] = {}
+        self._unauthenticated: dict[socket.socket, float] = {}
+        self._sessions: dict[socket.socket, _Grant] = {}
 
     @property
     def is_idle(self) -> bool:
@@ -68,7 +68,7 @@ class Server:
         contents = {key_of(content): content for content in worker_request.contents}
         with self._lock:
             if self._listener is None:
-                context, self._certificate = _context(worker_request.certificate, worker_request.key)
+                context, self._certificate = _tls_context(worker_request.certificate, worker_request.key)
                 self._listener = self._listen()
                 threading.Thread(target=self._accept, args=(self._listener, context), daemon=True).start()
             if len(self._grants) >= TICKETS_MAX:
@@ -82,9 +82,9 @@ class Server:
         """Revoke the tickets and close the sessions of all deployments except ``deployments``."""
         with self._lock:
             self._grants = {hashed: grant for hashed, grant in self._grants.items() if grant.deployment in deployments}
-            for sock, grant in self._visits.items():
+            for sock, grant in self._sessions.items():
                 if grant.deployment not in deployments:
-                    _cut(sock)
+                    _shut_down(sock)
         self.expire(time.monotonic())
 
     def expire(self, now: float) -> None:
@@ -92,17 +92,17 @@ class Server:
         left.
         """
         with self._lock:
-            for grant in self._visits.values():
+            for grant in self._sessions.values():
                 grant.used_at = now
             for hashed, grant in list(self._grants.items()):
                 if now > grant.used_at + (UPLOAD_TICKET_S if grant.to_upload else TICKET_S):
                     del self._grants[hashed]
-            for sock, since in self._strangers.items():
+            for sock, since in self._unauthenticated.items():
                 if now > since + SILENCE_S or not self._grants:
-                    _cut(sock)
+                    _shut_down(sock)
             if not self._grants and self._listener is not None:
                 listener, self._listener = self._listener, None
-                _cut(listener)
+                _shut_down(listener)
                 listener.close()
 
     def _listen(self) -> socket.socket:
@@ -123,16 +123,16 @@ class Server:
                 time.sleep(0.05)  # The listener was closed, or the process is out of file descriptors.
                 continue
             with self._lock:
-                if len(self._strangers) >= STRANGERS_MAX:
-                    oldest = next(iter(self._strangers))
-                    del self._strangers[oldest]
-                    _cut(oldest)
-                self._strangers[sock] = time.monotonic()
+                if len(self._unauthenticated) >= UNAUTHENTICATED_MAX:
+                    oldest = next(iter(self._unauthenticated))
+                    del self._unauthenticated[oldest]
+                    _shut_down(oldest)
+                self._unauthenticated[sock] = time.monotonic()
             threading.Thread(target=self._serve, args=(sock, context), daemon=True).start()
 
     def _serve(self, sock: socket.socket, context: ssl.SSLContext) -> None:
         try:
-            sock.settimeout(PATIENCE_S)
+            sock.settimeout(WAIT_TIMEOUT_S)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             # With TCP keepalive, the kernel detects within 30 seconds that an idle client's host is down.
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -142,48 +142,48 @@ class Server:
             # TLS uses a duplicate socket, so that other threads can shut down the connection without touching TLS
             # state.
             with sock.dup() as copy, context.wrap_socket(copy, server_side=True) as secured:
-                self._converse(sock, Connection(secured))
+                self._run_session(sock, Connection(secured))
         except OSError:
-            self._fetches.arrivals.count("connections_refused")
+            self._downloads.partials.count("connections_refused")
         finally:
             with self._lock:
-                self._strangers.pop(sock, None)
-                self._visits.pop(sock, None)
+                self._unauthenticated.pop(sock, None)
+                self._sessions.pop(sock, None)
                 sock.close()
 
-    def _converse(self, sock: socket.socket, line: Connection) -> None:
+    def _run_session(self, sock: socket.socket, connection: Connection) -> None:
         try:
-            message = line.hear()
-            grant, content = self._let_in(sock, str(message.get("ticket")), str(message.get("content")))
-            line.say()
-            visit = Session(self._fetches, line, grant.deployment, content)
+            message = connection.receive_message()
+            grant, content = self._authenticate(sock, str(message.get("ticket")), str(message.get("content")))
+            connection.send_message()
+            session = Session(self._downloads, connection, grant.deployment, content)
             if grant.to_upload:
-                visit.take()
+                session.receive_upload()
             else:
-                visit.give()
+                session.serve_download()
         except FAILURES as error:
             with suppress(PeerFailed, OSError):  # The client may have disconnected already.
-                line.socket.settimeout(FAREWELL_S)
-                line.say(error=reason_of(error))
+                connection.socket.settimeout(CLOSE_TIMEOUT_S)
+                connection.send_message(error=describe_error(error))
                 # Drain the socket: closing it with unread data would reset the connection and lose the error message.
-                deadline = time.monotonic() + FAREWELL_S
-                while time.monotonic() < deadline and line.socket.recv(CHUNK_BYTES):
+                deadline = time.monotonic() + CLOSE_TIMEOUT_S
+                while time.monotonic() < deadline and connection.socket.recv(CHUNK_BYTES):
                     pass
 
-    def _let_in(self, sock: socket.socket, secret: str, key: str) -> tuple[_Grant, Content]:
+    def _authenticate(self, sock: socket.socket, secret: str, key: str) -> tuple[_Grant, Content]:
         with self._lock:
             grant = self._grants.get(_hashed(secret))
             if grant is None:
                 reason = "the transfer ticket is unknown or has expired; try again"
             elif key not in grant.contents:
                 reason = "the transfer ticket does not grant access to the requested data"
-            elif len(self._visits) >= VISITS_MAX:
-                reason = f"the node is already serving the maximum of {VISITS_MAX} transfers; try again"
+            elif len(self._sessions) >= SESSIONS_MAX:
+                reason = f"the node is already serving the maximum of {SESSIONS_MAX} transfers; try again"
             else:
-                self._strangers.pop(sock, None)
-                self._visits[sock], grant.used_at = grant, time.monotonic()
+                self._unauthenticated.pop(sock, None)
+                self._sessions[sock], grant.used_at = grant, time.monotonic()
                 return grant, grant.contents[key]
-        self._fetches.arrivals.count("connections_refused")
+        self._downloads.partials.count("connections_refused")
         raise PeerFailed(reason)
 
 
@@ -192,12 +192,12 @@ def _hashed(secret: str) -> bytes:
     return hashlib.sha256(secret.encode(errors="replace")).digest()
 
 
-def _cut(sock: socket.socket) -> None:
+def _shut_down(sock: socket.socket) -> None:
     with suppress(OSError):  # The peer has already closed the connection.
         sock.shutdown(socket.SHUT_RDWR)
 
 
-def _context(chain: str, key: str) -> tuple[ssl.SSLContext, str]:
+def _tls_context(chain: str, key: str) -> tuple[ssl.SSLContext, str]:
     """Return a TLS server context that presents the first certificate of ``chain``, and its SHA-256 fingerprint."""
     certificate = "".join(chain.strip().partition("-----END CERTIFICATE-----")[:2])
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

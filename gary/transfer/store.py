@@ -121,7 +121,7 @@ class Store:
         """Return the free disk space minus the configured reserve. Negative if less than the reserve is free."""
         return shutil.disk_usage(self.root).free - self._free_bytes
 
-    def check_room(self, size_bytes: int) -> None:
+    def check_free_space(self, size_bytes: int) -> None:
         if size_bytes > (spare_bytes := self.spare_bytes()):
             raise DiskFull(
                 f"the disk is full: {self.root} has {(spare_bytes + self._free_bytes) // 10**6} MB free, but "

@@ -16,10 +16,18 @@ from typing import IO
 from urllib.parse import quote
 
 from gary.errors import CommandError, ErrorCode, error_in
-from gary.transfer.archives import ArchiveError, Piece, pieces
+from gary.transfer.archives import ArchiveError, ArchiveFile, pieces
 from gary.transfer.base import Blob, Content, Ticket
 from gary.transfer.errors import PeerFailed, TransferFailed
-from gary.transfer.protocol import CHUNK_BYTES, MESSAGE_BYTES_MAX, PATIENCE_S, Connection, begin, number, texts
+from gary.transfer.protocol import (
+    CHUNK_BYTES,
+    MESSAGE_BYTES_MAX,
+    WAIT_TIMEOUT_S,
+    Connection,
+    begin,
+    number,
+    string_list,
+)
 from gary.transfer.store import SHA256, key_of
 
 TUNNEL_S = 30.0
@@ -57,8 +65,8 @@ def upload(
     with the number of bytes sent so far. Raises ``TransferFailed``.
     """
     key = key_of(content)
-    with closing(begin(sock, ticket, key, PATIENCE_S)) as line:
-        sender = _Sender(line, progress)
+    with closing(begin(sock, ticket, key, WAIT_TIMEOUT_S)) as connection:
+        sender = _Sender(connection, progress)
         try:
             if not isinstance(content, Blob):
                 _send_image(sender, key, pieces(stream))
@@ -81,15 +89,15 @@ def upload(
 
 
 class _Sender:
-    def __init__(self, line: Connection, progress: Callable[[int], None]) -> None:
-        self._line = line
+    def __init__(self, connection: Connection, progress: Callable[[int], None]) -> None:
+        self._connection = connection
         self._progress = progress
         self._sent_bytes = 0
-        self.missing = texts(line.hear(), "missing")
+        self.missing = string_list(connection.receive_message(), "missing")
 
     def put(self, digest: str, size_bytes: int, chunks: Iterable[bytes]) -> None:
-        self._line.say(put=digest, size=size_bytes)
-        offset, position = number(self._line.hear(), "offset", size_bytes), 0
+        self._connection.send_message(put=digest, size=size_bytes)
+        offset, position = number(self._connection.receive_message(), "offset", size_bytes), 0
         for chunk in chunks:
             if position + len(chunk) > size_bytes:
                 raise TransferFailed(
@@ -102,20 +110,20 @@ class _Sender:
             raise TransferFailed(
                 f"cannot upload blob {digest[:19]}: it has only {position} of {size_bytes} bytes; deploy again"
             )
-        self.missing = texts(self._line.hear(), "missing")
+        self.missing = string_list(self._connection.receive_message(), "missing")
 
     def _send(self, chunk: bytes) -> None:
         try:
-            self._line.send(chunk)
+            self._connection.send(chunk)
         except PeerFailed:
-            self._line.socket.settimeout(1.0)
-            self._line.hear()  # Raises the worker's own error message, if it sent one.
+            self._connection.socket.settimeout(1.0)
+            self._connection.receive_message()  # Raises the worker's own error message, if it sent one.
             raise
         self._sent_bytes += len(chunk)
         self._progress(self._sent_bytes)
 
 
-def _send_image(sender: _Sender, key: str, found: Iterator[Piece]) -> None:
+def _send_image(sender: _Sender, key: str, found: Iterator[ArchiveFile]) -> None:
     """Upload the missing blobs of an image archive.
 
     The worker accepts layers only after the image config. Layers that precede the config in the archive, and files

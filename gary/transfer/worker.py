@@ -16,7 +16,7 @@ import traceback
 from typing import Any, NoReturn
 
 from gary.transfer.base import Ticket
-from gary.transfer.downloads import FAILURES, Downloads, reason_of
+from gary.transfer.downloads import FAILURES, Downloads, describe_error
 from gary.transfer.engine import Engine
 from gary.transfer.ipc import LENGTH_BYTES, Admit, Errand, Get, Report, Setup, Sweep, framed
 from gary.transfer.partial_blobs import PartialBlobs
@@ -31,18 +31,18 @@ class TransferWorker:
     """Executes the agent's ticket, download and cleanup requests, and writes the results to standard output."""
 
     def __init__(self, setup: Setup) -> None:
-        self._arrivals = PartialBlobs(Store(setup.root, setup.free_bytes))
-        self._fetches = Downloads(self._arrivals, Engine(setup.engine_url) if setup.engine_url else None)
-        self._server = Server(self._fetches, setup.host, setup.ports)
+        self._partials = PartialBlobs(Store(setup.root, setup.free_bytes))
+        self._downloads = Downloads(self._partials, Engine(setup.engine_url) if setup.engine_url else None)
+        self._server = Server(self._downloads, setup.host, setup.ports)
         self._reporting = threading.Lock()
         self._busy_at = time.monotonic()
 
-    def take(self, number: int, worker_request: Errand) -> None:
+    def handle(self, number: int, worker_request: Errand) -> None:
         """Handle one request from the agent. Requests start in order; each download continues in its own thread."""
         try:
             if not isinstance(worker_request, Sweep):
                 self._busy_at = time.monotonic()
-                self._arrivals.store.prepare(worker_request.deployment)
+                self._partials.store.prepare(worker_request.deployment)
             match worker_request:
                 case Admit():
                     self._report(number, self._server.admit(worker_request))
@@ -50,10 +50,10 @@ class TransferWorker:
                     threading.Thread(target=self._fetch, args=(number, worker_request), daemon=True).start()
                 case Sweep(needed):
                     self._server.keep(needed)
-                    self._fetches.keep(needed)
+                    self._downloads.keep(needed)
                     self._report(number)
         except FAILURES as error:
-            self._report(number, failure=reason_of(error))
+            self._report(number, failure=describe_error(error))
 
     def tick(self) -> NoReturn:
         while True:
@@ -64,23 +64,23 @@ class TransferWorker:
     def _fetch(self, number: int, worker_request: Get) -> None:
         failure: str | None = "the download failed because of a bug in Gary; see the agent's log for details"
         try:
-            self._fetches.fetch(
+            self._downloads.fetch(
                 worker_request.deployment, worker_request.content, worker_request.sources, loads=worker_request.loads
             )
             failure = None
         except FAILURES as error:
-            failure = reason_of(error)
+            failure = describe_error(error)
         finally:
-            self._arrivals.count("fetches" if failure is None else "fetches_failed")
+            self._partials.count("fetches" if failure is None else "fetches_failed")
             self._busy_at = time.monotonic()
             self._report(number, failure=failure)
 
     def _report(self, number: int, ticket: Ticket | None = None, failure: str | None = None) -> None:
         with self._reporting:
-            with self._arrivals.changed:
-                counted = dict(self._arrivals.counters)
-                self._arrivals.counters.clear()
-            is_idle = self._server.is_idle and self._fetches.is_idle and time.monotonic() > self._busy_at + IDLE_S
+            with self._partials.changed:
+                counted = dict(self._partials.counters)
+                self._partials.counters.clear()
+            is_idle = self._server.is_idle and self._downloads.is_idle and time.monotonic() > self._busy_at + IDLE_S
             if number or counted or is_idle:
                 sys.stdout.buffer.write(framed(Report(counted, number, ticket, failure, is_idle)))
                 sys.stdout.buffer.flush()
@@ -94,7 +94,7 @@ def main() -> NoReturn:
         worker = TransferWorker(_read())
         threading.Thread(target=worker.tick, daemon=True).start()
         while True:
-            worker.take(*_read())
+            worker.handle(*_read())
     except (EOFError, BrokenPipeError):
         os._exit(0)
     finally:

@@ -18,7 +18,7 @@ from gary.transfer import downloads
 from gary.transfer.base import Blob, Content, Image, Source
 from gary.transfer.errors import TransferFailed
 from gary.transfer.protocol import GREETING, dial
-from gary.transfer.server import STRANGERS_MAX, TICKET_S, VISITS_MAX
+from gary.transfer.server import SESSIONS_MAX, TICKET_S, UNAUTHENTICATED_MAX
 from gary.transfer.store import digest_of
 from gary.transfer.upload import upload
 from tests.gary.transfer.workers import APP, BLOB, DATA, OTHER, Built, Host, until
@@ -39,8 +39,8 @@ def pool() -> Iterator[ThreadPoolExecutor]:
 def host(tmp_path: Path) -> Iterator[Hosts]:
     made: list[Host] = []
 
-    def make(free_bytes: int = 0, silence_s: float = 60) -> Host:
-        made.append(Host(tmp_path / f"n{len(made)}", free_bytes, silence_s))
+    def make(free_bytes: int = 0, timeout_s: float = 60) -> Host:
+        made.append(Host(tmp_path / f"n{len(made)}", free_bytes, timeout_s))
         return made[-1]
 
     yield make
@@ -96,7 +96,7 @@ def test_a_layer_is_passed_on_and_loaded_as_it_arrives_and_goes_on_from_the_next
     failing, whole, relay, last = host().holding(WEB.configuration), host().holding(*WEB.blobs.values()), host(), host()
     with failing.halfway(BASE):
         relaying = pool.submit(relay.fetch, WEB.image, failing.source(WEB.image), whole.source(WEB.image))
-        until(lambda: not relay.fetches.is_idle)
+        until(lambda: not relay.downloads.is_idle)
         loading = pool.submit(last.fetch, WEB.image, relay.source(WEB.image), loads=True)
         until(lambda: last.engine.read_bytes == len(BASE) // 2)
     relaying.result(60)
@@ -144,7 +144,7 @@ def test_a_closed_port_and_a_stalled_source_are_both_named(host: Hosts) -> None:
         ports = {"closed": closed.getsockname()[1], "mute": mute.getsockname()[1]}
         sources = [Source(name, "127.0.0.1", replace(ticket, port=port)) for name, port in ports.items()]
         with pytest.raises(TransferFailed, match=f"TCP port {ports['closed']} .*content_port; from mute: .*timed out"):
-            host(silence_s=0.1).fetch(BLOB, *sources)
+            host(timeout_s=0.1).fetch(BLOB, *sources)
 
 
 def test_a_full_disk_is_named_and_nothing_stays(host: Hosts) -> None:
@@ -189,7 +189,7 @@ def test_a_transfer_ends_with_its_deployment(host: Hosts, pool: ThreadPoolExecut
     with first.halfway(DATA):
         fetch = pool.submit(second.fetch, BLOB, first.source(BLOB))
         until(lambda: second.store.size_bytes(APP, BLOB.digest))
-        second.fetches.keep({})
+        second.downloads.keep({})
         with pytest.raises(TransferFailed, match="no longer takes part"):
             fetch.result(60)
     assert not second.store.deployments()
@@ -227,25 +227,25 @@ def test_a_ticket_is_good_for_what_it_names_alone(host: Hosts) -> None:
 )
 def test_a_bad_request_is_refused_with_a_reason(host: Hosts, message: dict[str, object], to_upload: bool) -> None:
     source = host().holding(DATA, WEB.configuration).source(WEB.image, to_upload=to_upload)
-    with closing(dial(source.host, source.ticket, WEB.id, 60)) as line:
+    with closing(dial(source.host, source.ticket, WEB.id, 60)) as connection:
         if to_upload:
-            line.hear()
-        line.say(**message)
+            connection.receive_message()
+        connection.send_message(**message)
         with pytest.raises(
             TransferFailed, match=r"ticket does not (grant|allow)|must be an integer|expected a JSON object"
         ):
-            line.hear()
+            connection.receive_message()
 
 
 def test_connections_are_bounded_and_those_without_a_ticket_make_way(host: Hosts) -> None:
     source = host().source(BLOB)
     with ExitStack() as stack:
         address = (source.host, source.ticket.port)
-        idle = [stack.enter_context(socket.create_connection(address, 60)) for _ in range(STRANGERS_MAX)]
-        for _ in range(VISITS_MAX):
+        idle = [stack.enter_context(socket.create_connection(address, 60)) for _ in range(UNAUTHENTICATED_MAX)]
+        for _ in range(SESSIONS_MAX):
             stack.enter_context(closing(dial(source.host, source.ticket, BLOB.digest, 60)))
         assert stack.enter_context(idle[0].makefile("rb")).read() in (GREETING, b"")
-        with pytest.raises(TransferFailed, match=f"maximum of {VISITS_MAX} transfers"):
+        with pytest.raises(TransferFailed, match=f"maximum of {SESSIONS_MAX} transfers"):
             dial(source.host, source.ticket, BLOB.digest, 60)
 
 

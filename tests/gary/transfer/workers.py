@@ -108,15 +108,15 @@ class FakeEngine:
 
 
 class Host:
-    def __init__(self, root: Path, free_bytes: int = 0, silence_s: float = 60) -> None:
+    def __init__(self, root: Path, free_bytes: int = 0, timeout_s: float = 60) -> None:
         self.store = Store(root, free_bytes)
         self.store.prepare(APP)
         self.store.prepare(OTHER)
-        self.arrivals = PartialBlobs(self.store)
-        self.counters = self.arrivals.counters
+        self.partials = PartialBlobs(self.store)
+        self.counters = self.partials.counters
         self.engine = FakeEngine()
-        self.fetches = Downloads(self.arrivals, cast(Engine, self.engine), silence_s)
-        self.server = Server(self.fetches, "127.0.0.1", (0,))
+        self.downloads = Downloads(self.partials, cast(Engine, self.engine), timeout_s)
+        self.server = Server(self.downloads, "127.0.0.1", (0,))
 
     def source(self, *contents: Content, deployment: str = APP, to_upload: bool = False) -> Source:
         worker_request = Admit(deployment, contents, to_upload, credentials().certificate, credentials().key)
@@ -128,7 +128,7 @@ class Host:
         return self
 
     def fetch(self, content: Content, *sources: Source, deployment: str = APP, loads: bool = False) -> None:
-        self.fetches.fetch(deployment, content, sources, loads=loads)
+        self.downloads.fetch(deployment, content, sources, loads=loads)
 
     def files(self) -> set[str]:
         return {path.name for path in self.store.directory(APP).iterdir()}
@@ -136,8 +136,8 @@ class Host:
     @contextmanager
     def halfway(self, blob: bytes) -> Iterator[None]:
         """Half of it has arrived here. At the end it stops arriving."""
-        with self.arrivals.claim(APP, digest_of(blob)) as arrival:
-            assert arrival is not None
-            arrival.written_bytes = self.store.partial(APP, arrival.digest).write_bytes(blob[: len(blob) // 2])
-            arrival.size_bytes = len(blob)
+        with self.partials.claim(APP, digest_of(blob)) as partial:
+            assert partial is not None
+            partial.written_bytes = self.store.partial(APP, partial.digest).write_bytes(blob[: len(blob) // 2])
+            partial.size_bytes = len(blob)
             yield
