@@ -2,37 +2,29 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from gary.api.metrics import Source
+Sample = tuple[str, str, bool, float]
+"""One metric: its name, its help text, whether it is a counter (otherwise a gauge), and its current value."""
 
-_NOT_IN_NAMES = re.compile(r"[^a-z0-9_]+")
 
-
-def exposition(sources: Sequence[Source]) -> bytes:
-    """Return the current values of ``sources`` and the process metrics, in Prometheus text format 0.0.4."""
+def render_samples(samples: Iterable[Sample]) -> bytes:
+    """Return ``samples`` and the standard process metrics in Prometheus text format 0.0.4."""
     registry = CollectorRegistry(auto_describe=False)
     ProcessCollector(registry=registry)
-    registry.register(_Sources(sources))
+    registry.register(_SampleCollector(samples))
     return generate_latest(registry)
 
 
-class _Sources(Collector):
-    def __init__(self, sources: Sequence[Source]) -> None:
-        self._sources = sources
+class _SampleCollector(Collector):
+    def __init__(self, samples: Iterable[Sample]) -> None:
+        self._samples = samples
 
     def collect(self) -> Iterable[Metric]:
-        for source in self._sources:
-            for key, value in sorted(source.provider().items()):
-                name = _NOT_IN_NAMES.sub("_", f"gary_{source.subsystem}_{key}".lower()).strip("_")
-                about = f"{source.subsystem}: {key.replace('_', ' ')}"
-                yield (
-                    CounterMetricFamily(name, about, value)
-                    if source.monotone
-                    else GaugeMetricFamily(name, about, value)
-                )
+        for name, help_text, is_counter, value in self._samples:
+            family = CounterMetricFamily if is_counter else GaugeMetricFamily
+            yield family(name, help_text, value)

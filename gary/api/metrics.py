@@ -7,18 +7,21 @@ until a scrape. ``Daemon._register_metrics`` in ``gary/daemon/daemon.py`` lists 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+import re
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 Provider = Callable[[], Mapping[str, int | float]]
 
+_INVALID_IN_NAMES = re.compile(r"[^a-z0-9_]+")
+
 
 @dataclass(frozen=True, slots=True)
-class Source:
-    """The metrics of one subsystem. ``monotone`` is true for counters and false for gauges."""
+class _Source:
+    """The metrics of one subsystem. ``is_counter`` is true for counters and false for gauges."""
 
     subsystem: str
-    monotone: bool
+    is_counter: bool
     provider: Provider
 
 
@@ -26,18 +29,25 @@ class Metrics:
     """A registry of metrics named ``gary_<subsystem>_<name>``. Counters get the suffix ``_total``."""
 
     def __init__(self) -> None:
-        self._sources: list[Source] = []
+        self._sources: list[_Source] = []
 
     def add_counters(self, subsystem: str, provider: Provider) -> None:
         """Register a function that returns a subsystem's counters: values that only increase while the process runs."""
-        self._sources.append(Source(subsystem, True, provider))
+        self._sources.append(_Source(subsystem, True, provider))
 
     def add_gauges(self, subsystem: str, provider: Provider) -> None:
         """Register a function that returns a subsystem's gauges: values that can go up and down."""
-        self._sources.append(Source(subsystem, False, provider))
+        self._sources.append(_Source(subsystem, False, provider))
 
     def render(self) -> bytes:
         """Return all registered metrics and the standard process metrics, in Prometheus text format 0.0.4."""
-        from gary.api.exposition import exposition
+        from gary.api.exposition import render_samples
 
-        return exposition(self._sources)
+        return render_samples(self._samples())
+
+    def _samples(self) -> Iterator[tuple[str, str, bool, float]]:
+        """Yield each metric's name, help text, counter flag and value. Name and help text come from its key."""
+        for source in self._sources:
+            for key, value in sorted(source.provider().items()):
+                name = _INVALID_IN_NAMES.sub("_", f"gary_{source.subsystem}_{key}".lower()).strip("_")
+                yield name, f"{source.subsystem}: {key.replace('_', ' ')}", source.is_counter, value
