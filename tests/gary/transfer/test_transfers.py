@@ -143,7 +143,8 @@ def test_a_closed_port_and_a_stalled_source_are_both_named(host: Hosts) -> None:
         closed.bind(("127.0.0.1", 0))
         ports = {"closed": closed.getsockname()[1], "mute": mute.getsockname()[1]}
         sources = [Source(name, "127.0.0.1", replace(ticket, port=port)) for name, port in ports.items()]
-        with pytest.raises(TransferFailed, match=f"TCP port {ports['closed']} .*content_port; from mute: .*timed out"):
+        reasons = f"TCP port {ports['closed']} .*content_port .* host; from mute: .*timed out"
+        with pytest.raises(TransferFailed, match=reasons):
             host(timeout_s=0.1).fetch(BLOB, *sources)
 
 
