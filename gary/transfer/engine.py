@@ -9,6 +9,7 @@ import http.client
 import itertools
 import json
 import socket
+import ssl
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -55,6 +56,27 @@ def _engine_errors() -> Iterator[None]:
         ) from error
     except (ValueError, LookupError, TypeError, AttributeError) as error:
         raise EngineError(f"invalid container engine address or API response: {error}") from error
+
+
+class _EngineStoppedReading(Exception):
+    """The engine closed the connection during an upload, for example on a full disk. Its response has the cause."""
+
+
+class _HttpConnection(http.client.HTTPConnection):
+    """An HTTP connection over an open socket. It distinguishes socket errors from errors of the request body."""
+
+    auto_open = 0
+
+    def __init__(self, sock: socket.socket) -> None:
+        super().__init__("localhost")
+        self.sock = sock
+
+    @_engine_errors()
+    def send(self, data: Any) -> None:
+        try:
+            super().send(data)
+        except (ConnectionError, ssl.SSLEOFError) as error:  # Over TLS, a broken pipe can appear as SSLEOFError.
+            raise _EngineStoppedReading from error
 
 
 class _Response:
@@ -340,19 +362,21 @@ class Engine:
         ``body`` is streamed as a tar archive. Exceptions from ``body`` or from the caller's block propagate unchanged.
         """
         target = target if target == "/version" else f"/v{self._api_version()}{target}"
-        kind = "" if body is None else "Content-Type: application/x-tar\r\nTransfer-Encoding: chunked\r\n"
         with contextlib.ExitStack() as stack:
             with _engine_errors():
-                connection = stack.enter_context(dial(self._url))
-                self._connections.add(connection)
-                stack.callback(self._connections.discard, connection)
-                connection.settimeout(timeout_s)
-                connection.sendall(f"{method} {target} HTTP/1.1\r\nHost: localhost\r\n{kind}\r\n".encode())
-            if body is not None and all(_send(connection, chunk) for chunk in body if chunk):
-                _send(connection, b"")
+                sock = stack.enter_context(dial(self._url))
+                self._connections.add(sock)
+                stack.callback(self._connections.discard, sock)
+                sock.settimeout(timeout_s)
+                connection = _HttpConnection(sock)
+                connection.putrequest(method, target, skip_accept_encoding=True)
+            if body is not None:
+                connection.putheader("Content-Type", "application/x-tar")
+                connection.putheader("Transfer-Encoding", "chunked")
+            with contextlib.suppress(_EngineStoppedReading):
+                connection.endheaders(body, encode_chunked=True)
             with _engine_errors():
-                response = stack.enter_context(http.client.HTTPResponse(connection))
-                response.begin()
+                response = stack.enter_context(connection.getresponse())
             answer = _Response(response)
             if response.status == 400:  # The engine also returns 400 for an unsupported API version.
                 self.forget_version()
@@ -361,16 +385,6 @@ class Engine:
                     f"the container engine returned an error: {_error_message(answer.read())}", response.status
                 )
             yield answer
-
-
-@_engine_errors()
-def _send(connection: socket.socket, chunk: bytes) -> bool:
-    """False: the engine listens no more, as when its disk is full. Its answer says why."""
-    try:
-        connection.sendall(b"%x\r\n%b\r\n" % (len(chunk), chunk))
-    except ConnectionError:
-        return False
-    return True
 
 
 def _error_message(body: bytes) -> str:
