@@ -1,7 +1,8 @@
-"""What people see of a deployment. Pure: built from the document's state, a view of the cluster and members' reports.
+"""Builds the JSON output of ``gary ps``, ``status``, ``promises`` and ``endpoints``. No IO.
 
-Each live member is asked for a report: its containers, its assessment of every promise, and why nodes have declined
-slots. What nobody has reported is shown as unknown.
+The inputs are the deployment's state, a view of the cluster, and a status report from each live member. A report lists
+the member's containers, its assessment of every promise, and why nodes declined slots. Anything that no member reported
+is shown as unknown.
 """
 
 from __future__ import annotations
@@ -44,25 +45,31 @@ UNKEPT_LISTED_MAX = 20
 
 
 def stamp(generation: Generation) -> str:
-    """Tells generations apart whose deployers, unknown to each other, gave them the same number."""
-    return f"{generation.clock}-{generation.author}"  # Without the instance, which is a secret.
+    """Return a unique ID for a generation (deploy), since two concurrent deploys can get the same number."""
+    return f"{generation.clock}-{generation.author}"  # The instance ID is omitted: it is secret.
 
 
 def briefly(situation: Mapping[Slot, SlotAssignment]) -> dict[Slot, SlotAssignment]:
-    """``situation`` with only the first few of each service's slots that nobody keeps and that wait for no host."""
-    unkept: Counter[str] = Counter()
+    """Return ``situation`` with at most ``UNKEPT_LISTED_MAX`` unassigned slots per service, for brief output.
+
+    Slots that are waiting for an unreachable host are always included.
+    """
+    unassigned: Counter[str] = Counter()
     found = {}
-    for slot, keeping in situation.items():
-        if keeping.holder is None and not keeping.held:
-            unkept[service_of(slot)] += 1
-            if unkept[service_of(slot)] > UNKEPT_LISTED_MAX:
+    for slot, assignment in situation.items():
+        if assignment.holder is None and not assignment.held:
+            unassigned[service_of(slot)] += 1
+            if unassigned[service_of(slot)] > UNKEPT_LISTED_MAX:
                 continue
-        found[slot] = keeping
+        found[slot] = assignment
     return found
 
 
 def assessment(promise: Promise, view: ClusterView) -> str:
-    """Whether the node with this ``view`` finds a promise kept (Promise Theory: each agent assesses for itself)."""
+    """Return whether this node considers a promise to run a replica ``kept``, ``not kept`` or ``unknown``.
+
+    Each agent judges this from its own ``view``: a promise is kept if its node is alive and the replica is healthy.
+    """
     if promise.node not in view.alive:
         return NOT_KEPT
     if promise.state is PromiseState.HEALTHY:
@@ -81,10 +88,10 @@ def report(
     waiting: Json | None = None,
     sizes: Mapping[str, int] | None = None,
 ) -> Json:
-    """This member's own report.
+    """Build this node's status report for a deployment: containers, restarts, assessments and errors.
 
-    ``waiting``: a spec that was deployed here, and the members that cannot read it yet. ``sizes``: how many bytes are
-    in each volume of the deployment on this host, as far as that is known.
+    ``waiting`` describes a deploy on this node that is waiting for older members to be upgraded. ``sizes`` has the
+    known sizes, in bytes, of the deployment's volumes on this host.
     """
     return {
         **({"waiting": waiting} if waiting else {}),
@@ -145,35 +152,36 @@ _REPORT: Json = {
     "sizes": {...: int},
     "content": {...: {"held": bool, "stored_bytes": int, "reason": str, "engine_id": str}},
 }
-"""The fields of a report that are read, with their types. ``...`` stands for any key."""
+"""The schema of a status report: the fields that are read, with their types. ``...`` matches any key."""
 
 
-def reported(said: object, fields: Json = _REPORT) -> Json:
-    """The known ``fields`` of what another member has sent; empty if it is malformed."""
+def reported(report: object, fields: Json = _REPORT) -> Json:
+    """Validate a report from another node against ``fields``. Return the known fields, or ``{}`` if it is malformed."""
     try:
-        return dict(_known(said, fields))
+        return dict(_validate(report, fields))
     except TypeError:
         return {}
 
 
-def _known(said: Any, kind: Any) -> Any:
-    """The part of ``said`` that ``kind`` describes. Raises ``TypeError`` if a value is of another type."""
-    if isinstance(kind, list):
-        return [_known(one, kind[0]) for one in _known(said, list)]
-    if isinstance(kind, dict):
-        entries = _known(said, dict)
-        if ... in kind:
-            return {_known(key, str): _known(value, kind[...]) for key, value in entries.items()}
-        return {key: _known(entries[key], one) for key, one in kind.items() if key in entries}
-    if not isinstance(said, kind):
-        raise TypeError("not part of a report")
-    return said
+def _validate(data: Any, schema: Any) -> Any:
+    """Return the part of ``data`` that ``schema`` describes. Raises ``TypeError`` if a field has the wrong type."""
+    if isinstance(schema, list):
+        return [_validate(part, schema[0]) for part in _validate(data, list)]
+    if isinstance(schema, dict):
+        entries = _validate(data, dict)
+        if ... in schema:
+            return {_validate(key, str): _validate(value, schema[...]) for key, value in entries.items()}
+        return {key: _validate(entries[key], part) for key, part in schema.items() if key in entries}
+    if not isinstance(data, schema):
+        raise TypeError("unexpected type in a status report")
+    return data
 
 
 def is_whole(state: State, view: ClusterView) -> bool:
-    """Every wanted slot is kept, healthy and current, nobody keeps too much, and enough members hold the document.
+    """Whether the deployment has converged, which the API calls ``whole``.
 
-    Jobs have completed.
+    Every desired replica runs exactly once, is healthy and is up to date. There are no extra replicas, all jobs and
+    updates have completed, and enough members store the document.
     """
     wanted, to_complete = dict.fromkeys(wanted_slots(state, view)), jobs.names(state)
     for slot in wanted:
@@ -197,13 +205,17 @@ def is_whole(state: State, view: ClusterView) -> bool:
 
 
 def condition(state: State, view: ClusterView) -> str:
-    """``whole``, ``degraded`` when a slot has no keeper or a failing one, otherwise ``converging``."""
+    """Return the deployment's overall state.
+
+    It is ``whole`` if it has converged, ``degraded`` if a replica is unassigned or failing, and otherwise
+    ``converging``.
+    """
     if is_whole(state, view):
         return "whole"
-    for keeping in current_assignments(state, view).values():
-        if jobs.needs_no_keeper(state, keeping):
+    for assignment in current_assignments(state, view).values():
+        if jobs.needs_no_keeper(state, assignment):
             continue
-        if keeping.holder is None or keeping.holder.state is PromiseState.FAILING:
+        if assignment.holder is None or assignment.holder.state is PromiseState.FAILING:
             return "degraded"
     return "converging"
 
@@ -211,20 +223,20 @@ def condition(state: State, view: ClusterView) -> str:
 def healthy_slots(state: State, view: ClusterView) -> list[Slot]:
     return [
         slot
-        for slot, keeping in current_assignments(state, view).items()
-        if (keeping.holder is not None and is_believed_healthy(keeping.holder, view))
-        or jobs.needs_no_keeper(state, keeping)
+        for slot, assignment in current_assignments(state, view).items()
+        if (assignment.holder is not None and is_believed_healthy(assignment.holder, view))
+        or jobs.needs_no_keeper(state, assignment)
     ]
 
 
 def present_guests(state: State, view: ClusterView) -> list[SharedEndpoint]:
-    """The containers in a network that applications share, as far as their hosts are there."""
-    there = {*view.alive, *view.awaited}
-    return [guest for guest in state.guests if guest.node in there and not state.is_gone(guest.node)]
+    """Return the containers attached to a shared network, except those on hosts that are down or have left."""
+    present = {*view.alive, *view.awaited}
+    return [endpoint for endpoint in state.guests if endpoint.node in present and not state.is_gone(endpoint.node)]
 
 
 def network(state: State, view: ClusterView, names: Naming) -> Json:
-    """What there is to say of a network that applications share; nothing of an application."""
+    """Return the ``network`` status field of a shared network, or an empty dict for any other deployment."""
     if not state.is_network:
         return {}
     addresses, applications = state.allocation.addresses(DEFAULT_NETWORK), guest_applications(state)
@@ -243,21 +255,21 @@ def network(state: State, view: ClusterView, names: Naming) -> Json:
 
 
 def users(state: State, view: ClusterView) -> list[Json]:
-    """The applications that use an external secret. ``current``: it has taken up the present value."""
+    """Return the applications that use an external secret. ``current`` is true if one has the latest value."""
     guests = present_guests(state, view)
     behind = {guest.service for guest in guests if not guest.is_healthy and guest.node in view.alive}
     return [{"id": id, "current": id not in behind} for id in sorted({guest.service for guest in guests})]
 
 
 def secret(state: State, view: ClusterView) -> Json:
-    """What there is to say of an external secret; nothing of an application."""
+    """Return the ``secret`` status field of an external secret, or an empty dict for any other deployment."""
     if state.value is None:
         return {}
     return {"secret": {"name": state.name.removeprefix(PREFIX), "users": users(state, view)}}
 
 
 def summary(state: State, view: ClusterView, deployment: str, names: Naming) -> Json:
-    """One line of ``gary ps``. A completed job counts as ``healthy``, any other completed service as ``exited``."""
+    """Build one row of ``gary ps``. A completed job counts as ``healthy``, other completed services as ``exited``."""
     assert state.effective is not None
     healthy = healthy_slots(state, view)
     exited = jobs.exited(state, (keeping_of(state, view, slot) for slot in healthy))
@@ -285,30 +297,34 @@ def status(
     *,
     is_brief: bool = False,
 ) -> Json:
-    """``gary status``: services, slots with their containers, members, and what is missing and why.
+    """Build the output of ``gary status``: services, slots with their containers, members, and missing replicas.
 
-    If it ``is_brief``, ``unlisted`` counts the unkept slots of a service that are left out.
+    With ``is_brief``, some unassigned slots are omitted, and ``unlisted`` counts them per service.
     """
     assert state.effective is not None
     names = remembering(state, names)
     situation = briefly(current_assignments(state, view)) if is_brief else assignments(state, view)
     wanted = Counter(map(service_of, wanted_slots(state, view)))
     unlisted = wanted - Counter(map(service_of, situation))
-    holders = [keeping.holder for keeping in situation.values() if keeping.holder is not None]
+    holders = [assignment.holder for assignment in situation.values() if assignment.holder is not None]
     healthy = Counter(service_of(holder.slot) for holder in holders if is_believed_healthy(holder, view))
     updated = Counter(service_of(holder.slot) for holder in holders if state.is_current(holder))
-    done = {slot for slot, keeping in situation.items() if jobs.needs_no_keeper(state, keeping)}
+    done = {slot for slot, assignment in situation.items() if jobs.needs_no_keeper(state, assignment)}
     healthy.update(map(service_of, done))
     updated.update(map(service_of, done))
-    counted = (one for one in situation.values() if one.holder is None or is_believed_healthy(one.holder, view))
+    counted = (
+        assignment
+        for assignment in situation.values()
+        if assignment.holder is None or is_believed_healthy(assignment.holder, view)
+    )
     exited = Counter(map(service_of, jobs.exited(state, counted)))
     to_complete = jobs.names(state)
     slots = [
-        {**_slot(state, slot, keeping, names, reports), **jobs.progress(state, keeping, to_complete)}
-        for slot, keeping in situation.items()
+        {**_slot_row(state, slot, assignment, names, reports), **jobs.progress(state, assignment, to_complete)}
+        for slot, assignment in situation.items()
     ]
     slots += [
-        _surplus(state, promise, names, reports)
+        _promise_row(state, promise, names, reports)
         for promise in state.promises
         if promise.node in view.alive
         and promise.state is not PromiseState.WITHDRAWN
@@ -336,11 +352,15 @@ def status(
         ],
         "slots": slots,
         "failures": sorted(
-            ({**one, "node_name": names(node)} for node, said in reports.items() for one in said.get("failures", ())),
-            key=lambda one: -one.get("at", 0.0),
+            (
+                {**failure, "node_name": names(node)}
+                for node, member_report in reports.items()
+                for failure in member_report.get("failures", ())
+            ),
+            key=lambda failure: -failure.get("at", 0.0),
         ),
         "updates": updates.updates(state, view),
-        "rolled_back_from": next((stamp(one.origin) for one in state.gone_back.values()), None),
+        "rolled_back_from": next((stamp(rollback.origin) for rollback in state.gone_back.values()), None),
         "unlisted": dict(unlisted),
         "ingress": [
             {"service": service.name, "port": port.host, "protocol": port.protocol, "entries": bool(service.entries)}
@@ -358,12 +378,14 @@ def status(
             for node in sorted(state.holders, key=lambda node: (names(node), node))
         ],
         "operators": sorted(key.hex() for key in state.operators),
-        "missing": missing({slot: one for slot, one in situation.items() if slot not in done}, names, reports),
+        "missing": missing(
+            {slot: assignment for slot, assignment in situation.items() if slot not in done}, names, reports
+        ),
         "data": data(state, names, reports),
         "waiting": [
-            {"node": node, "node_name": names(node), **said["waiting"]}
-            for node, said in sorted(reports.items())
-            if said.get("waiting")
+            {"node": node, "node_name": names(node), **member_report["waiting"]}
+            for node, member_report in sorted(reports.items())
+            if member_report.get("waiting")
         ],
         "cannot_read": sorted(map(names, view.behind)),
         "resilience": {"wanted": resilience(state, view), "have": len(live_members(state, view))},
@@ -372,57 +394,62 @@ def status(
 
 
 def _pin(pin: Pin) -> Json:
-    variants = [{"platform": one.platform, "id": one.id, "size_bytes": one.size_bytes} for one in pin.variants]
+    variants = [
+        {"platform": variant.platform, "id": variant.id, "size_bytes": variant.size_bytes} for variant in pin.variants
+    ]
     return {"origin": pin.origin.value, "digest": pin.digest, "variants": variants}
 
 
 def _role(state: State, node: NodeId) -> str:
-    """What a holder of the document does. It is ``invited`` until it has stated itself that it holds the document."""
+    """Return a member's role: ``runner`` if it runs replicas, or ``witness`` if it only stores the document.
+
+    The role is ``invited`` until the node confirms that it has the document.
+    """
     if state.members[node].role is Role.INVITED:
         return "invited"
     return "runner" if state.runs_on(node) else "witness"
 
 
 def remembering(state: State, names: Naming) -> Naming:
-    """``names``, with the last known names of hosts that have data and are gone."""
+    """Wrap the node name lookup ``names`` to fall back to the last known name of a lost host that has data."""
     hosts = {home.node: home.host for home in state.homes}
 
     def name(node: NodeId) -> str:
-        said = names(node)
-        return hosts.get(node, said) if node.startswith(said) else said
+        known = names(node)
+        return hosts.get(node, known) if node.startswith(known) else known
 
     return name
 
 
 def missing(situation: Mapping[Slot, SlotAssignment], names: Naming, reports: Mapping[NodeId, Json]) -> list[Json]:
-    """Each slot that has no keeper or a failing one, with the reasons for which nodes have declined it."""
+    """Return a status row for each unassigned or failing replica, with the reasons why nodes declined it."""
     found: list[Json] = []
-    for slot, keeping in situation.items():
-        if keeping.holder is not None and keeping.holder.state is not PromiseState.FAILING:
+    for slot, assignment in situation.items():
+        if assignment.holder is not None and assignment.holder.state is not PromiseState.FAILING:
             continue
         declined = refusals(slot, reports)
-        if keeping.holder is not None and keeping.holder.reason_code is ReasonCode.PAUSED:
-            detail = f"it gets no traffic until 'docker unpause' on {names(keeping.holder.node)}"
-        elif keeping.holder is not None:
-            detail = keeping.holder.reason or "it fails"
-            if keeping.places:
-                detail += f"; it stays with its data: 'gary release' would start {slot} EMPTY on another host"
-        elif keeping.held:
-            where = ", ".join(map(names, sorted(keeping.places)))
+        if assignment.holder is not None and assignment.holder.reason_code is ReasonCode.PAUSED:
+            detail = f"the container gets no traffic until you run 'docker unpause' on {names(assignment.holder.node)}"
+        elif assignment.holder is not None:
+            detail = assignment.holder.reason or "the replica is failing"
+            if assignment.places:
+                detail += f"; the replica stays with its data: 'gary release' would start {slot} EMPTY on another host"
+        elif assignment.held:
+            where = ", ".join(map(names, sorted(assignment.places)))
             detail = (
-                f"it waits for {where}, where its data are; only if that host is gone for good: "
-                f"'gary release' starts {slot} EMPTY on another host"
+                f"waiting for {where}, which has the replica's data; only if that host is permanently lost: 'gary "
+                f"release' starts {slot} EMPTY on another host"
             )
         elif declined:
-            detail = "no node could take it"
+            detail = "no node can run the replica"
         else:
-            detail = "a keeper is being looked for"
+            detail = "looking for a node to run the replica"
         found.append({"slot": slot, "asked": sum(declined.values()), "declined": declined, "detail": detail})
     return found
 
 
 def data(state: State, names: Naming, reports: Mapping[NodeId, Json]) -> list[Json]:
-    """Where the data of each slot are, and how large, if that is known."""
+    """Return a status row for each volume or data path of each replica, with its host and its size if known."""
     found: list[Json] = []
     for slot in state.current_replicas:
         node = home_of(state, slot)
@@ -438,7 +465,7 @@ def data(state: State, names: Naming, reports: Mapping[NodeId, Json]) -> list[Js
 
 
 def refusals(slot: Slot, reports: Mapping[NodeId, Json]) -> dict[str, int]:
-    """How many nodes declined to take ``slot``, by reason."""
+    """Return how many nodes declined to run the replica ``slot``, grouped by reason."""
     declined: dict[str, int] = {}
     for member in reports.values():
         for reason, count in dict(member.get("declined", {}).get(slot, {})).items():
@@ -446,39 +473,43 @@ def refusals(slot: Slot, reports: Mapping[NodeId, Json]) -> dict[str, int]:
     return declined
 
 
-def _live(slot: Slot, node: NodeId, reports: Mapping[NodeId, Json]) -> Json:
-    """The container on ``slot``, as its node reports it. One that runs is preferred to one that has ended."""
+def _reported_container(slot: Slot, node: NodeId, reports: Mapping[NodeId, Json]) -> Json:
+    """Return the container of ``slot`` from the report of ``node``, preferring a running one to an exited one."""
     entries = [c for c in reports.get(node, {}).get("containers", ()) if c.get("slot") == slot]
     running = [entry for entry in entries if entry.get("state") == ContainerState.RUNNING.value]
     return dict((running or entries or [{}])[0])
 
 
-def _slot(state: State, slot: Slot, keeping: SlotAssignment, names: Naming, reports: Mapping[NodeId, Json]) -> Json:
-    holder = keeping.holder
+def _slot_row(
+    state: State, slot: Slot, assignment: SlotAssignment, names: Naming, reports: Mapping[NodeId, Json]
+) -> Json:
+    holder = assignment.holder
     if holder is not None:
-        return _surplus(state, holder, names, reports)
+        return _promise_row(state, holder, names, reports)
     return {
         "slot": slot,
         "service": service_of(slot),
-        "state": "held" if keeping.held else "unkept",
+        "state": "held" if assignment.held else "unkept",
         "node": None,
         "node_name": None,
         "generation": None,
-        "current": jobs.needs_no_keeper(state, keeping),
-        "reason": f"last kept by {', '.join(names(node) for node in keeping.lost)}" if keeping.lost else "",
-        "reason_code": (ReasonCode.OTHER if keeping.lost else ReasonCode.NONE).value,
+        "current": jobs.needs_no_keeper(state, assignment),
+        "reason": f"last ran on {', '.join(names(node) for node in assignment.lost)}" if assignment.lost else "",
+        "reason_code": (ReasonCode.OTHER if assignment.lost else ReasonCode.NONE).value,
         "restarts": 0,
         "container": None,
         "ports": [],
     }
 
 
-def _troubles(state: State, promise: Promise, report: Json) -> list[str]:
-    """Those of a slot's node that concern it: a plain process needs no Docker."""
+def _node_errors(state: State, promise: Promise, report: Json) -> list[str]:
+    """Return the node's reported errors that affect this replica. A Docker outage does not affect a plain process."""
     service = state.promised(promise)
     is_process = service is not None and service.runtime is specs.RuntimeName.PROCESS
     return [
-        one for one in report.get("trouble", "").split("; ") if not (is_process and one == engine_trouble("docker"))
+        error
+        for error in report.get("trouble", "").split("; ")
+        if not (is_process and error == engine_trouble("docker"))
     ]
 
 
@@ -486,13 +517,13 @@ def engine_trouble(runtime: str) -> str:
     return frozen_text.ENGINE_DOWN.format(runtime=runtime)
 
 
-def _surplus(state: State, promise: Promise, names: Naming, reports: Mapping[NodeId, Json]) -> Json:
-    live = _live(promise.slot, promise.node, reports)
-    said = reports.get(promise.node, {})
-    reason = promise.reason or said.get("reasons", {}).get(promise.slot, "")
-    restarts = said.get("restarts", {}).get(promise.slot, 0)
+def _promise_row(state: State, promise: Promise, names: Naming, reports: Mapping[NodeId, Json]) -> Json:
+    container = _reported_container(promise.slot, promise.node, reports)
+    node_report = reports.get(promise.node, {})
+    reason = promise.reason or node_report.get("reasons", {}).get(promise.slot, "")
+    restarts = node_report.get("restarts", {}).get(promise.slot, 0)
     keeps_exiting = exit_code_of(reason) == 0 and (restarts > 1 or promise.state is PromiseState.FAILING)
-    reasons = (reason, jobs.hint(state, promise) if keeps_exiting else "", *_troubles(state, promise, said))
+    reasons = (reason, jobs.hint(state, promise) if keeps_exiting else "", *_node_errors(state, promise, node_report))
     return {
         "slot": promise.slot,
         "service": service_of(promise.slot),
@@ -505,13 +536,16 @@ def _surplus(state: State, promise: Promise, names: Naming, reports: Mapping[Nod
         "reason_code": code_of(reason).value,
         "restarts": restarts,
         "paused": promise.reason_code is ReasonCode.PAUSED,
-        "container": live.get("id"),
-        "ports": live.get("ports", []),
+        "container": container.get("id"),
+        "ports": container.get("ports", []),
     }
 
 
 def promises(state: State, names: Naming, reports: Mapping[NodeId, Json], members: Sequence[NodeId]) -> Json:
-    """``gary promises``: each promise, with the assessment of each member; ``unknown`` if a member did not answer."""
+    """Build the output of ``gary promises``: each node's promise to run a replica, and how each member assesses it.
+
+    The assessment is ``unknown`` for a member that did not respond.
+    """
     return {
         "promises": [
             {
@@ -537,14 +571,14 @@ def promises(state: State, names: Naming, reports: Mapping[NodeId, Json], member
 
 
 def endpoints(state: State, view: ClusterView, names: Naming, reports: Mapping[NodeId, Json]) -> Json:
-    """``gary endpoints``: the addresses at which healthy slots can be reached now."""
+    """Build the output of ``gary endpoints``: the addresses and published ports of healthy replicas."""
     found: list[Json] = []
-    for slot, keeping in current_assignments(state, view).items():
-        holder = keeping.holder
+    for slot, assignment in current_assignments(state, view).items():
+        holder = assignment.holder
         if holder is None or not is_believed_healthy(holder, view):
             continue
         address = str(reports.get(holder.node, {}).get("address", ""))
-        for port in _live(slot, holder.node, reports).get("ports", []):
+        for port in _reported_container(slot, holder.node, reports).get("ports", []):
             host_ip = port.get("host_ip", "")
             found.append(
                 {

@@ -1,4 +1,4 @@
-"""What people are shown, from a state, a view and what members reported."""
+"""Tests of the status output, built from a deployment's state, a cluster view and members' reports."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ def test_a_missing_slot_says_how_many_nodes_declined_and_why() -> None:
         "slot": "web/1",
         "asked": 4,
         "declined": {"not enough memory": 3, "no docker runtime": 1},
-        "detail": "no node could take it",
+        "detail": "no node can run the replica",
     }
 
 
@@ -140,10 +140,10 @@ def test_a_missing_slot_says_what_it_waits_for() -> None:
     assert detail(state(promise(A, state=FAILING, reason="the container ended with code 1"))) == (
         "the container ended with code 1"
     )
-    assert detail(state()) == "a keeper is being looked for"
+    assert detail(state()) == "looking for a node to run the replica"
     hold = {G1: spec(service(partition=Partition.HOLD))}
     reserved = state(promise(D), specs=hold, members=members(A, D))
-    assert "gone for good: 'gary release' starts web/1 EMPTY" in detail(reserved)
+    assert "permanently lost: 'gary release' starts web/1 EMPTY" in detail(reserved)
     assert views.status(reserved, view(), "id1", names, {})["slots"][0]["state"] == "held"
 
 
