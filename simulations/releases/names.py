@@ -93,7 +93,6 @@ _MOVES_AFTER: Final = {
         classes={
             ("gary.core.abilities", "Abilities"): ("gary.core.capabilities", "Capabilities"),
             ("gary.core.absentees", "Absentees"): ("gary.core.agent_restart_grace", "AgentRestartGrace"),
-            ("gary.core.commands.diagnosis", "Verdict"): ("gary.core.commands.diagnosis", "Severity"),
             ("gary.core.commands.orders", "OrderedOperations"): (
                 "gary.core.commands.signed_commands",
                 "SignedOperations",
