@@ -32,11 +32,14 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.pending_deploy import pending_deploy_in
 from gary.core.deployments.state import PromiseState, State
 from gary.core.effects import Alarm, Effect, Event, Reply, SetAlarm
+from gary.core.full_disk_start import FullDiskStart
+from gary.core.gossip import Gossip
 from gary.core.node import Node
 from gary.core.trust.state import TrustState
 from gary.identity import DeploymentId, NodeId
 from gary.runtime.base import Capacity, Container
 from gary.storage.base import Stored, Table
+from gossip import Effect as SwimEffect
 from gossip import Lane, Layered, Peer, Roll, Send, Swim, SwimConfig, Timer
 from gossip.transport import GUEST
 
@@ -75,10 +78,16 @@ class Agent:
             swim_config=swim_config,
             rng=rng,
             entropy=entropy,
+            perform_swim=self._perform_swim,
             agent_wait_s=agent_wait_s,
         )
+        self._gossip = Gossip(self.here)
+        self._full_disk = FullDiskStart(self.here, boot)
         self._stored = stored
         self._seeds = boot.peers
+
+    def _perform_swim(self, effects: Sequence[SwimEffect]) -> None:
+        self._gossip.take(effects)
 
     # Inputs
 
@@ -88,10 +97,11 @@ class Agent:
         here.clock.now = now
         here.cluster.start((peer.node for peer in self._seeds), here.standing.ledger.expulsions, now)
         here.engines.start(now)
-        if here.silence.reason:
-            here.silence.begin()
+        if self._full_disk.reason:
+            self._full_disk.begin()
         for id, stored in self._stored.documents.items():
-            here.restore(id, stored, pending_deploy_in(self._stored.records[Table.DEPLOYMENT].get(id, b"")))
+            pending_deploy = pending_deploy_in(self._stored.records[Table.DEPLOYMENT].get(id, b""))
+            here.restore(id, stored, pending_deploy, self._full_disk.reason)
         for what in self._stored.set_aside:
             here.events.tell("storage", f"{what} could not be read, and was set aside")
         here.failures.keep_only(here.deployments)
@@ -99,8 +109,8 @@ class Agent:
         here.supply.start(lost, has_run_before=here.boot_epoch > 1 or bool(self._stored.set_aside))
         here.trust.start()
         here.write_upgrade()
-        if not here.silence.reason:
-            here.gossip.take(here.swim.start(now, self._seeds))
+        if not self._full_disk.reason:
+            self._gossip.take(here.swim.start(now, self._seeds))
         self._stored = Stored()
         here.observe()
         here.emit([SetAlarm(Alarm("observe", "", 0), OBSERVE_S)])
@@ -121,13 +131,13 @@ class Agent:
         """
         self.here.clock.now = now
         self.swim.adopt(roll, now)
-        self.here.gossip.have_peers_changed = True
+        self._gossip.have_peers_changed = True
         self.here.cluster.adopt(epochs, profiles, older)
 
     def pause(self, now: float) -> list[Effect]:
         """The last input of a process that is to be followed by another one."""
         self.here.clock.now = now
-        self.here.gossip.take(self.swim.pause(now))
+        self._gossip.take(self.swim.pause(now))
         return self._finish()
 
     def clock(self, wall_offset_s: float) -> None:
@@ -137,14 +147,14 @@ class Agent:
     def received(self, sender: NodeId, lane: Lane, frame: bytes, now: float) -> list[Effect]:
         """``sender`` is a node, or a guest that wants to become one."""
         self.here.clock.now = now
-        if self.here.silence.reason:
+        if self._full_disk.reason:
             self.here.counters["frames_unanswered"] += 1
         elif sender.startswith(GUEST):
             self.here.trust.guest_frame(sender, frame, lambda answer: self._answer_guest(sender, answer))
         else:
-            self.here.gossip.take(self.swim.receive(sender, lane, frame, now))
+            self._gossip.take(self.swim.receive(sender, lane, frame, now))
             if sender in self.here.enrolment.former:
-                self.here.gossip.distinguish(sender)
+                self._gossip.distinguish(sender)
         return self._finish()
 
     def _answer_guest(self, guest: str, answer: bytes) -> None:
@@ -153,12 +163,12 @@ class Agent:
     def unreachable(self, peer: Peer, reason: str, now: float) -> list[Effect]:
         self.here.clock.now = now
         self.here.trust.unreachable(peer.address, reason)
-        self.here.gossip.take(self.swim.unreachable(peer, reason, now))
+        self._gossip.take(self.swim.unreachable(peer, reason, now))
         return self._finish()
 
     def timer(self, timer: Timer, now: float) -> list[Effect]:
         self.here.clock.now = now
-        self.here.gossip.take(self.swim.timer(timer, now))
+        self._gossip.take(self.swim.timer(timer, now))
         return self._finish()
 
     def alarm(self, alarm: Alarm, now: float) -> list[Effect]:
@@ -182,7 +192,7 @@ class Agent:
             case "orphans":
                 here.orphans.due()
             case "peers":
-                here.gossip.remember_peers()
+                self._gossip.remember_peers()
         return self._finish()
 
     def persisted(self, token: int, now: float) -> list[Effect]:
@@ -255,7 +265,7 @@ class Agent:
     def command(self, command: int, operation: str, arguments: Mapping[str, Any], now: float) -> list[Effect]:
         """What a local operator asks. The answer comes as ``Reply`` effects that carry ``command``."""
         self.here.clock.now = now
-        refusal = self.here.silence.refusal(operation)
+        refusal = self._full_disk.refusal(operation)
         if refusal is None:
             self.here.commands.local(command, operation, arguments)
         else:
@@ -299,7 +309,7 @@ class Agent:
         """Evaluate what was touched, and hand over the effects."""
         here = self.here
         here.evaluate_touched()
-        here.gossip.remember_peers_soon()
+        self._gossip.remember_peers_soon()
         return here.take_effects()
 
     # What a driver sees

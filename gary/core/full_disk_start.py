@@ -6,13 +6,9 @@ it dead. Once the disk has taken the epoch, the node looks for them as after any
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from gary.core.boot import Boot
+from gary.core.node import Node
 from gary.errors import CommandError, ErrorCode
-
-if TYPE_CHECKING:
-    from gary.core.node import Node
 
 _ANSWERED = frozenset(
     {
@@ -53,7 +49,7 @@ class FullDiskStart:
         here.events.tell("storage", "the disk can be written again: this node looks for its peers")
         # Nobody was looked for until now, so nobody has been missing for long.
         here.cluster.start((peer.node for peer in peers), (), now)
-        here.gossip.take(here.swim.start(now, peers))
+        here.perform_swim(here.swim.start(now, peers))
         for deployment in here.deployments.values():
             deployment.replication.resume(now)
         here.evaluate_all()

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from gary.core.advertisements import decode_profile
 from gary.core.cluster import NodeChange
 from gary.core.effects import Alarm, SetAlarm
+from gary.core.inbox import Inbox
+from gary.core.node import Node
 from gary.core.trust.keys import node_id_of
 from gary.core.trust.rate_limit import RateLimit
 from gary.identity import NodeId
@@ -30,9 +31,6 @@ from gossip import (
     Status,
 )
 
-if TYPE_CHECKING:
-    from gary.core.node import Node
-
 PEERS_S = 1.0
 """Changes of peers that come within this time of each other are written down once."""
 REMIND_AGAIN_S = 60.0
@@ -44,6 +42,7 @@ class Gossip:
     def __init__(self, here: Node) -> None:
         self.have_peers_changed = True
         self._here = here
+        self._inbox = Inbox(here)
         self._are_peers_due = False
         self._reminded = RateLimit(REMIND_AGAIN_S)
 
@@ -67,7 +66,7 @@ class Gossip:
                 continue
             match effect:
                 case Deliver(sender, payload):
-                    here.inbox.deliver(sender, payload)
+                    self._inbox.deliver(sender, payload)
                 case MemberChanged(member, before):
                     self._member_changed(member, before)
                 case AdvertisementChanged(node):
@@ -101,7 +100,7 @@ class Gossip:
         change = here.cluster.update(node, status, member.incarnation.epoch, here.clock.now)
         if node not in here.cluster.alive:
             here.requests.gone(node)
-            here.inbox.gone(node)
+            self._inbox.gone(node)
         here.cluster.tell_of(node, member.status, before)
         if change is NodeChange.CAME:
             self._remind(node)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from crdt import CorruptReplica
 from gary import formats
 from gary.core.deployments.deployment import Deployment
@@ -39,11 +37,9 @@ from gary.core.messages import (
     Without,
     decode,
 )
+from gary.core.node import Node
 from gary.core.requests import PACED, Serving, arguments_of
 from gary.identity import WITNESS, DeploymentId, NodeId
-
-if TYPE_CHECKING:
-    from gary.core.node import Node
 
 
 class Inbox:

@@ -33,9 +33,6 @@ from gary.core.enrolment import Enrolment
 from gary.core.events import EventLog
 from gary.core.external_secrets import ExternalSecrets
 from gary.core.failure_logs import Failures
-from gary.core.full_disk_start import FullDiskStart
-from gary.core.gossip import Gossip
-from gary.core.inbox import Inbox
 from gary.core.io_requests import IoRequests
 from gary.core.messages import Gone
 from gary.core.networking import Networking
@@ -58,6 +55,7 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId
 from gary.storage.base import DropDocument, Stored, StoredDocument, Table, Write
 from gossip import PROFILES, Advertisement, Peer, Status, Swim, SwimConfig
+from gossip import Effect as SwimEffect
 
 ABANDONED_GRACE_S = 10.0
 PARTED_MAX = 1024
@@ -83,6 +81,7 @@ class Node:
         swim_config: SwimConfig,
         rng: random.Random,
         entropy: Callable[[int], bytes],
+        perform_swim: Callable[[Sequence[SwimEffect]], None],
         agent_wait_s: float = WAIT_S,
     ) -> None:
         self.node = boot.node
@@ -94,13 +93,12 @@ class Node:
         self.deployments: dict[DeploymentId, Deployment] = {}
         self.counters: Counter[str] = Counter()
         self.parted: dict[DeploymentId, None] = {}
+        self.perform_swim = perform_swim
         self._entropy = entropy
         self._effects: list[Effect] = []
         # Others remember what this node has asked, and would take the numbers of an earlier life for repeats.
         self._number = boot.epoch % 2**24 << 32
         self._touched: dict[DeploymentId, None] = {}
-        self.gossip = Gossip(self)
-        self.silence = FullDiskStart(self, boot)
         self.clock = Clock(self.emit, self.next_number)
         self.events = EventLog(self.clock, self.emit)
         self.write_queue = WriteQueue(self.next_number, self.emit)
@@ -124,7 +122,7 @@ class Node:
             expelled=self.standing.ledger.expulsions,
             versions=settings.speaks,
         )
-        self.outbox = Outbox(self.swim, self.clock, self.gossip.take)
+        self.outbox = Outbox(self.swim, self.clock, self.perform_swim)
         self.requests = Requests(self.outbox.send, self.next_number, self.clock.after)
         self.engines = Engines(
             runtimes, self.next_number, self.emit, self.events.tell, are_named=settings.names_runtimes
@@ -195,7 +193,6 @@ class Node:
         )
         self.supply = ContentManager(self)
         self.commands = Commands(self)
-        self.inbox = Inbox(self)
         self._told_too_old = RateLimit(TOO_OLD_AGAIN_S)
 
     # Effects
@@ -308,7 +305,7 @@ class Node:
 
     def cast_out(self, node: NodeId) -> None:
         self.cluster.expel(node)
-        self.gossip.take(self.swim.expel(node, self.clock.now))
+        self.perform_swim(self.swim.expel(node, self.clock.now))
         self.requests.gone(node)
         self.members_changed(node, NodeChange.WENT)
 
@@ -355,10 +352,10 @@ class Node:
             self.advertising.publish_soon()
 
     def _advertise(self, advertisement: Advertisement) -> None:
-        self.gossip.take(self.swim.advertise(advertisement, self.clock.now))
+        self.perform_swim(self.swim.advertise(advertisement, self.clock.now))
 
     def join(self, address: str) -> None:
-        self.gossip.take(self.swim.join(address, self.clock.now))
+        self.perform_swim(self.swim.join(address, self.clock.now))
 
     def drain(self, *, is_draining: bool) -> None:
         """Hand over everything that this node keeps, or stop doing so."""
@@ -381,7 +378,7 @@ class Node:
             self.clock.after(GOODBYE_S, lambda at: self.emit([Exit()]))
 
         self.supply.leave()
-        self.gossip.take(self.swim.leave(self.clock.now))
+        self.perform_swim(self.swim.leave(self.clock.now))
         writes = self.enrolment.left(is_expelled=self.is_expelled)
         self.persist([*writes, *self.standing.leave(), *self.invitations.forget_all()], goodbye)
 
@@ -404,7 +401,9 @@ class Node:
     def _actor(self) -> bytes:
         return bytes.fromhex(self.node) + self._entropy(8)
 
-    def restore(self, id: DeploymentId, stored: StoredDocument, pending_deploy: PendingDeploy | None) -> None:
+    def restore(
+        self, id: DeploymentId, stored: StoredDocument, pending_deploy: PendingDeploy | None, disk_error: str
+    ) -> None:
         """Take up a document from the disk, or what can be read of it, and the deploy that was pending there."""
         is_damaged = False
         try:
@@ -422,8 +421,8 @@ class Node:
         deployment = self.deployments[id] = Deployment(
             id, document, self, self.clock.now, is_restored=True, pending_deploy=pending_deploy
         )
-        if self.silence.reason:
-            deployment.replication.hold_back(self.silence.reason)
+        if disk_error:
+            deployment.replication.hold_back(disk_error)
         if is_damaged:
             deployment.replication.save(self.clock.now)
         self.evaluate(id)

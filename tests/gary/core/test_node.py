@@ -34,6 +34,7 @@ def node_number(number: int, epoch: int = 1) -> Node:
         swim_config=SwimConfig(),
         rng=random.Random(number),
         entropy=random.Random(number).randbytes,
+        perform_swim=lambda effects: None,
     )
 
 
