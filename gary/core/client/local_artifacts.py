@@ -1,4 +1,4 @@
-"""What the host of a command has for a deploy, besides the spec."""
+"""The images, files and registry credentials that the CLI's host provides for a deploy, and their upload."""
 
 from __future__ import annotations
 
@@ -14,15 +14,16 @@ from gary.spec.readers import Record, instance_of, integer, list_of, map_of, mat
 from gary.transfer.base import Blob, Content, Image, Login, Ticket
 
 Upload = Callable[[NodeId, Ticket, Content], None]
-"""Brings the content to the courier of that node, and returns when all is there. Raises ``CommandError``."""
+"""Uploads the content to a node's transfer worker, and returns when it is complete. Raises ``CommandError``."""
 
 
 @dataclass(frozen=True, slots=True)
 class LocalArtifacts:
-    """Images go by their names as the spec has them. ``progress`` takes lines for people.
+    """The local images, files and registry credentials for a deploy. Images are keyed by their names in the spec.
 
-    ``at_hand``: what the names mean in the user's own engine. ``built``: those of them that were made from a ``build``;
-    nobody is asked what they mean. One that a dry run would build is in ``built`` alone.
+    ``progress`` receives progress lines for the user. ``at_hand`` has the images found in the user's own engine.
+    ``built`` names those that came from a ``build``, which are not looked up anywhere else. An image that a dry run
+    would build is only in ``built``.
     """
 
     upload: Upload
@@ -33,7 +34,7 @@ class LocalArtifacts:
     blobs: tuple[Blob, ...] = ()
 
     def arguments(self) -> dict[str, Any]:
-        """What ``resolve`` is told of it."""
+        """Return the arguments that describe the local images, files and credentials to the ``resolve`` operation."""
         return {
             "logins": {name: dict(login.fields) for name, login in self.logins.items()},
             "at_hand": {name: pin_to_json(pin) for name, pin in self.at_hand.items()},
@@ -42,20 +43,25 @@ class LocalArtifacts:
         }
 
     def check_can_stay(self) -> None:
-        """Raises ``CommandError`` if the deploy cannot do without an upload."""
+        """Raise ``CommandError`` if the deploy needs an upload. Called when the cluster is too old for uploads."""
         if self.built or self.blobs:
             raise not_upgraded(self.built)
 
     def deliver(self, resolved: Mapping[str, Any]) -> None:
-        """Upload what the answer to ``resolve`` asks for. Raises ``CommandError``, also if that was never offered."""
+        """Upload the images and files that the node requested in its response to ``resolve``.
+
+        Raises ``CommandError`` if an upload fails, or if the node requests content that this deploy did not offer.
+        """
         if not resolved.get("uploads"):
             return
         try:
             ticket = _TICKET(resolved.get("ticket"), "ticket")
             contents = list_of(self._offered)(resolved["uploads"], "uploads")
         except SpecError as error:
-            message = f"the member's answer is refused: {error}"
-            raise CommandError(ErrorCode.INTERNAL, message, "has it a later Gary than this command?") from error
+            message = f"invalid upload request from the node: {error}"
+            raise CommandError(
+                ErrorCode.INTERNAL, message, "check whether the node runs a newer Gary version than this CLI"
+            ) from error
         for content in contents:
             self.upload(str(resolved.get("node")), ticket, content)
 
@@ -65,26 +71,26 @@ class LocalArtifacts:
                 return blob
         elif (image := _IMAGE(value, path)).name in self.at_hand:
             ids = {variant.id for variant in self.at_hand[image.name].variants}
-            if any(one.platform == image.platform and one.id in ids for one in image.pin.variants):
+            if any(variant.platform == image.platform and variant.id in ids for variant in image.pin.variants):
                 return image
-        raise SpecError(path, "is nothing that this deploy has offered")
+        raise SpecError(path, "is not an image or file that this deploy offered")
 
 
 def content_out(content: Content) -> dict[str, Any]:
-    """As it stands in the arguments and the answer of ``resolve``."""
+    """Convert an image or file reference to JSON for the arguments and the response of ``resolve``."""
     if isinstance(content, Blob):
         return asdict(content)
     return {"name": content.name, "pin": pin_to_json(content.pin), "platform": content.platform}
 
 
 def not_upgraded(built: Collection[str]) -> CommandError:
-    """The error of a deploy that needs an upload where nodes cannot take one."""
-    what = ", ".join(sorted(built)) or "files"
+    """Return the error for a deploy that needs an upload while the cluster's upgrade is unfinished."""
+    names = ", ".join(sorted(built)) or "files"
     older = last_version_without(PINS)
-    message = f"{what} would have to be uploaded: Gary {older} cannot take that, and the upgrade has not ended"
+    message = f"cannot upload {names}: Gary {older} does not support uploads, and the cluster's upgrade is not finished"
     hint = (
-        "upgrade all nodes, then 'gary upgrade --finish', after which no node can go back; "
-        "or push the image to a registry and leave out 'build'"
+        "upgrade all nodes, then run 'gary upgrade --finish' (this prevents downgrades); or push the image to a "
+        "registry and remove 'build'"
     )
     return CommandError(ErrorCode.REFUSED, message, hint)
 

@@ -1,12 +1,12 @@
-"""An operator: gives a command to the local agent, and gets it to a node that can carry it out.
+"""The client logic of the CLI: send a command to the local agent, or through it to a node that can run it. No IO.
 
-The local agent may be hostile, and so may be any node that claims to hold a deployment. Therefore
+Neither the local agent nor a node that claims to hold a deployment is trusted. Therefore:
 
-- the local agent is told pseudonyms of deployments, no names;
-- the other node has to show the operator's watchword before it is told anything;
-- what passes between the operator and that node is in envelopes.
+- The local agent gets pseudonyms (hashes) of deployments instead of their names.
+- The other node must present the operator's verification secret before it is sent anything.
+- All traffic between the operator and that node is encrypted end to end.
 
-This does no IO. ``AskAgent`` puts an operation to the local agent; the command line and the simulation have one each.
+``AskAgent`` sends an operation to the local agent. The CLI and the simulator each implement it.
 """
 
 from __future__ import annotations
@@ -33,24 +33,23 @@ HELLO_WAIT_S = 3.0
 ORDER_WAIT_S = 30.0
 DEPLOY = "deploy"
 RESOLVE = "resolve"
-"""These two are the only operations on a deployment that need not exist yet."""
+"""``DEPLOY`` and ``RESOLVE`` are the only operations that work on a deployment that does not exist yet."""
 CLUSTER_ORDERS = ("expel", "rotate", "admit")
-ASKED_OF_THE_NEXT = (ErrorCode.UNAVAILABLE, ErrorCode.NOT_FOUND, ErrorCode.ELSEWHERE)
-"""With these errors another node may do better: one that vouches may not have the secret of a new root yet, say."""
+TRY_NEXT_NODE_ON = (ErrorCode.UNAVAILABLE, ErrorCode.NOT_FOUND, ErrorCode.ELSEWHERE)
+"""Errors after which the next node is tried. For example, a node may not have received a new CA key yet."""
 
 AskAgent = Callable[[str, Mapping[str, Any]], Iterator[Mapping[str, Any]]]
-"""Puts an operation with its arguments to the local agent. Gives the items of the answer, or raises ``CommandError``.
-"""
+"""Sends an operation and its arguments to the local agent. Yields the response items, or raises ``CommandError``."""
 SummaryOrError = dict[str, Any] | CommandError
 MapSummaries = Callable[
     [Callable[[Mapping[str, Any]], SummaryOrError], Sequence[Mapping[str, Any]]], Iterable[SummaryOrError]
 ]
-"""``map``, or something that does the same on several threads."""
+"""``map``, or an equivalent that uses several threads."""
 
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """A node that claims to hold a deployment, and what is needed to seal an order to it."""
+    """A node that claims to hold a deployment, with the data needed to encrypt a command for it."""
 
     node: NodeId
     key: bytes
@@ -60,7 +59,10 @@ class Holder:
 
 
 class Operator:
-    """``load()`` gives the operator's key pair, and is called only if that is needed. ``wall_s()``: since 1970."""
+    """A client that runs a user's commands against the cluster, signing them with the user's key when needed.
+
+    ``load()`` returns the key pair, and is called only on first use. ``wall_s()`` returns Unix time.
+    """
 
     def __init__(
         self,
@@ -91,48 +93,51 @@ class Operator:
         try:
             return bytes.fromhex(str(self._version.get("cluster")))
         except ValueError as error:
-            message = "the agent does not say which cluster it is in"
-            raise CommandError(ErrorCode.INTERNAL, message, "is it older than this command?") from error
+            message = "the agent did not report its cluster id"
+            raise CommandError(
+                ErrorCode.INTERNAL, message, "check whether the agent runs an older Gary version than this CLI"
+            ) from error
 
     def credential(self, name: str) -> str:
-        """What somebody needs to grant this operator the deployment called ``name``."""
+        """Return the credential that another user needs to grant this operator access to the deployment ``name``."""
         from gary.core.trust.credentials import credential
 
         return str(credential(self.key, name, self.cluster))
 
     def command(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-        """The items of the answer, from a node that can give it. Raises ``CommandError``."""
+        """Run a command on a node that can handle it, and yield the response items. Raises ``CommandError``."""
         name = _name_in(operation, arguments)
         if operation == "ps":
             (answer,) = self._ask(operation, arguments)
-            yield self._census(answer)
+            yield self._list_deployments(answer)
         elif name:
-            yield from self._about_deployment(name, operation, arguments)
+            yield from self._run_deployment_command(name, operation, arguments)
         else:
-            yield from self._about_cluster(operation, arguments)
+            yield from self._run_cluster_command(operation, arguments)
 
     def deploy(self, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> Mapping[str, Any]:
-        """Have a member pin the images, upload what it lacks, and deploy there. Raises ``CommandError``.
+        """Deploy an application: have a node resolve its image tags, upload what the node lacks, then send the spec.
 
-        The answer lists the pinned ``images``. ``command`` deploys a spec as it is.
+        The response lists the pinned ``images``. Raises ``CommandError``. To deploy a spec without resolving, use
+        ``command``.
         """
         name, spec = _name_in(DEPLOY, arguments), self._with_secrets(arguments["spec"])
         app = pseudonym(name, self.cluster)
         (found,) = self._ask("holders", {"app": app})
         resolved: Mapping[str, Any] = {}
-        if self._knows_pins(found):
-            for resolved in self._of_deployer(found, RESOLVE, app, name, {**arguments, **cargo.arguments()}):
+        if self._supports_pins(found):
+            for resolved in self._run_deploy_step(found, RESOLVE, app, name, {**arguments, **cargo.arguments()}):
                 if "progress" in resolved:
                     cargo.progress(str(resolved["progress"]))
             spec = _pinned(spec, resolved)
             cargo.deliver(resolved)
-            same = [one for one in found.get("holders", ()) if one.get("node") == resolved.get("node")]
+            same = [holder for holder in found.get("holders", ()) if holder.get("node") == resolved.get("node")]
             found = {**found, "holders": same} if same else found
         else:
             cargo.check_can_stay()
         spec, notes, present = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
-        *_, answer = self._of_deployer(found, DEPLOY, app, name, {**arguments, "spec": spec})
-        pinned = {one["image"]: one["pin"]["origin"] for one in spec["services"].values() if "pin" in one}
+        *_, answer = self._run_deploy_step(found, DEPLOY, app, name, {**arguments, "spec": spec})
+        pinned = {entry["image"]: entry["pin"]["origin"] for entry in spec["services"].values() if "pin" in entry}
         more = {
             "images": [{"name": image, "origin": pinned[image]} for image in sorted(pinned)],
             "notes": [*answer.get("notes", ()), *resolved.get("notes", ()), *notes],
@@ -140,12 +145,12 @@ class Operator:
         }
         return {**answer, **{key: entries for key, entries in more.items() if entries}}
 
-    def _knows_pins(self, found: Mapping[str, Any]) -> bool:
-        """Whether the upgrade from Gary 0.1 has ended, and none who may take the deploy has that still."""
-        return _format(self._version.get("settled")) >= PINS and all(one.reads >= PINS for one in _holders(found))
+    def _supports_pins(self, found: Mapping[str, Any]) -> bool:
+        """Whether the cluster supports pinned images: the upgrade from Gary 0.1 is finished on all candidate nodes."""
+        return _format(self._version.get("settled")) >= PINS and all(holder.reads >= PINS for holder in _holders(found))
 
-    def _about_cluster(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-        """The local agent answers; or it names nodes that vouch for the cluster, and one of them does."""
+    def _run_cluster_command(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+        """Run a cluster-wide command on the local agent, or, if it redirects, on a node that holds the CA key."""
         try:
             yield from self._ask(operation, arguments)
             return
@@ -153,16 +158,18 @@ class Operator:
             if error.code is not ErrorCode.ELSEWHERE or operation not in CLUSTER_ORDERS:
                 raise
             found = error.details
-        yield from self._order(found, operation, "", "", arguments)
+        yield from self._send_to_any(found, operation, "", "", arguments)
 
-    def _about_deployment(self, name: str, operation: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-        """The local agent answers if it holds the deployment; or it names the holders, and one of them does."""
+    def _run_deployment_command(
+        self, name: str, operation: str, arguments: Mapping[str, Any]
+    ) -> Iterator[Mapping[str, Any]]:
+        """Run a command for the deployment ``name`` on the local agent, or, if it redirects, on a member node."""
         app = pseudonym(name, self.cluster)
         if operation == DEPLOY:
             spec = self._with_secrets(arguments["spec"])
             spec, notes, present = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
             (holders,) = self._ask("holders", {"app": app})
-            for item in self._of_deployer(holders, DEPLOY, app, name, {**arguments, "spec": spec}):
+            for item in self._run_deploy_step(holders, DEPLOY, app, name, {**arguments, "spec": spec}):
                 yield _with_remarks(item, notes=notes, warnings=_clash_warnings(spec, present))
             return
         try:
@@ -174,22 +181,22 @@ class Operator:
             found = error.details
         rest = {key: value for key, value in arguments.items() if key != "app"}
         if operation == "logs" and rest.get("previous"):
-            # An order of its own: an older holder would ignore the argument, and send the current output.
-            yield from self._order(found, "previous_logs", app, name, rest)
+            # A separate operation, because an older node would ignore the argument and send the current logs.
+            yield from self._send_to_any(found, "previous_logs", app, name, rest)
         elif operation == "logs":
-            yield from unpacked(self._order(found, operation, app, name, {**rest, BATCHES: True}))
+            yield from unpacked(self._send_to_any(found, operation, app, name, {**rest, BATCHES: True}))
         else:
-            yield from self._order(found, operation, app, name, rest)
+            yield from self._send_to_any(found, operation, app, name, rest)
 
     def _with_secrets(self, spec: Mapping[str, Any]) -> Mapping[str, Any]:
-        """``spec`` with the origins of its external secrets and configs, by which a member gets their values."""
+        """Return ``spec`` with a reference added to each external secret and config, for nodes to fetch its value."""
         if not _external_files(spec):
             return spec
         spec = copy.deepcopy(spec)
         files = _external_files(spec)
         origins = {name: self._origin_of_secret(name) for name in sorted({file["external"] for file in files})}
         if missing := [name for name, origin in origins.items() if not origin]:
-            message = f"there is no external secret or config {', '.join(map(repr, missing))}; nothing was deployed"
+            message = f"external secret or config not found: {', '.join(map(repr, missing))}; nothing was deployed"
             hint = "; ".join(f"gary secret set {name} < FILE" for name in missing)
             raise CommandError(ErrorCode.NOT_FOUND, message, hint)
         for file in files:
@@ -197,25 +204,27 @@ class Operator:
         return spec
 
     def _origin_of_secret(self, name: str) -> str:
-        """Empty: there is no such secret."""
+        """Return the reference with which nodes fetch the external secret ``name``, or an empty string if it is
+        missing.
+        """
         from gary.spec.external import PREFIX
 
         document = PREFIX + name
         try:
-            *_, answer = self._about_deployment(document, "secret", {})
+            *_, answer = self._run_deployment_command(document, "secret", {})
         except CommandError as error:
             if error.code is ErrorCode.NOT_FOUND:
                 return ""
-            message = f"the secret {name!r} cannot be used: {error.message}"
+            message = f"cannot use the secret {name!r}: {error.message}"
             raise CommandError(error.code, message, error.hint.replace("APP", document)) from error
         return str(answer.get("origin", ""))
 
     def _with_networks(
         self, spec: Mapping[str, Any], *, is_planned: bool
     ) -> tuple[Mapping[str, Any], list[str], dict[str, object]]:
-        """``spec`` with the keys of its shared networks, notes on what was done, and the services in each network.
+        """Return ``spec`` with the access keys of its shared networks, notes for the user, and each network's services.
 
-        Networks that are missing are made, unless the deploy is only ``is_planned``.
+        Missing networks are created, except in a dry run (``is_planned``).
         """
         networks = spec.get("networks")
         if not isinstance(networks, list | tuple):
@@ -231,55 +240,55 @@ class Operator:
             if found.get("services"):
                 present[name] = found["services"]
             if not key:
-                notes.append(
-                    f"the network {name!r}, which applications share, {'would be' if is_planned else 'was'} made"
-                )
+                notes.append(f"the shared network {name!r} {'would be' if is_planned else 'was'} created")
             if not key and not is_planned:
-                self._make_network(name, is_internal=network.get("internal") is True)
+                self._create_network(name, is_internal=network.get("internal") is True)
                 key = str(self._network(name).get("key", ""))
             known.append({**network, "key": key})
         return {**spec, "networks": known}, notes, present
 
     def _network(self, name: str) -> Mapping[str, Any]:
-        """Its ``key`` and its ``services``. Empty: there is no such network."""
+        """Return the access ``key`` and ``services`` of the shared network ``name``, or nothing if it is missing."""
         try:
-            *_, answer = self._about_deployment(name, "network", {})
+            *_, answer = self._run_deployment_command(name, "network", {})
         except CommandError as error:
             if error.code is not ErrorCode.NOT_FOUND:
                 raise
             return {}
         return answer
 
-    def _make_network(self, name: str, *, is_internal: bool) -> None:
+    def _create_network(self, name: str, *, is_internal: bool) -> None:
         from gary.spec import shared_network, to_json
 
-        for _ in self._about_deployment(name, DEPLOY, {"spec": to_json(shared_network(name, is_internal=is_internal))}):
+        for _ in self._run_deployment_command(
+            name, DEPLOY, {"spec": to_json(shared_network(name, is_internal=is_internal))}
+        ):
             pass
 
-    def _of_deployer(
+    def _run_deploy_step(
         self, found: Mapping[str, Any], operation: str, app: str, name: str, arguments: Mapping[str, Any]
     ) -> Iterator[Mapping[str, Any]]:
-        """The local agent takes this step if it holds the deployment, or if nobody does. Else a holder does.
+        """Run a deploy step on the local agent if it is a member or the deployment is new, otherwise on a member.
 
-        In that case the local agent sees neither the spec nor any login.
+        In the second case, the local agent sees neither the spec nor any registry credentials.
         """
-        if not self._knows_pins(found):
+        if not self._supports_pins(found):
             arguments = {**arguments, "spec": _for_first_format(arguments["spec"])}
         if found.get("here") is True or not found.get("holders"):
             yield from self._ask(operation, {**arguments, "operator": self.credential(name)})
             return
         try:
-            yield from self._order(found, operation, app, name, arguments)
+            yield from self._send_to_any(found, operation, app, name, arguments)
         except CommandError as error:
             if error.code is not ErrorCode.NOT_FOUND:
                 raise
-            message = f"those that held {name!r} let go of it just now"
+            message = f"the nodes that had {name!r} dropped it while this command was running"
             raise CommandError(ErrorCode.CONFLICT, message, "try again in a moment") from error
 
-    def _census(self, answer: Mapping[str, Any]) -> dict[str, Any]:
-        """The local agent's ``answer`` to ``ps``, with summaries of the deployments that only others hold.
+    def _list_deployments(self, answer: Mapping[str, Any]) -> dict[str, Any]:
+        """Complete the local agent's response to ``ps`` with summaries of the deployments on other nodes.
 
-        ``withheld``: the ids of those that this operator may not command.
+        ``withheld`` in the result lists the ids of deployments that this operator has no access to.
         """
         elsewhere = [place for place in answer.get("elsewhere", ()) if isinstance(place, Mapping)]
         found = [dict(summary) for summary in answer.get("deployments", ())]
@@ -297,62 +306,73 @@ class Operator:
 
     def _summary(self, place: Mapping[str, Any]) -> SummaryOrError:
         try:
-            *_, last = self._order(place, "summary", str(place.get("deployment")), "", {})
+            *_, last = self._send_to_any(place, "summary", str(place.get("deployment")), "", {})
         except CommandError as error:
             return error
         return dict(last)
 
-    # Envelopes
+    # Signed commands
 
-    def _order(
+    def _send_to_any(
         self, found: Mapping[str, Any], operation: str, deployment: str, name: str, arguments: Mapping[str, Any]
     ) -> Iterator[Mapping[str, Any]]:
-        """Order ``operation`` of the holders in ``found``, one after the other, until one carries it out.
+        """Send a signed command to each node in ``found`` in turn, until one of them runs it.
 
-        ``deployment`` is empty for an order about the cluster. ``name`` is empty if the holder is to say the name.
+        ``deployment`` is empty for a cluster-wide command. ``name`` is empty if the node is to report the deployment's
+        name.
         """
         failures: list[CommandError] = []
         for holder in _holders(found):
-            failure = yield from self._order_of(holder, operation, deployment, name, arguments)
+            failure = yield from self._try_holder(holder, operation, deployment, name, arguments)
             if failure is None:
                 return
             failures.append(failure)
-        failure = _most_telling(failures)
+        failure = _most_informative(failures)
         if found.get("removed") is True and failure.code in (ErrorCode.UNAVAILABLE, ErrorCode.TIMEOUT):
-            message = "it was removed, and what is left of it is with nodes that have not heard of that yet"
-            raise CommandError(ErrorCode.NOT_FOUND, message, "'gary ps' lists what there is")
+            message = "the deployment was removed; only nodes that have not learned of the removal yet still have it"
+            raise CommandError(ErrorCode.NOT_FOUND, message, "run 'gary ps' to list the deployments")
         raise failure
 
-    def _order_of(
+    def _try_holder(
         self, holder: Holder, operation: str, deployment: str, name: str, arguments: Mapping[str, Any]
     ) -> Generator[Mapping[str, Any], None, CommandError | None]:
-        """The items of ``holder``'s answer. Returns the error if the next holder may do better, else raises it."""
+        """Send a signed command to ``holder`` and yield its response. Return an error worth retrying elsewhere; raise
+        others.
+        """
         if deployment:
             try:
-                self._greet(holder, deployment, name)
+                self._verify_holder(holder, deployment, name)
             except CommandError as error:
-                return error  # Whatever it says: it has not proved to be a member.
+                return error  # After any error here, the node has not proved that it is a member.
         has_begun = False
         try:
             for item in self._send(holder, operation, deployment, arguments, ORDER_WAIT_S):
                 has_begun = True
                 yield item
         except CommandError as error:
-            if has_begun or error.code not in ASKED_OF_THE_NEXT:
+            if has_begun or error.code not in TRY_NEXT_NODE_ON:
                 raise
             return error
         return None
 
-    def _greet(self, holder: Holder, deployment: str, name: str) -> None:
-        """Raises ``CommandError`` unless ``holder`` shows this operator's watchword for the deployment."""
+    def _verify_holder(self, holder: Holder, deployment: str, name: str) -> None:
+        """Verify that ``holder`` really has the deployment: it must return this operator's verification secret.
+
+        Raises ``CommandError`` otherwise.
+        """
         from gary.core.trust.credentials import credential
 
         *_, answer = self._send(holder, "hello", deployment, {}, HELLO_WAIT_S)
-        said = str(answer.get("name", ""))
-        watchword = credential(self.key, name or said, self.cluster).watchword
-        if answer.get("watchword") != watchword or (name and said != name):
-            message = f"{holder.name} says that it holds the deployment, and does not know this key's watchword for it"
-            hint = "it may lie; or this key was granted with a wrong one: 'gary key APP' prints what is to be granted"
+        reported_name = str(answer.get("name", ""))
+        watchword = credential(self.key, name or reported_name, self.cluster).watchword
+        if answer.get("watchword") != watchword or (name and reported_name != name):
+            message = (
+                f"{holder.name} claims to have the deployment, but does not know the verification secret for your key"
+            )
+            hint = (
+                "the node may be an impostor, or access was granted with a wrong credential; 'gary key APP' "
+                "prints the right one"
+            )
             raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
 
     def _send(
@@ -379,7 +399,7 @@ class Operator:
             }
             for answer in self._ask("relay", relayed):
                 if "sealed" not in answer:
-                    continue  # It reports that items were lost; their sequence numbers show it, too.
+                    continue  # The relay reports lost items, which the sequence numbers also show.
                 item = sent.open(_bytes(answer["sealed"]))
                 if item.lost:
                     yield {"lost": item.lost}
@@ -389,16 +409,18 @@ class Operator:
                 if item.content:
                     yield item.content
         except BadEnvelope as error:
-            message = f"what passed between this command and {holder.name} was changed on the way: {error}"
-            hint = "the agent on this host, or that node, is not what it seems"
+            message = f"the encrypted exchange with {holder.name} was tampered with or is invalid: {error}"
+            hint = "the agent on this host, or that node, may be compromised"
             raise CommandError(ErrorCode.INTERNAL, message, hint) from error
         if not sent.is_answered:
-            message = f"the answer of {holder.name} broke off"
-            raise CommandError(ErrorCode.UNAVAILABLE, message, "it may have been done: look, then try again")
+            message = f"the response from {holder.name} was cut off"
+            raise CommandError(
+                ErrorCode.UNAVAILABLE, message, "the command may have succeeded; check before you try again"
+            )
 
 
 def _name_in(operation: str, arguments: Mapping[str, Any]) -> str:
-    """The deployment that a command is about; empty if it is about none."""
+    """Return the name of the deployment that a command applies to, or an empty string if there is none."""
     if operation != DEPLOY:
         return str(arguments.get("app") or "")
     spec = arguments.get("spec")
@@ -406,12 +428,12 @@ def _name_in(operation: str, arguments: Mapping[str, Any]) -> str:
 
 
 def _with_remarks(answer: Mapping[str, Any], **remarks: list[str]) -> Mapping[str, Any]:
-    """``answer`` with further entries in some of its lists."""
+    """Return ``answer`` with the ``remarks`` appended to its lists of the same names, such as ``warnings``."""
     return {**answer, **{kind: [*answer.get(kind, ()), *added] for kind, added in remarks.items() if added}}
 
 
 def _clash_warnings(spec: Mapping[str, Any], present: Mapping[str, object]) -> list[str]:
-    """For a spec that a node has accepted."""
+    """Return warnings about DNS names that clash on shared networks. A node must already have validated ``spec``."""
     if not present:
         return []
     from gary.spec import from_json
@@ -421,7 +443,7 @@ def _clash_warnings(spec: Mapping[str, Any], present: Mapping[str, object]) -> l
 
 
 def _external_files(spec: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """What is malformed is passed over: the member refuses it."""
+    """Return the external secrets and configs in ``spec``. Malformed entries are skipped; the node rejects them."""
     services, files = spec.get("services"), []
     for service in services.values() if isinstance(services, Mapping) else ():
         if isinstance(service, Mapping) and isinstance(service.get("files"), list):
@@ -430,15 +452,18 @@ def _external_files(spec: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 
 def _pinned(spec: Mapping[str, Any], resolved: Mapping[str, Any]) -> Mapping[str, Any]:
-    """``spec`` with what the last item of ``resolve`` adds to its services."""
+    """Return ``spec`` with the pinned images from the last response item of ``resolve`` merged into its services."""
     added = resolved.get("services")
     if not isinstance(added, Mapping):
-        raise CommandError(ErrorCode.UNAVAILABLE, "the answer about the images broke off", "deploy again")
-    return {**spec, "services": {name: {**one, **added.get(name, {})} for name, one in spec["services"].items()}}
+        raise CommandError(ErrorCode.UNAVAILABLE, "the response was cut off while resolving the images", "deploy again")
+    return {
+        **spec,
+        "services": {name: {**service, **added.get(name, {})} for name, service in spec["services"].items()},
+    }
 
 
 def _for_first_format(spec: Mapping[str, Any]) -> Mapping[str, Any]:
-    """``spec`` without what Gary 0.1 does anyway, and refuses to be told."""
+    """Return ``spec`` without the fields that Gary 0.1 rejects. They only describe what it does by default."""
 
     def without(service: object) -> object:
         if not isinstance(service, Mapping):
@@ -452,21 +477,21 @@ def _for_first_format(spec: Mapping[str, Any]) -> Mapping[str, Any]:
     return {**spec, "services": {name: without(service) for name, service in services.items()}}
 
 
-def _format(said: object) -> int:
-    return said if isinstance(said, int) else FIRST
+def _format(reported: object) -> int:
+    return reported if isinstance(reported, int) else FIRST
 
 
 def _holders(found: Mapping[str, Any]) -> list[Holder]:
-    """The holders that an agent names. One whose key does not belong to its id is left out."""
+    """Parse the nodes that an agent lists as holding a deployment. Skip any whose key does not match its id."""
     from gary.core.trust.keys import node_id_of
 
     holders: list[Holder] = []
-    for one in found.get("holders", ()):
-        match one:
+    for entry in found.get("holders", ()):
+        match entry:
             case {"node": str(node), "key": str(key), "epoch": int(boot_epoch), "name": str(name)}:
                 public = _public(key)
                 if node_id_of(public) == node:
-                    holders.append(Holder(node, public, boot_epoch, name, _format(one.get("reads"))))
+                    holders.append(Holder(node, public, boot_epoch, name, _format(entry.get("reads"))))
     return holders
 
 
@@ -484,10 +509,10 @@ def _bytes(sealed: object) -> bytes:
         return b""
 
 
-def _most_telling(failures: Sequence[CommandError]) -> CommandError:
-    """The most useful of the reasons why no holder could be used: a refusal says most, "not found" least."""
+def _most_informative(failures: Sequence[CommandError]) -> CommandError:
+    """Return the most informative error after all nodes failed: a refusal ranks highest, "not found" lowest."""
     order = (ErrorCode.REFUSED, ErrorCode.TIMEOUT, ErrorCode.UNAVAILABLE)
     ranked = sorted(failures, key=lambda failure: order.index(failure.code) if failure.code in order else len(order))
     if ranked:
         return ranked[0]
-    return CommandError(ErrorCode.UNAVAILABLE, "no node that holds the deployment can be reached", "try again")
+    return CommandError(ErrorCode.UNAVAILABLE, "cannot reach any node that has the deployment", "try again")

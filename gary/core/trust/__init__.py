@@ -1,1 +1,1 @@
-"""Who belongs to the cluster and who may command it: keys, certificates, invitations, orders and the ledger."""
+"""Authentication and authorization: keys, certificates, join invitations, signed commands and the trust ledger."""

@@ -1,8 +1,8 @@
-"""Replacing the cluster's root: this node makes a new one, others keep its secret as well, and then it is named.
+"""Rotate the cluster's root CA: create a new one, copy its key to other nodes, and only then announce it.
 
-Every node trusts a root within a second of the statement that names it, whatever becomes of the node that made it. If
-that node's disk were the only one with the root's secret half, losing the disk would leave a cluster for which nobody
-vouches. So other nodes that vouch get the secret first, and the root is named once one of them has it on its disk.
+Every node trusts a new CA within a second of the announcement, even if the node that created it fails. If only that
+node had the CA key, losing its disk would leave the cluster unable to issue certificates. So the key is first sent to
+other nodes that hold the current CA key, and the CA is announced once one of them has saved it.
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ from gary.core.trust.statements import BadStatement, Root, Rotation, Signed, rea
 from gary.identity import NodeId
 
 URGENT_OVERLAP_S = 30.0
-"""How long the old root is trusted if it is replaced urgently: enough for every live node to get a new certificate."""
+"""How long the old CA stays trusted in an urgent rotation: enough for every live node to get a new certificate."""
 KEEPERS = 3
-"""How many nodes are asked to keep the secret. The first one that does is enough."""
+"""How many nodes are asked to store the new CA key. The first confirmation is enough."""
 KEPT_WITHIN_S = 5.0
 NAMED_MAX = 5
-MOVED = "this node went into another cluster meanwhile"
+MOVED = "this node joined another cluster during the CA rotation"
 
 
 @dataclass(frozen=True, slots=True)
 class _NewRoot:
-    """A root that this node has made and nobody has heard of.
+    """A root CA that this node has created but not yet announced.
 
-    ``rotation``: the statement that will name it, signed by the root ``old``, whose place it takes.
-    ``unkept`` is called instead of ``done`` if the root cannot be named.
+    ``rotation`` is the statement that will announce it, signed by the CA ``old`` that it replaces. ``unkept`` is called
+    instead of ``done`` if the CA cannot be announced.
     """
 
     public: bytes
@@ -46,21 +46,22 @@ class _NewRoot:
 
 
 class CaRotation:
-    """``publish(signed, done)`` tells the cluster what a root has signed."""
+    """The rotation of the cluster's root CA. ``publish(signed, done)`` sends a signed statement to all nodes."""
 
     def __init__(self, here: TrustingNode, publish: Callable[[Signed, OnDone], None]) -> None:
         self._node = here
         self._publish = publish
         self._waiting: dict[bytes, tuple[_NewRoot, Sequence[NodeId]]] = {}
-        """New roots by their public keys, each with the nodes that were asked to keep its secret."""
+        """The unannounced CAs by public key, each with the nodes that were asked to store its private key."""
 
-    # The node that makes the new root
+    # On the node that creates the new CA
 
     def rotate(self, overlap_s: float, done: OnDone, failed: OnFailure, unkept: OnFailure, *, is_urgent: bool) -> None:
-        """Name a new root. The present one is trusted for ``overlap_s`` more.
+        """Replace the cluster's root CA. The current one stays trusted for another ``overlap_s``.
 
-        ``failed`` is called if no certificate can be made, ``unkept`` if no other node keeps the new root's secret;
-        then nothing has changed. No other node is needed if this one is the only one that vouches, or if it is urgent.
+        ``failed`` is called if the certificate cannot be created, and ``unkept`` if no other node stores the new key.
+        In both cases nothing has changed. No other node is needed if only this node holds the CA key, or if
+        ``is_urgent``.
         """
         here, ledger = self._node, self._node.standing.ledger
         old, old_secret = ledger.present, here.standing.present_secret
@@ -74,66 +75,69 @@ class CaRotation:
             signed = sign(rotation, old_secret.key, ledger.cluster)
             secret = RootSecret(seed, answer.root_key)
             new = _NewRoot(public, secret, old.public, signed, is_urgent, done, unkept)
-            here.persist(here.standing.keep_secret(public, secret), lambda at: self._find_keepers(new))
+            here.persist(here.standing.keep_secret(public, secret), lambda at: self._replicate_key(new))
 
         here.questions.ask(RotateCa(old.certificate, old_secret.tls_key, root_name(public)), succeeded, failed)
 
-    def _find_keepers(self, new: _NewRoot) -> None:
-        """Ask nodes that vouch to keep the secret of ``new``, and wait for the first that does."""
+    def _replicate_key(self, new: _NewRoot) -> None:
+        """Send the new CA key to other nodes that hold the current one, and wait for the first to confirm saving it."""
         here = self._node
         if not here.standing.ledger.knows(new.old):
             new.unkept(MOVED)
             return
-        vouchers = here.cluster.vouchers()
-        away = [here.cluster.display_name(node) for node in here.cluster.vouchers_away()]
-        if not vouchers and (new.is_urgent or not away):
-            self._name(new, ())
+        key_holders = here.cluster.vouchers()
+        unreachable = [here.cluster.display_name(node) for node in here.cluster.vouchers_away()]
+        if not key_holders and (new.is_urgent or not unreachable):
+            self._announce(new, ())
             return
-        asked = here.rng.sample(vouchers, min(KEEPERS, len(vouchers)))
+        asked = here.rng.sample(key_holders, min(KEEPERS, len(key_holders)))
         for node in asked:
             profile = here.cluster.profile(node)
-            assert profile is not None, "it has said that it vouches"
+            assert profile is not None, "a node that reports holding the CA key must have a profile"
             sealed = seal(profile.key, new.secret.encode(), here.random_bytes)
             here.outbox.send(node, Entrust(new.rotation.raw, sealed))
         self._waiting[new.public] = new, asked
-        here.clock.after(KEPT_WITHIN_S if asked else 0.0, lambda now: self._time_is_up(new, asked, away))
+        here.clock.after(KEPT_WITHIN_S if asked else 0.0, lambda now: self._on_timeout(new, asked, unreachable))
 
     def entrusted(self, sender: NodeId, message: Entrusted) -> None:
-        """``sender`` keeps the secret of a new root. If it was asked to, the root can be named."""
+        """Announce the new CA once a node that was asked to store its key confirms having done so."""
         new, asked = self._waiting.get(message.root, (None, ()))
         if new is not None and sender in asked:
             del self._waiting[new.public]
-            self._name(new, asked)
+            self._announce(new, asked)
 
-    def _time_is_up(self, new: _NewRoot, asked: Sequence[NodeId], away: Sequence[str]) -> None:
-        """If nobody keeps the secret by now, only an urgent root is named all the same."""
+    def _on_timeout(self, new: _NewRoot, asked: Sequence[NodeId], unreachable: Sequence[str]) -> None:
+        """Fail the CA rotation if no other node has saved the new key in time. An urgent rotation proceeds anyway."""
         if self._waiting.pop(new.public, None) is None:
             return
         if new.is_urgent:
-            self._name(new, asked)
+            self._announce(new, asked)
             return
-        names = sorted([*map(self._node.cluster.display_name, asked), *away])
-        new.unkept(f"none of {', '.join(names[:NAMED_MAX])} could be reached to keep the new root's secret as well")
+        names = sorted([*map(self._node.cluster.display_name, asked), *unreachable])
+        new.unkept(
+            f"cannot store a copy of the new CA key on another node: none of {', '.join(names[:NAMED_MAX])} could "
+            "be reached"
+        )
 
-    def _name(self, new: _NewRoot, keepers: Sequence[NodeId]) -> None:
-        """Publish the statement that names ``new``."""
+    def _announce(self, new: _NewRoot, key_holders: Sequence[NodeId]) -> None:
+        """Publish the signed statement that makes ``new`` the cluster's root CA."""
         here = self._node
         if not here.standing.ledger.knows(new.old):
             new.unkept(MOVED)
             return
 
         def published() -> None:
-            # The statement reaches everybody a moment later. Should this node end before that, the keepers have it.
-            for node in keepers:
+            # Gossip takes a moment. If this node dies first, the nodes that store the key also have the statement.
+            for node in key_holders:
                 here.outbox.send(node, LedgerStatements((new.rotation.raw,)))
             new.done()
 
         self._publish(new.rotation, published)
 
-    # The nodes that keep its secret
+    # On the nodes that store a copy of its key
 
     def entrust(self, sender: NodeId, message: Entrust) -> None:
-        """``sender`` is about to name a root: keep its secret, so that it cannot be lost with one disk."""
+        """Save a copy of the new CA key that ``sender`` is about to announce, so that it survives a disk failure."""
         here, standing = self._node, self._node.standing
         try:
             signed = read(message.rotation, standing.ledger.cluster)

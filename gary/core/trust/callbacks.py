@@ -1,4 +1,4 @@
-"""What is called when something that takes a while has ended, well or not."""
+"""Callback types for the success and failure of asynchronous operations."""
 
 from __future__ import annotations
 
@@ -6,4 +6,4 @@ from collections.abc import Callable
 
 OnDone = Callable[[], None]
 OnFailure = Callable[[str], None]
-"""Called with the reason, in words for whoever gave the command."""
+"""Called with an error message for the user who ran the command."""

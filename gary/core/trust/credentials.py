@@ -1,9 +1,9 @@
-"""Credentials: what an operator hands to somebody who is to let it command a deployment.
+"""Operator credentials: the string that a user hands over to be granted access to a deployment.
 
-A credential is the text ``KEY:WATCHWORD``, both in hexadecimal. The members of the deployment write it into its
-document and obey orders that are signed with the key. The watchword works the other way round: a node that knows it has
-seen the document, so the operator can trust it with orders about that deployment. Only the operator's secret key can
-make the watchword, and members show it to nobody but that operator.
+A credential is ``KEY:WATCHWORD``, both in hexadecimal. The deployment's members store it in the document and accept
+commands signed with the key. The watchword is a verification secret for the opposite direction: a node that knows it
+has seen the document, so the operator can trust that node with commands for the deployment. Only the operator's private
+key can derive the secret, and members reveal it only to that operator.
 """
 
 from __future__ import annotations
@@ -23,12 +23,16 @@ _PREFIX = b"gary watchword\0"
 
 
 class BadCredential(GaryError):
-    """The user's mistake: a text that is no credential, or no key."""
+    """The user passed a string that is not a valid credential or public key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """``key``: the operator's public key. ``watchword``: for one operator, one deployment and one cluster."""
+    """An operator's public ``key``, with the secret (``watchword``) by which the operator verifies a deployment's
+    nodes.
+
+    The secret is specific to one operator, one deployment and one cluster.
+    """
 
     key: bytes
     watchword: bytes
@@ -38,22 +42,24 @@ class Credential:
 
 
 def credential(operator: KeyPair, name: str, cluster: bytes) -> Credential:
-    """The operator's credential for the deployment called ``name`` in the cluster with this id. It never changes."""
+    """Derive the operator's credential for the deployment ``name`` in ``cluster``. The result is always the same."""
     signature = operator.sign(_PREFIX + cluster + name.encode())
     return Credential(operator.public, hashlib.sha256(signature).digest()[:VERIFICATION_SECRET_SIZE_BYTES])
 
 
 def read_credential(text: str) -> Credential:
-    """The inverse of ``str``. Raises ``BadCredential``."""
+    """Parse a credential of the form ``KEY:WATCHWORD``. Raises ``BadCredential``."""
     key, colon, watchword = text.partition(":")
     if not colon:
-        raise BadCredential("a key alone says whom to obey, and not by what its owner knows a member")
-    return Credential(read_key(key), _bytes(watchword, VERIFICATION_SECRET_SIZE_BYTES, "a watchword"))
+        raise BadCredential(
+            "invalid credential: expected KEY:WATCHWORD (a public key and a verification secret), not the key alone"
+        )
+    return Credential(read_key(key), _bytes(watchword, VERIFICATION_SECRET_SIZE_BYTES, "verification secret"))
 
 
 def read_key(text: str) -> bytes:
-    """A public key, alone or in a credential. Raises ``BadCredential``."""
-    return _bytes(text.partition(":")[0], KEY_SIZE_BYTES, "an operator's key")
+    """Parse an operator's public key, given alone or as part of a credential. Raises ``BadCredential``."""
+    return _bytes(text.partition(":")[0], KEY_SIZE_BYTES, "operator key")
 
 
 def _bytes(text: str, size_bytes: int, what: str) -> bytes:
@@ -62,5 +68,5 @@ def _bytes(text: str, size_bytes: int, what: str) -> bytes:
     except ValueError:
         value = b""
     if len(value) != size_bytes or value.hex() != text:
-        raise BadCredential(f"{text!r} is not {what}: {2 * size_bytes} lowercase hexadecimal digits")
+        raise BadCredential(f"invalid {what} {text!r}: expected {2 * size_bytes} lowercase hexadecimal digits")
     return value

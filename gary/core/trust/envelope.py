@@ -1,16 +1,16 @@
-"""Envelopes: how an operator commands one node by way of another that need not be trusted.
+"""End-to-end encryption and signing of an operator's commands to a node, relayed by an untrusted node.
 
-The node in between can lose envelopes, and sees who talks to whom, and how much. It cannot read, forge, reorder or
-repeat anything, nor leave anything out unnoticed:
+The relay can drop envelopes, and sees who communicates and how much. It cannot read, forge, reorder, replay or omit
+anything unnoticed:
 
-- An *order* is signed by the operator and then sealed to the node that is to carry it out. The signature covers a
-  prefix that nothing else begins with. The order names that node, the boot epoch of its present life and the time, and
-  has a random id. By these, ``ReplayGuard`` refuses it the second time.
-- The operator makes a key pair for the *answers* to one order, and sends the public key with it. Answers are sealed
-  between that pair and the node's own, so nobody else can make one. Each answer has the id of its order and its own
-  sequence number, and says whether it is the last.
+- A *command* is signed by the operator, then encrypted for the target node. The signature covers a unique prefix. The
+  command has a random id and names the node, its current boot epoch and the time, so ``ReplayGuard`` can reject
+  replays.
+- The operator generates a key pair for the *responses* to each command, and sends its public key along. Responses are
+  encrypted between that pair and the node's, so no other party can create one. Each has the command's id, a sequence
+  number, and a flag that marks the last one.
 
-Everything is msgpack. Decoding is strict: any bytes give an order or ``BadEnvelope``.
+Everything is msgpack. Decoding is strict: any input gives either a command or ``BadEnvelope``.
 """
 
 from __future__ import annotations
@@ -42,19 +42,19 @@ TEXT_LENGTH_MAX = 64
 _ORDER_PREFIX = b"gary order\0"
 
 Entropy = Callable[[int], bytes]
-"""``entropy(n)`` gives n random bytes."""
+"""``entropy(n)`` returns n random bytes."""
 
 
 class BadEnvelope(GaryError):
-    """The peer's mistake: bytes that are no envelope for this key, or were changed on the way. State is as it was."""
+    """An encrypted command or response is invalid, meant for another key, or modified. No state has changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class SignedCommand:
-    """What ``operator`` (a public key) wants of ``node`` in the life that began with ``boot_epoch``.
+    """A command from ``operator`` (a public key) to ``node``, valid only until that node's agent restarts.
 
-    ``deployment``: its id or its pseudonym; empty if the order is about the cluster. ``at_s``: seconds since 1970 by
-    the operator's clock. ``answers``: the public key to which the answers are sealed.
+    ``boot_epoch`` identifies the agent's run. ``deployment`` is an id or a pseudonym, or empty for a cluster-wide
+    command. ``at_s`` is Unix time on the operator's host. ``answers`` is the public key for encrypting the responses.
     """
 
     operator: bytes
@@ -70,7 +70,7 @@ class SignedCommand:
 
 @dataclass(frozen=True, slots=True)
 class AnswerItem:
-    """One item of an answer. ``lost``: how many items before it did not arrive."""
+    """One decrypted item of a command's response. ``lost`` is the number of items before it that did not arrive."""
 
     content: Mapping[str, Any]
     last: bool
@@ -78,41 +78,41 @@ class AnswerItem:
 
 
 class SentCommand:
-    """The operator's side: an order in its ``envelope``, and the key that opens the items of its answer."""
+    """The client side of a signed command: its encrypted ``envelope``, and the key that decrypts the response."""
 
     def __init__(
-        self, order: SignedCommand, node_key: bytes, operator: KeyPair, answers: KeyPair, entropy: Entropy
+        self, command: SignedCommand, node_key: bytes, operator: KeyPair, answers: KeyPair, entropy: Entropy
     ) -> None:
-        self.envelope = seal_order(order, node_key, operator, entropy)
-        self._order = order
+        self.envelope = seal_order(command, node_key, operator, entropy)
+        self._command = command
         self._channel = answers.channel(node_key)
         self._next = 0
         self._is_ended = False
 
     def open(self, sealed: bytes) -> AnswerItem:
-        """The next item. Raises ``BadEnvelope`` for anything else, and for an item that comes again or too late."""
+        """Decrypt the next response item. Raises ``BadEnvelope`` if it is invalid, repeated or out of order."""
         if len(sealed) > ANSWER_SIZE_BYTES_MAX:
-            raise BadEnvelope("larger than any answer")
+            raise BadEnvelope("the encrypted response is too large")
         try:
             fields = _unpacked(self._channel.open(sealed))
         except BadSeal as error:
-            raise BadEnvelope(f"an answer that is {error}") from error
+            raise BadEnvelope(f"invalid response: {error}") from error
         match fields:
             case [bytes(id), int(sequence), bool(last), dict(content)] if _has_text_keys(content):
                 pass
             case _:
-                raise BadEnvelope("an answer that cannot be read")
-        if id != self._order.id:
-            raise BadEnvelope("an answer to another order")
+                raise BadEnvelope("the decrypted response has missing or invalid fields")
+        if id != self._command.id:
+            raise BadEnvelope("the response belongs to a different command")
         if self._is_ended or isinstance(sequence, bool) or sequence < self._next:
-            raise BadEnvelope("an answer that was given before")
+            raise BadEnvelope("the response is a duplicate or out of order")
         lost = sequence - self._next
         self._next, self._is_ended = sequence + 1, last
         return AnswerItem(content, last, lost)
 
     @property
     def is_answered(self) -> bool:
-        """The last item has arrived."""
+        """Whether the last item of the response has arrived."""
         return self._is_ended
 
 
@@ -128,27 +128,32 @@ def write_order(
     arguments: Mapping[str, Any],
     entropy: Entropy,
 ) -> SentCommand:
-    """An order for the owner of ``node_key``. Raises ``BadEnvelope`` if that is no key, or the order is too large."""
+    """Create a signed command, encrypted for the node with the public key ``node_key``.
+
+    Raises ``BadEnvelope`` if the key is invalid or the command is too large.
+    """
     answers = KeyPair(entropy(SEED_SIZE_BYTES))
     id = entropy(ORDER_ID_SIZE_BYTES)
-    order = SignedCommand(operator.public, deployment, node, boot_epoch, at_s, id, operation, arguments, answers.public)
-    return SentCommand(order, node_key, operator, answers, entropy)
+    command = SignedCommand(
+        operator.public, deployment, node, boot_epoch, at_s, id, operation, arguments, answers.public
+    )
+    return SentCommand(command, node_key, operator, answers, entropy)
 
 
-def seal_order(order: SignedCommand, node_key: bytes, operator: KeyPair, entropy: Entropy) -> bytes:
-    """``order`` as it travels. Raises ``BadEnvelope``."""
+def seal_order(command: SignedCommand, node_key: bytes, operator: KeyPair, entropy: Entropy) -> bytes:
+    """Sign the command ``command`` and encrypt it for ``node_key``. Raises ``BadEnvelope``."""
     body: bytes = msgpack.packb(
         [
             VERSION,
-            order.operator,
-            order.deployment,
-            order.node,
-            order.boot_epoch,
-            order.at_s,
-            order.id,
-            order.operation,
-            dict(order.arguments),
-            order.answers,
+            command.operator,
+            command.deployment,
+            command.node,
+            command.boot_epoch,
+            command.at_s,
+            command.id,
+            command.operation,
+            dict(command.arguments),
+            command.answers,
         ]
     )
     try:
@@ -156,44 +161,44 @@ def seal_order(order: SignedCommand, node_key: bytes, operator: KeyPair, entropy
     except BadSeal as error:
         raise BadEnvelope(f"{error}") from error
     if len(envelope) > ENVELOPE_SIZE_BYTES_MAX:
-        raise BadEnvelope(f"an order of {len(envelope)} bytes; at most {ENVELOPE_SIZE_BYTES_MAX} are passed on")
+        raise BadEnvelope(f"the command is too large: {len(envelope)} bytes, the limit is {ENVELOPE_SIZE_BYTES_MAX}")
     return envelope
 
 
 def open_order(envelope: bytes, node: KeyPair) -> SignedCommand:
-    """The order that was sealed to ``node``, which its operator has signed. Raises ``BadEnvelope``."""
+    """Decrypt a command with this node's key and verify the operator's signature. Raises ``BadEnvelope``."""
     if len(envelope) > ENVELOPE_SIZE_BYTES_MAX:
-        raise BadEnvelope("larger than any envelope")
+        raise BadEnvelope("the encrypted command is too large")
     try:
         signed = node.open(envelope)
     except BadSeal as error:
         raise BadEnvelope(f"{error}") from error
     signature, body = signed[:SIGNATURE_SIZE_BYTES], signed[SIGNATURE_SIZE_BYTES:]
-    order = _order(_unpacked(body))
-    if not is_signed(order.operator, _ORDER_PREFIX + body, signature):
-        raise BadEnvelope("an order that its operator has not signed")
-    return order
+    command = _command(_unpacked(body))
+    if not is_signed(command.operator, _ORDER_PREFIX + body, signature):
+        raise BadEnvelope("the command has an invalid signature")
+    return command
 
 
 class AnswerSealer:
-    """The node's side: seals the items of an answer. Raises ``BadEnvelope`` if the order has no valid key for them."""
+    """The node side of a signed command: encrypts the response items. Raises ``BadEnvelope`` if the key is invalid."""
 
-    def __init__(self, order: SignedCommand, node: KeyPair, entropy: Entropy) -> None:
-        self._order = order
+    def __init__(self, command: SignedCommand, node: KeyPair, entropy: Entropy) -> None:
+        self._command = command
         self._entropy = entropy
         self._sequence = 0
         try:
-            self._channel = node.channel(order.answers)
+            self._channel = node.channel(command.answers)
         except BadSeal as error:
             raise BadEnvelope(f"{error}") from error
 
     def seal(self, content: Mapping[str, Any], *, last: bool) -> bytes:
-        packed = msgpack.packb([self._order.id, self._sequence, last, dict(content)])
+        packed = msgpack.packb([self._command.id, self._sequence, last, dict(content)])
         self._sequence += 1
         return self._channel.seal(packed, self._entropy)
 
 
-def _order(fields: object) -> SignedCommand:
+def _command(fields: object) -> SignedCommand:
     match fields:
         case [
             int(version),
@@ -209,10 +214,10 @@ def _order(fields: object) -> SignedCommand:
         ]:
             pass
         case _:
-            raise BadEnvelope("an order that cannot be read")
+            raise BadEnvelope("the signed command has missing or invalid fields")
     if version != VERSION or isinstance(version, bool):
-        raise BadEnvelope(f"an order in version {version}; this is {VERSION}")
-    is_sound = (
+        raise BadEnvelope(f"unsupported version {version} of the signed command: expected {VERSION}")
+    is_valid = (
         len(operator) == len(answers) == PUBLIC_SIZE_BYTES
         and len(id) == ORDER_ID_SIZE_BYTES
         and len(deployment) <= TEXT_LENGTH_MAX
@@ -222,8 +227,8 @@ def _order(fields: object) -> SignedCommand:
         and math.isfinite(at_s)
         and _has_text_keys(arguments)
     )
-    if not is_sound:
-        raise BadEnvelope("an order that says what none says")
+    if not is_valid:
+        raise BadEnvelope("the signed command has a field with an invalid value")
     return SignedCommand(operator, deployment, node, boot_epoch, at_s, id, operation, arguments, answers)
 
 
@@ -231,7 +236,7 @@ def _unpacked(packed: bytes) -> object:
     try:
         return msgpack.unpackb(packed, strict_map_key=False)
     except (ValueError, TypeError, RecursionError, msgpack.UnpackException) as error:
-        raise BadEnvelope("no msgpack") from error
+        raise BadEnvelope("invalid command or response: expected msgpack") from error
 
 
 def _has_text_keys(content: Mapping[Any, Any]) -> bool:

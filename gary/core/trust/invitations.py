@@ -1,9 +1,8 @@
-"""The invitations to the cluster that this node has issued.
+"""The invitations to join the cluster that this node has issued. No IO.
 
-Only the node that issued an invitation redeems it, so its uses are counted exactly, even in a partition. An invitation
-is remembered for a while after its end, so that a guest who comes late hears why it is refused.
-
-Pure: methods return the writes that make the change durable.
+Only the issuing node redeems an invitation, so its uses are counted exactly, even during a network partition. An
+expired invitation is kept for a while, so that a late node learns why it is refused. Methods return the disk writes
+that save a change.
 """
 
 from __future__ import annotations
@@ -22,13 +21,14 @@ USES_MAX = 10_000
 
 
 class TooManyInvitations(GaryError):
-    """The user's mistake: too many invitations are open."""
+    """The user tried to create an invitation while the maximum number of them is open."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterInvitation:
-    """``uses_max`` nodes may join with it until ``expires_s`` (seconds since 1970). ``admitted``: those that have.
-    ``vouches``: they may get the root's secret half.
+    """An invitation that lets up to ``uses_max`` nodes join the cluster until ``expires_s`` (Unix time).
+
+    ``admitted``: the nodes that have used it. ``vouches``: they may receive the CA key.
     """
 
     id: str
@@ -39,18 +39,18 @@ class ClusterInvitation:
     is_revoked: bool = False
 
     def why_not(self, node: NodeId, wall_s: float) -> str:
-        """Why it does not let ``node`` in; empty if it does.
+        """Return why ``node`` cannot join with this invitation, or an empty string if it can.
 
-        A node that was let in may ask again, since the answer may have been lost.
+        A node that was already admitted may ask again, because the response may have been lost.
         """
         if self.is_revoked:
-            return "the invitation was revoked"
+            return "the invitation to join the cluster was revoked"
         if node in self.admitted:
             return ""
         if wall_s >= self.expires_s:
             return "the invitation has expired"
         if len(self.admitted) >= self.uses_max:
-            return "the invitation is used up"
+            return "the invitation has reached its maximum number of uses"
         return ""
 
     def is_open(self, wall_s: float) -> bool:
@@ -58,30 +58,32 @@ class ClusterInvitation:
 
 
 class Invitations:
-    """``records``: the table ``trust``. Invitations in it that cannot be read are left out."""
+    """The join invitations issued by this node, loaded from the table ``trust``. Unreadable ones are skipped."""
 
     def __init__(self, records: Mapping[str, bytes]) -> None:
         read = [ClusterInvitation(*fields) for fields in read_invitations(records)]
         self._invitations = {invitation.id: invitation for invitation in read}
 
     def __iter__(self) -> Iterator[ClusterInvitation]:
-        """By the time at which they expire."""
-        return iter(sorted(self._invitations.values(), key=lambda one: (one.expires_s, one.id)))
+        """Iterate over the invitations in order of expiry."""
+        return iter(sorted(self._invitations.values(), key=lambda invitation: (invitation.expires_s, invitation.id)))
 
     def get(self, id: str) -> ClusterInvitation | None:
         return self._invitations.get(id)
 
     def issue(self, invitation: ClusterInvitation, wall_s: float) -> list[Write]:
-        """Raises ``TooManyInvitations``."""
-        long_ended = [one.id for one in self if wall_s >= one.expires_s + REMEMBERED_S]
-        if sum(one.is_open(wall_s) for one in self) >= OPEN_MAX:
-            raise TooManyInvitations(f"{OPEN_MAX} invitations are open already")
+        """Add an invitation, delete long-expired ones, and return the disk writes. Raises ``TooManyInvitations``."""
+        long_ended = [other.id for other in self if wall_s >= other.expires_s + REMEMBERED_S]
+        if sum(other.is_open(wall_s) for other in self) >= OPEN_MAX:
+            raise TooManyInvitations(
+                f"cannot create an invitation: the limit of {OPEN_MAX} open invitations is reached"
+            )
         for id in long_ended:
             del self._invitations[id]
         return [*map(drop_invitation, long_ended), self._put(invitation)]
 
     def admit(self, id: str, node: NodeId) -> list[Write]:
-        """Count ``node`` as a user of the invitation ``id``. There is nothing to write if it has used it before."""
+        """Record that ``node`` used the invitation ``id``. Return the disk writes, or none if it has used it before."""
         invitation = self._invitations[id]
         if node in invitation.admitted:
             return []
@@ -91,7 +93,7 @@ class Invitations:
         return [self._put(replace(self._invitations[id], is_revoked=True))]
 
     def forget_all(self) -> list[Write]:
-        """This node goes to another cluster."""
+        """Delete all invitations, because this node is leaving its cluster. Return the disk writes."""
         writes = [drop_invitation(id) for id in sorted(self._invitations)]
         self._invitations = {}
         return writes

@@ -1,4 +1,4 @@
-"""Joining a cluster with an invitation: from the token to a certificate, before gossip hears of this node."""
+"""The client side of joining a cluster: exchange an invitation token for a certificate, before gossip starts."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from gary.core.trust.tokens import Token
 from gossip.transport import NOT_TRUSTED, Peer
 
 OnEntry = Callable[[str], None]
-"""Called with the address of the node that let this one in."""
+"""Called with the address of the node that admitted this one."""
 
 
 @dataclass(frozen=True, slots=True)
 class _JoinAttempt:
-    """One attempt to get in with ``token``, at one address after the other."""
+    """One attempt to join a cluster with ``token``, trying one address after another."""
 
     token: Token
     keys: Keys
-    application: bytes
+    encoded_request: bytes
     entered: OnEntry
     refused: OnFailure
     unanswered: OnFailure
@@ -38,46 +38,52 @@ class JoinClient:
     def enter(
         self, token: Token, addresses: Sequence[str], entered: OnEntry, refused: OnFailure, unanswered: OnFailure
     ) -> None:
-        """Ask at each of ``addresses`` in turn until somebody answers; then call one of the three.
+        """Send a join request to each of ``addresses`` until a node responds, then call one of the three callbacks.
 
-        After ``unanswered`` the invitation is as good as before.
+        After ``unanswered``, the invitation can still be used.
         """
         here = self._node
 
-        def made(keys: Keys) -> None:
-            application = apply(here.key, keys.tls_public, here.settings.name, vouches=here.settings.vouches)
-            self._knock(_JoinAttempt(token, keys, encode(application), entered, refused, unanswered), addresses, "")
+        def on_keys(keys: Keys) -> None:
+            request = apply(here.key, keys.tls_public, here.settings.name, vouches=here.settings.vouches)
+            self._send_request(_JoinAttempt(token, keys, encode(request), entered, refused, unanswered), addresses, "")
 
-        here.questions.ask(MakeKeys(token.guest_number), made, refused)
+        here.questions.ask(MakeKeys(token.guest_number), on_keys, refused)
 
-    def _knock(self, visit: _JoinAttempt, addresses: Sequence[str], failures: str) -> None:
-        """Ask at the first of ``addresses``. ``failures``: why there was no answer at those before."""
+    def _send_request(self, attempt: _JoinAttempt, addresses: Sequence[str], failures: str) -> None:
+        """Send the join request to the first of ``addresses``. ``failures`` has the errors from earlier addresses."""
         if not addresses:
-            # A node that does not trust the invitation ends the TLS handshake: that is a refusal, too.
+            # A node that does not trust the invitation aborts the TLS handshake, which also counts as a refusal.
             if NOT_TRUSTED in failures:
-                visit.refused(f"{failures}; a clock that is days off does that, too: compare 'date' on both hosts")
+                attempt.refused(
+                    f"{failures}; this also happens if a clock is wrong by days: compare 'date' on both hosts"
+                )
             else:
-                visit.unanswered(failures)
+                attempt.unanswered(failures)
             return
         address, *others = addresses
-        token = visit.token
-        credentials = token.credentials(visit.keys.guest_key)
-        knock = SendJoinRequest(address, token.guest, credentials, visit.application, addressee(self._node.node))
+        token = attempt.token
+        credentials = token.credentials(attempt.keys.guest_key)
+        request = SendJoinRequest(
+            address, token.guest, credentials, attempt.encoded_request, addressee(self._node.node)
+        )
 
         def failed(reason: str) -> None:
-            self._knock(visit, others, f"{failures}; {address}: {reason}" if failures else f"{address}: {reason}")
+            self._send_request(
+                attempt, others, f"{failures}; {address}: {reason}" if failures else f"{address}: {reason}"
+            )
 
-        self._node.questions.ask(knock, lambda answer: self._answered(visit, address, answer), failed)
+        self._node.questions.ask(request, lambda answer: self._answered(attempt, address, answer), failed)
 
-    def _answered(self, visit: _JoinAttempt, address: str, sealed: bytes) -> None:
+    def _answered(self, attempt: _JoinAttempt, address: str, sealed: bytes) -> None:
         try:
             answer = open_answer(sealed, self._node.key)
             if isinstance(answer, Rejection):
-                visit.refused(answer.reason)
-            elif isinstance(answer, Approval) and answer.cluster == visit.token.cluster:
-                issuer, entered = Peer(visit.token.issuer, address), partial(visit.entered, address)
-                self._node.take_over(issuer, visit.keys.tls_key, answer, entered, visit.refused)
+                attempt.refused(answer.reason)
+            elif isinstance(answer, Approval) and answer.cluster == attempt.token.cluster:
+                issuer, entered = Peer(attempt.token.issuer, address), partial(attempt.entered, address)
+                self._node.take_over(issuer, attempt.keys.tls_key, answer, entered, attempt.refused)
             else:
-                visit.refused("the node there answered with something else than was asked for")
+                attempt.refused("unexpected response to the join request: expected an approval for the token's cluster")
         except (InvalidJoinRequest, BadStatement) as error:
-            visit.refused(f"the answer cannot be used: {error}")
+            attempt.refused(f"invalid response to the join request: {error}")

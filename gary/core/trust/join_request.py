@@ -1,10 +1,10 @@
-"""An application for a certificate, and its answer: an approval or a rejection.
+"""Encode and decode a node's request for a certificate, and the response: an approval or a rejection.
 
-A guest sends one to join the cluster, and a member to get a certificate of the cluster's present root. The applicant
-names the key that it will use for TLS. A signature shows that this key belongs to the node that the applicant says it
-is. All that a guest has shown before, by its certificate, is that it holds an invitation.
+A new node sends the request to join the cluster. A node in the cluster sends it to get a certificate from the current
+root CA. The request contains the node's TLS public key, and a signature that binds this key to the node's identity. A
+joining node's temporary certificate proves only that it holds an invitation.
 
-Decoding is strict. A later version only adds fields.
+Decoding is strict. Later versions may only add fields.
 """
 
 from __future__ import annotations
@@ -29,16 +29,18 @@ _PROOF = b"gary voucher 1\0"
 
 
 class InvalidJoinRequest(GaryError):
-    """The peer's mistake: bytes that are neither an application nor an answer to one."""
+    """A peer sent bytes that are neither a valid join request nor a valid response to one."""
 
 
 @dataclass(frozen=True, slots=True)
 class JoinRequest:
-    """``public``: the node's own key. ``tls_public`` (DER): the key to be certified. ``signature``: of the first for
-    the second. ``name``: what its operator calls the node.
+    """A node's request for a TLS certificate, sent to join a cluster or after a CA rotation.
 
-    ``vouches``: the node wants to hold the root's secret half. A member gets it if it holds the secret of a former
-    root, ``vouched``, and shows so by ``proof``.
+    ``public``: the node's identity key. ``tls_public`` (DER): the key to certify. ``signature``: made with the first
+    key over the second. ``name``: the node's display name.
+
+    ``vouches``: the node wants the CA key. A node that is already in the cluster gets it if ``proof`` shows that it
+    holds the key of the previous CA ``vouched``.
     """
 
     public: bytes
@@ -55,18 +57,20 @@ class JoinRequest:
 
     @property
     def is_genuine(self) -> bool:
-        """The node's own key has signed for the key that is to be certified."""
+        """Whether the TLS key in the request is signed with the requesting node's identity key."""
         return is_signed(self.public, _PURPOSE + self.tls_public, self.signature)
 
     def has_vouched(self, roots: Collection[bytes]) -> bool:
-        """The node has shown that it holds the secret half of one of ``roots``."""
+        """Whether the requesting node has proved that it holds the private key of one of the CAs in ``roots``."""
         return self.vouched in roots and is_signed(self.vouched, _PROOF + self.public, self.proof)
 
 
 @dataclass(frozen=True, slots=True)
 class Approval:
-    """What makes the applicant a node of the cluster. ``certificate``: PEM, followed by those that lead from
-    ``issuer``, the key of the root that signed it, to the founding root. ``root_secret``: sealed to the node, or empty.
+    """The response that admits a node to the cluster, with its certificate and the cluster's trust data.
+
+    ``certificate`` is a PEM chain that leads through ``issuer``, the signing CA's public key, to the cluster's first
+    CA. ``root_secret`` is the CA key encrypted for the node, or empty.
     """
 
     cluster: bytes
@@ -80,8 +84,9 @@ class Approval:
 
 @dataclass(frozen=True, slots=True)
 class Rejection:
-    """Why not, in words for whoever holds the invitation. ``others_may``: the node that answers does not vouch for the
-    cluster, so another one may approve.
+    """The response that refuses a join or certificate request, with a ``reason`` for the user.
+
+    ``others_may``: the responding node lacks the CA key, so another node may still approve the request.
     """
 
     reason: str
@@ -92,7 +97,7 @@ Decision = Approval | Rejection
 
 
 def apply(key: KeyPair, tls_public: bytes, name: str, *, vouches: bool, vouched: KeyPair | None = None) -> JoinRequest:
-    """The application of the node that owns ``key``. ``vouched``: a former root whose secret the node has."""
+    """Create a signed certificate request for the node that owns ``key``. ``vouched``: its previous CA key."""
     shown = (b"", b"") if vouched is None else (vouched.public, vouched.sign(_PROOF + key.public))
     return JoinRequest(key.public, tls_public, key.sign(_PURPOSE + tls_public), vouches, name, *shown)
 
@@ -111,17 +116,17 @@ def encode(message: JoinRequest | Decision) -> bytes:
 
 
 def addressee(node: NodeId) -> bytes:
-    """The first bytes of an answer to the application of ``node``."""
+    """Return the prefix that marks the response to the join request of ``node``."""
     return bytes.fromhex(node)
 
 
 def seal_answer(answer: Decision, public: bytes, entropy: Callable[[int], bytes]) -> bytes:
-    """``answer`` for the applicant that owns ``public``. Others who hold the same invitation cannot read it."""
+    """Encrypt a join response for the key ``public``, so that other holders of the same invitation cannot read it."""
     return addressee(node_id_of(public)) + seal(public, encode(answer), entropy)
 
 
 def open_answer(frame: bytes, key: KeyPair) -> JoinRequest | Decision:
-    """What was sealed to the applicant that owns ``key``. Raises ``InvalidJoinRequest``."""
+    """Decrypt and decode a join response with this node's ``key``. Raises ``InvalidJoinRequest``."""
     start = len(addressee(node_id_of(key.public)))
     try:
         return decode(key.open(frame[start:]))
@@ -130,14 +135,14 @@ def open_answer(frame: bytes, key: KeyPair) -> JoinRequest | Decision:
 
 
 def decode(data: bytes) -> JoinRequest | Decision:
-    """The inverse of ``encode``. Raises ``InvalidJoinRequest``."""
+    """Decode a join request or its response. Raises ``InvalidJoinRequest``."""
     try:
         fields = msgpack.unpackb(data, max_array_len=STATEMENTS_MAX, max_map_len=0)
         if not isinstance(fields, list) or fields[0] != VERSION:
-            raise InvalidJoinRequest("of another version of Gary")
+            raise InvalidJoinRequest("the join message comes from an incompatible version of Gary")
         return _message(fields[1:])
     except (ValueError, TypeError, LookupError, OverflowError, RecursionError, msgpack.UnpackException) as error:
-        raise InvalidJoinRequest(f"not a word that is said at a door: {error}") from error
+        raise InvalidJoinRequest(f"invalid join message: {error}") from error
 
 
 def _message(fields: list[Any]) -> JoinRequest | Decision:
@@ -166,14 +171,14 @@ def _message(fields: list[Any]) -> JoinRequest | Decision:
             bytes(root_secret),
             *_,
         ]:
-            is_whole = (
+            is_valid = (
                 (len(cluster), len(secret), len(public), len(issuer)) == (16, 32, PUBLIC_SIZE_BYTES, PUBLIC_SIZE_BYTES)
                 and len(root_certificate) <= CERTIFICATE_LENGTH_MAX
                 and all(isinstance(statement, bytes) for statement in statements)
             )
-            if is_whole:
+            if is_valid:
                 founding = Root(public, root_certificate)
                 return Approval(cluster, secret, founding, tuple(statements), issuer, certificate, root_secret)
         case ["reject", str(reason), bool(others_may), *_]:
             return Rejection(reason[:REASON_LENGTH_MAX], others_may)
-    raise ValueError("a field is of the wrong kind")
+    raise ValueError("a field has the wrong type or size")

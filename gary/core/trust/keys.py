@@ -1,11 +1,11 @@
-"""Key pairs, for signing and for sealing. The only place that knows PyNaCl.
+"""Key pairs for signing and public-key encryption ("sealing"). This is the only module that imports PyNaCl.
 
-A node, a cluster's root and an operator each have one Ed25519 key pair (Bernstein et al., 2012). Its owner signs with
-it, and can read what others seal to it. Sealing is NaCl's box (X25519 with XSalsa20-Poly1305), from a key pair that is
-used once. Keys and certificates for TLS are made elsewhere: see ``notary``.
+Each node, root CA and operator has one Ed25519 key pair (Bernstein et al., 2012), used both to sign and to decrypt.
+Sealing is NaCl's box (X25519 with XSalsa20-Poly1305) with a single-use sender key. TLS keys and certificates are
+created elsewhere: see ``gary.core.certificate_requests``.
 
-A node's WireGuard keys follow from its key pair, too, so nobody has to be told another one. Ed25519 and X25519 are one
-curve in two forms (RFC 7748, section 4.1), and libsodium turns keys of the first into keys of the second.
+A node's WireGuard keys are derived from the same pair, so no further key has to be distributed. Ed25519 and X25519 are
+two forms of one curve (RFC 7748, section 4.1), and libsodium converts keys from the first to the second.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ SEED_SIZE_BYTES = 32
 PUBLIC_SIZE_BYTES = 32
 SIGNATURE_SIZE_BYTES = 64
 SEAL_SIZE_BYTES = PUBLIC_SIZE_BYTES + Box.NONCE_SIZE + 16
-"""By how much a sealed message is longer than the message."""
+"""The number of bytes that encryption adds to a message."""
 
 
 class BadSeal(GaryError):
-    """The peer's mistake: bytes that were not sealed to this key, or were changed on the way."""
+    """A message cannot be decrypted, because it is for another key or was modified, or a public key is invalid."""
 
 
 class Channel:
-    """A channel between the owners of two key pairs: each opens what the other has sealed. Nobody else can."""
+    """Authenticated encryption between the owners of two key pairs. Only they can read each other's messages."""
 
     def __init__(self, box: Box) -> None:
         self._box = box
@@ -41,15 +41,15 @@ class Channel:
         return bytes(self._box.encrypt(message, entropy(Box.NONCE_SIZE)))
 
     def open(self, sealed: bytes) -> bytes:
-        """Raises ``BadSeal``."""
+        """Decrypt a message from the other end of the channel. Raises ``BadSeal``."""
         try:
             return bytes(self._box.decrypt(sealed))
         except (CryptoError, ValueError, TypeError) as error:
-            raise BadSeal("not sealed by the other end, or changed on the way") from error
+            raise BadSeal("cannot decrypt the message: it is from another sender or was modified in transit") from error
 
 
 class KeyPair:
-    """``seed``: 32 secret bytes, from which the pair is made. ``public``: the public key."""
+    """An Ed25519 key pair, derived from the 32 secret bytes in ``seed``. ``public`` is the public key."""
 
     def __init__(self, seed: bytes) -> None:
         self._signing = SigningKey(seed)
@@ -59,32 +59,32 @@ class KeyPair:
         return f"KeyPair({self.public.hex()[:8]})"
 
     def sign(self, message: bytes) -> bytes:
-        """The signature of ``message``, 64 bytes."""
+        """Return the 64-byte signature of ``message``."""
         return bytes(self._signing.sign(message).signature)
 
     def open(self, sealed: bytes) -> bytes:
-        """The message that was sealed to this pair. Raises ``BadSeal``."""
+        """Decrypt a message that was encrypted for this key pair. Raises ``BadSeal``."""
         try:
             box = Box(self._signing.to_curve25519_private_key(), PublicKey(sealed[:PUBLIC_SIZE_BYTES]))
             return bytes(box.decrypt(sealed[PUBLIC_SIZE_BYTES:]))
         except (CryptoError, ValueError, TypeError) as error:
-            raise BadSeal("not sealed to this key, or changed on the way") from error
+            raise BadSeal("cannot decrypt the message: it is for another key or was modified in transit") from error
 
     @property
     def wireguard(self) -> bytes:
-        """The private key for WireGuard, 32 bytes. ``wireguard_public`` makes its other half of ``public``."""
+        """The 32-byte WireGuard private key. ``wireguard_public`` derives the matching public key."""
         return bytes(self._signing.to_curve25519_private_key())
 
     def channel(self, public: bytes) -> Channel:
-        """The channel to the owner of ``public``. Raises ``BadSeal`` if that is no key."""
+        """Return an encrypted channel to the owner of the key ``public``. Raises ``BadSeal`` if the key is invalid."""
         try:
             return Channel(Box(self._signing.to_curve25519_private_key(), _sealing_key(public)))
         except (CryptoError, ValueError, TypeError) as error:
-            raise BadSeal("nothing can be sealed to what is no key") from error
+            raise BadSeal("cannot encrypt the message: invalid public key") from error
 
 
 def is_signed(public: bytes, message: bytes, signature: bytes) -> bool:
-    """Whether ``signature`` was made for ``message`` by the owner of ``public``."""
+    """Whether ``signature`` is a valid signature of ``message`` for the public key ``public``."""
     try:
         VerifyKey(public).verify(message, signature)
     except (CryptoError, ValueError, TypeError):
@@ -93,25 +93,25 @@ def is_signed(public: bytes, message: bytes, signature: bytes) -> bool:
 
 
 def seal(public: bytes, message: bytes, entropy: Callable[[int], bytes]) -> bytes:
-    """Seal ``message`` to the owner of ``public``, anonymously. Raises ``BadSeal`` if that is no key."""
-    once = PrivateKey(entropy(PrivateKey.SIZE))
+    """Encrypt ``message`` anonymously for the owner of ``public``. Raises ``BadSeal`` if the key is invalid."""
+    ephemeral = PrivateKey(entropy(PrivateKey.SIZE))
     try:
-        box = Box(once, _sealing_key(public))
+        box = Box(ephemeral, _sealing_key(public))
     except (CryptoError, ValueError, TypeError) as error:
-        raise BadSeal("nothing can be sealed to what is no key") from error
-    return bytes(once.public_key) + bytes(box.encrypt(message, entropy(Box.NONCE_SIZE)))
+        raise BadSeal("cannot encrypt the message: invalid public key") from error
+    return bytes(ephemeral.public_key) + bytes(box.encrypt(message, entropy(Box.NONCE_SIZE)))
 
 
 def wireguard_public(public: bytes) -> bytes:
-    """The public key for WireGuard of the owner of ``public``. Raises ``ValueError`` if that is no key."""
+    """Convert a node's public key to its WireGuard public key. Raises ``ValueError`` if the key is invalid."""
     try:
         return bytes(_sealing_key(public))
     except (CryptoError, TypeError) as error:
-        raise ValueError("not a public key") from error
+        raise ValueError("invalid Ed25519 public key") from error
 
 
 def is_key(public: bytes) -> bool:
-    """Whether ``public`` is a key that something can be sealed to: most 32 bytes are none."""
+    """Whether ``public`` is a valid public key for encryption. Most 32-byte strings are not."""
     try:
         _sealing_key(public)
     except (CryptoError, ValueError, TypeError):
@@ -124,5 +124,5 @@ def _sealing_key(public: bytes) -> PublicKey:
 
 
 def node_id_of(public: bytes) -> NodeId:
-    """The id of the node that owns ``public``. It is a hash of the key, so nobody else can claim it."""
+    """Return the node id for a public key. The id is a hash of the key, so no other node can claim it."""
     return hashlib.sha256(public).digest()[:NODE_ID_SIZE_BYTES].hex()

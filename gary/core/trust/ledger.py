@@ -1,13 +1,14 @@
-"""The ledger: every statement that a cluster's roots have signed. It is a grow-only set, so ledgers merge in any order.
+"""The trust ledger: all CA rotations, node expulsions and operator grants that the cluster's root CAs have signed.
 
-Nodes that hold the same statements trust the same roots, refuse the same expelled nodes and obey the same operators:
+It is a grow-only set, so ledgers merge in any order. Nodes with the same statements trust the same CAs, refuse the same
+expelled nodes and accept the same operators:
 
-- Roots form a tree: each root but the founding one was named by another. The *present* root is the deepest one. Of
-  several at one depth it is the one with the lowest key, so concurrent rotations merge without anybody's decision.
-- Every other root is trusted for a while. Follow the tree from the founding root to the present one: where that line
-  leaves the line of the other root, the rotation says until when. By then, nodes have certificates of the present root.
-- An expulsion stands, whatever else was stated and whoever stated it. Two nodes that expel each other are both out.
-- A statement that only a later Gary can read is kept and passed on, and has no effect.
+- Root CAs form a tree: each one except the first was announced by another. The *current* CA is the deepest one. Among
+  several at the same depth the lowest key wins, so concurrent rotations merge without coordination.
+- Every other CA stays trusted for a limited time. The limit is set by the rotation at which the path from the first CA
+  to the current one leaves the path to that CA. By then, nodes have certificates from the current CA.
+- An expulsion is final, regardless of other statements and of its author. Two nodes that expel each other are both out.
+- A statement that only a newer Gary can read is stored and forwarded, but has no effect.
 """
 
 from __future__ import annotations
@@ -20,45 +21,48 @@ from gary.identity import NodeId
 
 STATEMENTS_MAX = 4096
 UNSUPPORTED_MAX = 64
-"""How many statements of unknown roots wait for the rotation that names theirs: anybody can make up more of them."""
+"""How many statements from unknown CAs may wait for the rotation that announces the CA. Anyone can forge these."""
 DIGEST_SIZE_BYTES = 8
 
 
 class Ledger:
-    """The statements of the cluster with the id ``cluster`` and the root ``founding``. ``known``: as they travel."""
+    """The signed statements that define which CAs, nodes and operators a cluster trusts.
+
+    ``cluster`` is the cluster id, ``founding`` its first root CA, and ``known`` the encoded statements to start with.
+    """
 
     def __init__(self, cluster: bytes, founding: Root, known: Iterable[bytes] = ()) -> None:
         self.cluster = cluster
         self.founding = founding
         self._by_id: dict[bytes, Signed] = {}
         self._parents: dict[bytes, tuple[Signed, Rotation]] = {}
-        self._unsupported: dict[bytes, Signed] = {}
+        self._held_back: dict[bytes, Signed] = {}
         self._digest: int | None = 0
         for raw in known:
             self.hear(raw)
 
-    # What comes in
+    # Adding statements
 
     def news(self, raw: bytes) -> Signed | None:
-        """The statement in ``raw`` if it is new and its root is known. It has to be durable before ``take`` adds it.
+        """Verify and return the statement in ``raw``, or None if it is already in the ledger or its CA is unknown.
 
-        A statement of an unknown root waits for the rotation that names the root. Raises ``BadStatement``, also when
-        the ledger is full.
+        The caller must save it to disk before ``take`` adds it. A statement from an unknown CA is held back until that
+        CA is announced. Raises ``BadStatement`` if it is invalid or the ledger is full.
         """
         signed = read(raw, self.cluster)
         if signed.id in self._by_id:
             return None
         if len(self._by_id) >= STATEMENTS_MAX:
-            raise BadStatement("the ledger is full")
+            raise BadStatement(f"the cluster's trust ledger is full: it has {STATEMENTS_MAX} entries")
         if self.knows(signed.signer):
             return signed
-        self._unsupported[signed.id] = signed
-        if len(self._unsupported) > UNSUPPORTED_MAX:
-            del self._unsupported[next(iter(self._unsupported))]
+        self._held_back[signed.id] = signed
+        if len(self._held_back) > UNSUPPORTED_MAX:
+            del self._held_back[next(iter(self._held_back))]
         return None
 
     def take(self, signed: Signed) -> bool:
-        """Add a statement. Returns whether it was new."""
+        """Add a verified statement to the ledger, and return whether it was new."""
         is_new = signed.id not in self._by_id
         self._by_id[signed.id] = signed
         if is_new and isinstance(signed.statement, Rotation):
@@ -69,26 +73,28 @@ class Ledger:
         return is_new
 
     def ready(self) -> list[bytes]:
-        """Take out the statements that waited for a root which is known by now: they are news."""
-        ready = [signed for signed in self._unsupported.values() if self.knows(signed.signer)]
+        """Remove and return the held-back statements whose signing CA has since become known."""
+        ready = [signed for signed in self._held_back.values() if self.knows(signed.signer)]
         for signed in ready:
-            del self._unsupported[signed.id]
+            del self._held_back[signed.id]
         return [signed.raw for signed in ready]
 
     def hear(self, raw: bytes) -> None:
-        """Add a statement, and those that have waited for it. Raises ``BadStatement``."""
-        heard = [raw]
-        while heard:
-            signed = self.news(heard.pop())
+        """Verify and add a statement, and any that were held back until it arrived. Raises ``BadStatement``."""
+        pending = [raw]
+        while pending:
+            signed = self.news(pending.pop())
             if signed is not None:
                 self.take(signed)
-                heard += self.ready()
+                pending += self.ready()
 
     # Comparing
 
     @property
     def digest(self) -> int:
-        """Equal for two ledgers exactly if they hold the same; 0 of an empty one."""
+        """A hash of all statements, for checking whether two nodes have the same ledger. It is 0 for a new, empty
+        ledger.
+        """
         if self._digest is None:
             hashed = hashlib.sha256(b"".join(sorted(self._by_id))).digest()
             self._digest = int.from_bytes(hashed[:DIGEST_SIZE_BYTES], "big")
@@ -99,7 +105,7 @@ class Ledger:
         return tuple(sorted(self._by_id))
 
     def without(self, ids: Iterable[bytes]) -> list[bytes]:
-        """All statements but those with ``ids``."""
+        """Return all encoded statements except those whose id is in ``ids``."""
         known = set(ids)
         return [signed.raw for id, signed in sorted(self._by_id.items()) if id not in known]
 
@@ -108,53 +114,53 @@ class Ledger:
         return self.without(())
 
     def items(self) -> list[tuple[bytes, bytes]]:
-        """Every statement with its id, as it travels."""
+        """Return the id and the encoded bytes of every statement."""
         return [(id, signed.raw) for id, signed in sorted(self._by_id.items())]
 
-    # What it says
+    # Queries
 
     @property
     def present(self) -> Root:
-        """The root that signs certificates and statements now."""
-        return self._roots()[min(self._roots(), key=lambda public: (-len(self._line(public)), public))]
+        """The current root CA, which signs new certificates and statements."""
+        return self._roots()[min(self._roots(), key=lambda public: (-len(self._lineage(public)), public))]
 
     def trusted(self, wall_s: float) -> tuple[Root, ...]:
-        """The present root, then the others that are still trusted at ``wall_s`` (seconds since 1970)."""
+        """Return the root CAs that are trusted at the Unix time ``wall_s``, with the current one first."""
         present = self.present
         others = sorted(public for public in self._roots() if public != present.public)
         return (present, *(self._roots()[public] for public in others if wall_s < self._until_s(public)))
 
     def until_s(self) -> tuple[float, ...]:
-        """When roots cease to be trusted, sorted."""
+        """Return the sorted Unix times at which the previous root CAs stop being trusted."""
         return tuple(sorted(self._until_s(public) for public in self._roots() if public != self.present.public))
 
     def rotation(self, public: bytes) -> Rotation | None:
-        """The statement that named this root; None for the founding one and unknown ones."""
+        """Return the rotation that introduced the CA with this public key, or None for the first or an unknown CA."""
         found = self._parents.get(public)
         return None if found is None else found[1]
 
     def predecessor(self, public: bytes) -> bytes:
-        """The root that named this one; empty for the founding one."""
+        """Return the public key of the CA that the given CA replaced, or empty bytes for the cluster's first CA."""
         found = self._parents.get(public)
         return b"" if found is None else found[0].signer
 
     def entitling_roots(self) -> tuple[bytes, ...]:
-        """The former roots whose secret entitles a node to the present one's, the latest first.
+        """Return the previous CAs whose private key entitles a node to receive the current CA key, newest first.
 
-        A node that was away while several roots were named has the secret of an older one, which counts as well. But it
-        does not count if a later former root was named urgently: then it may be stolen.
+        A node that was down during several rotations has an older key, which also counts. It does not count if a later
+        previous CA was introduced by an urgent rotation, because the older key may then be stolen.
         """
-        line = self._line(self.present.public)
+        line = self._lineage(self.present.public)
         oldest = len(line) - 2
         while oldest > 0 and not self._parents[line[oldest]][1].is_urgent:
             oldest -= 1
-        others = {public: self._line(public) for public in self._roots() if public != line[-1]}
+        others = {public: self._lineage(public) for public in self._roots() if public != line[-1]}
         known = [public for public, other in others.items() if oldest >= 0 and line[oldest] in other]
         return tuple(sorted(known, key=lambda public: (-len(others[public]), public)))
 
     @property
     def expulsions(self) -> Mapping[NodeId, Sequence[Expulsion]]:
-        """The expelled nodes, each with every statement that expels it."""
+        """The nodes that are banned from the cluster, each with all statements that expel it."""
         found: dict[NodeId, list[Expulsion]] = {}
         for _, signed in sorted(self._by_id.items()):
             if isinstance(signed.statement, Expulsion):
@@ -163,28 +169,28 @@ class Ledger:
 
     @property
     def operators(self) -> frozenset[bytes]:
-        """The keys that may command the cluster."""
+        """The public keys of the operators who may run cluster-wide commands."""
         statements = (signed.statement for signed in self._by_id.values())
         return frozenset(statement.operator for statement in statements if isinstance(statement, OperatorAdmission))
 
     def proof_of_expulsion(self, node: NodeId) -> list[bytes]:
-        """The statements that convince ``node`` that it is expelled, whatever it has missed; none if it is not.
+        """Return the signed statements that prove to ``node`` that it was expelled, or none if it was not.
 
-        First come the rotations that lead from the founding root to the root that signed the expulsion, in their order,
-        then the expulsion.
+        The node may have missed CA rotations, so those that lead to the signing CA come first, in order. The expulsion
+        is last.
         """
-        said = [
-            (self._line(signed.signer), signed.raw)
+        candidates = [
+            (self._lineage(signed.signer), signed.raw)
             for signed in self._by_id.values()
             if isinstance(signed.statement, Expulsion) and signed.statement.node == node
         ]
-        if not said:
+        if not candidates:
             return []
-        line, raw = min(said, key=lambda one: (len(one[0]), one[1]))
+        line, raw = min(candidates, key=lambda candidate: (len(candidate[0]), candidate[1]))
         return [*(self._parents[public][0].raw for public in line[1:]), raw]
 
     def opponents(self, node: NodeId) -> tuple[NodeId, ...]:
-        """The nodes that have expelled ``node`` and that it has expelled, too."""
+        """Return the nodes that expelled ``node`` and were also expelled by it."""
         against = {statement.by for statement in self.expulsions.get(node, ())}
         return tuple(
             sorted(
@@ -195,22 +201,22 @@ class Ledger:
         )
 
     def knows(self, public: bytes) -> bool:
-        """Whether this key is a root of this cluster, present or former."""
+        """Whether ``public`` is the key of a current or previous root CA of this cluster."""
         return public == self.founding.public or public in self._parents
 
     def _roots(self) -> dict[bytes, Root]:
         return {self.founding.public: self.founding} | {new: named[1].root for new, named in self._parents.items()}
 
-    def _line(self, public: bytes) -> list[bytes]:
-        """From the founding root to this one."""
+    def _lineage(self, public: bytes) -> list[bytes]:
+        """Return the public keys of the chain of CAs from the cluster's first CA to ``public``."""
         line = [public]
         while line[-1] in self._parents:
             line.append(self._parents[line[-1]][0].signer)
         return line[::-1]
 
     def _until_s(self, public: bytes) -> float:
-        """Until when ``public``, a former root, is trusted."""
-        line, other = self._line(self.present.public), self._line(public)
+        """Return the Unix time until which the previous root CA ``public`` is trusted."""
+        line, other = self._lineage(self.present.public), self._lineage(public)
         shared = sum(mine == theirs for mine, theirs in zip(line, other, strict=False))
         rotation = self._parents[line[shared]][1]
         return rotation.until_s

@@ -1,9 +1,8 @@
-"""How the statements of the cluster reach every node: as news, and by comparing ledgers.
+"""Replicate the trust ledger (CA rotations, expulsions, operator grants) to all nodes by gossip and anti-entropy.
 
-A new statement spreads as news of membership does, by piggyback: each node to which it is new passes it on once. Every
-ping and ack carries a digest of its sender's ledger. A node that sees another digest than its own compares its ledger
-with that node's, which brings each of them what it has missed, after a partition for example. While all digests are
-equal, nothing more is sent.
+A new statement is piggybacked on gossip like a membership update, and each node forwards it once. Every ping and ack
+carries a hash of the sender's ledger. A node that sees a different hash compares ledgers with that peer, and both get
+what they missed, for example during a partition. While all hashes are equal, nothing else is sent.
 """
 
 from __future__ import annotations
@@ -18,15 +17,15 @@ from gary.core.trust.statements import BadStatement, Signed, Statement
 from gary.identity import NodeId
 
 SETTLED_S = 2.0
-"""For so long after a statement came, others may lack it because it is still on its way: ledgers are not compared."""
+"""Ledgers are not compared for this long after a new statement, because it may still be spreading."""
 COMPARE_AGAIN_S = 2.0
 ANSWER_AGAIN_S = 1.0
-"""A node that compares more often gets no answer: its message is small, and the answer may be large."""
+"""A peer that compares more often is ignored, because its request is small and the response may be large."""
 STATEMENTS_PER_MESSAGE = 256
 
 
 class LedgerSync:
-    """``accepted(signed)`` is called with every statement that is new here, once it is durable."""
+    """The replication of the trust ledger. ``accepted(signed)`` is called for each new statement once it is on disk."""
 
     def __init__(self, here: TrustingNode, accepted: Callable[[Signed], None]) -> None:
         self._node = here
@@ -34,14 +33,14 @@ class LedgerSync:
         self._compare_at = 0.0
         self._answered = RateLimit(ANSWER_AGAIN_S)
 
-    # One statement
+    # Single statements
 
     def state(self, statement: Statement, done: OnDone) -> None:
-        """Sign a statement in the name of the cluster's root, and publish it."""
+        """Sign a statement with the cluster's CA key and publish it to all nodes."""
         self.publish(self._node.standing.sign(statement), done)
 
     def heard(self, raw: bytes) -> None:
-        """A statement came from another node. It is passed on if it is new, and dropped if no root has signed it."""
+        """Handle a ledger statement from a peer: store and forward it if it is new, or drop it if it is invalid."""
         if self._node.standing.is_moving:
             return
         try:
@@ -53,9 +52,9 @@ class LedgerSync:
             self.publish(signed, lambda: None)
 
     def publish(self, signed: Signed, done: OnDone) -> None:
-        """Write down what a root has signed, then tell the others; then call ``done``.
+        """Save a signed statement to disk, broadcast it to the cluster, then call ``done``.
 
-        Until it is on the disk it counts for nothing here, and is in no answer and no digest (rule 3).
+        Until it is on disk, the statement has no effect and is not revealed to peers (rule 3).
         """
         here, standing = self._node, self._node.standing
         cluster = standing.ledger.cluster
@@ -72,17 +71,17 @@ class LedgerSync:
 
         here.persist([standing.write_down(signed)], durable)
 
-    # Whole ledgers
+    # Comparing ledgers
 
     def mark_differs(self, node: NodeId) -> None:
-        """A ping or an ack of ``node`` shows another digest: compare ledgers, unless that was done a moment ago."""
+        """Compare trust ledgers with ``node``, whose ledger hash differs, unless a comparison was made recently."""
         here = self._node
         if here.clock.now >= self._compare_at and not here.standing.is_moving:
             self._compare_at = here.clock.now + COMPARE_AGAIN_S * here.rng.uniform(0.75, 1.25)
             here.outbox.send(node, CompareLedger(here.standing.ledger.ids, is_answer=False))
 
     def compare_ledger(self, sender: NodeId, message: CompareLedger) -> None:
-        """Send ``sender`` the statements that it lacks, and ask it for those that this node lacks."""
+        """Send ``sender`` the ledger statements that it lacks, and request those that this node lacks."""
         here, ledger = self._node, self._node.standing.ledger
         if here.standing.is_moving:
             return

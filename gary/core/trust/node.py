@@ -1,4 +1,4 @@
-"""What the parts of ``trust`` need of the node that they belong to. ``gary.core.node.Node`` has it."""
+"""The interface that the ``trust`` package needs from the local node. ``gary.core.node.Node`` implements it."""
 
 from __future__ import annotations
 
@@ -44,10 +44,10 @@ class TrustingNode(Protocol):
     def random_bytes(self, size_bytes: int) -> bytes: ...
 
     def persist(self, writes: Sequence[Write], after: After = ...) -> None:
-        """Make ``writes`` durable, then call ``after``."""
+        """Write ``writes`` to disk, then call ``after``."""
 
     def standing_changed(self) -> None:
-        """Tell others whether this node vouches, and show them the digest of its ledger."""
+        """Announce to peers whether this node holds the CA key, and the hash of its trust ledger."""
 
     def take_over(
         self,
@@ -57,16 +57,16 @@ class TrustingNode(Protocol):
         entered: OnDone,
         refused: OnFailure,
     ) -> None:
-        """Belong to the cluster into which ``issuer`` has let this node. Raises ``BadStatement``.
+        """Join the cluster to which the node ``issuer`` has admitted this node. Raises ``BadStatement``.
 
-        ``entered`` is called once that is durable, and shown to whoever connects.
+        ``entered`` is called once the new certificate is on disk and in use.
         """
 
     def cast_out(self, node: NodeId) -> None:
-        """Take an expelled node out of membership and deployments."""
+        """Remove an expelled node from the membership list and from all deployments."""
 
     def cut(self, node: NodeId) -> None:
-        """Close the connections of an expelled node, and accept no others."""
+        """Close the connections to an expelled node, and refuse new ones."""
 
     def known_members(self) -> Collection[NodeId]:
-        """All nodes that membership knows, dead ones included."""
+        """Return all nodes that the membership protocol knows, including dead ones."""

@@ -1,4 +1,4 @@
-"""A rate limit for each of many keys: what is done for a key is done again only after an interval."""
+"""A per-key rate limiter that allows one action per interval."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ from collections import OrderedDict
 from collections.abc import Hashable
 
 REMEMBERED_MAX = 256
-"""Of more keys than that, the one that was served longest ago is forgotten."""
+"""The maximum number of tracked keys. The least recently allowed key is evicted first."""
 
 
 class RateLimit:
-    """``interval_s``: how long a key has to wait until it is its turn again."""
+    """A rate limiter that allows each key at most once every ``interval_s``."""
 
     def __init__(self, interval_s: float) -> None:
         self._interval_s = interval_s
         self._last: OrderedDict[Hashable, float] = OrderedDict()
 
     def allows(self, key: Hashable, now: float) -> bool:
-        """Whether it is the turn of ``key``. If so, its interval begins."""
+        """Whether the rate limit allows an action for ``key`` now. If so, start the key's next interval."""
         last = self._last.get(key)
         if last is not None and now < last + self._interval_s:
             return False

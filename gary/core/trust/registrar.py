@@ -1,7 +1,7 @@
-"""The node that certifies others: guests who come with an invitation, and members that need a new certificate.
+"""Issue certificates to nodes that join with an invitation, and to cluster nodes that need a new certificate.
 
-Whoever is approved gets a certificate for its TLS key and all statements of the cluster. If it is to vouch as well, it
-also gets the root's secret half, sealed to its key.
+An approved node gets a certificate for its TLS key, and the whole trust ledger. If it is to hold the CA key, it also
+gets that key, encrypted.
 """
 
 from __future__ import annotations
@@ -16,102 +16,112 @@ from gary.core.trust.node import TrustingNode
 from gary.core.trust.rate_limit import RateLimit
 from gary.identity import NodeId
 
-TOLD_AGAIN_S = 60.0
-"""A guest who comes again and again with the same bad invitation is an event only so often."""
+LOG_INTERVAL_S = 60.0
+"""Repeated join attempts with the same bad invitation are logged at most once in this interval."""
 ASKED_AGAIN_S = 1.0
-"""A member that asks for certificates more often gets no answer."""
-DOES_NOT_VOUCH = "the node there does not vouch for the cluster's present root"
+"""A node that requests certificates more often than this is ignored."""
+DOES_NOT_VOUCH = "the contacted node does not hold the cluster's current CA key"
 
 
 class Registrar:
-    """Each application is answered by one call of ``reply``, or not at all."""
+    """The server side of join and certificate requests. ``reply`` is called at most once per request."""
 
     def __init__(self, here: TrustingNode) -> None:
         self._node = here
-        self._told = RateLimit(TOLD_AGAIN_S)
-        self._asked = RateLimit(ASKED_AGAIN_S)
+        self._logged_refusals = RateLimit(LOG_INTERVAL_S)
+        self._request_limit = RateLimit(ASKED_AGAIN_S)
         self._members_before: Collection[NodeId] | None = None
 
     def close_to_strangers(self, members: Collection[NodeId]) -> None:
-        """The former root's secret was stolen. From now on only ``members`` get certificates without an invitation."""
+        """Issue certificates without an invitation only to ``members`` from now on, as the old CA key was stolen."""
         self._members_before = frozenset(members)
 
-    def guest_application(self, id: str, application: JoinRequest, reply: Callable[[Decision], None]) -> None:
-        """A guest who holds the invitation ``id`` applies."""
+    def guest_application(self, id: str, request: JoinRequest, reply: Callable[[Decision], None]) -> None:
+        """Handle a join request from a new node that holds the invitation ``id``."""
         here = self._node
         invitation = here.invitations.get(id)
         if invitation is None:
             here.counters["guests_rejected"] += 1
-            reply(Rejection("the node there does not know the invitation; only the one that issued it does"))
+            reply(
+                Rejection(
+                    "the contacted node does not know this invitation; only the node that created it can accept it"
+                )
+            )
             return
-        reason = invitation.why_not(application.node, here.clock.wall_s()) or self._why_not(application)
+        reason = invitation.why_not(request.node, here.clock.wall_s()) or self._rejection_reason(request)
         if reason:
             here.counters["guests_rejected"] += 1
-            if self._told.allows((id, application.node, reason), here.clock.now):
-                here.events.tell("invitation", f"{_called(application)} was not let in: {reason}")
+            if self._logged_refusals.allows((id, request.node, reason), here.clock.now):
+                here.events.tell("invitation", f"refused the join request of {_display_name(request)}: {reason}")
             reply(Rejection(reason))
             return
-        # The use is on the disk before the guest is let in: a restart does not forget it.
-        uses = here.invitations.admit(invitation.id, application.node)
-        here.persist(uses, lambda at: self._admit(invitation, application, reply))
+        # Save the use before admitting the node, so that a restart cannot forget it.
+        uses = here.invitations.admit(invitation.id, request.node)
+        here.persist(uses, lambda at: self._admit(invitation, request, reply))
 
-    def _admit(
-        self, invitation: ClusterInvitation, application: JoinRequest, reply: Callable[[Decision], None]
-    ) -> None:
-        """``invitation``: as it was before this use."""
-        reason = self._why_not(application)
-        if reason:  # Since it applied, the root was changed or the node was expelled.
+    def _admit(self, invitation: ClusterInvitation, request: JoinRequest, reply: Callable[[Decision], None]) -> None:
+        """Issue the certificate to a joining node. ``invitation`` does not count this use yet."""
+        reason = self._rejection_reason(request)
+        if reason:  # The CA was rotated or the node was expelled since the request arrived.
             reply(Rejection(reason))
             return
-        self._certify(application, reply, gives_secret=application.vouches and invitation.vouches)
-        if application.node not in invitation.admitted:
+        self._certify(request, reply, gives_secret=request.vouches and invitation.vouches)
+        if request.node not in invitation.admitted:
             left = invitation.uses_max - len(invitation.admitted) - 1
-            self._node.events.tell("invitation", f"{_called(application)} was let in; {left} more may come")
+            self._node.events.tell(
+                "invitation", f"admitted {_display_name(request)} to the cluster; uses left on the invitation: {left}"
+            )
 
-    def member_application(self, member: NodeId, application: JoinRequest, reply: Callable[[Decision], None]) -> None:
-        """A member applies for a certificate of the present root."""
+    def member_application(self, member: NodeId, request: JoinRequest, reply: Callable[[Decision], None]) -> None:
+        """Handle a cluster node's request for a certificate from the current root CA."""
         here = self._node
-        if not self._asked.allows(member, here.clock.now):
+        if not self._request_limit.allows(member, here.clock.now):
             here.counters["members_too_eager"] += 1
             return
         if not here.standing.vouches:
             here.counters["members_sent_on"] += 1
             reply(Rejection(DOES_NOT_VOUCH, others_may=True))
             return
-        reason = self._why_not_member(member, application)
+        reason = self._member_rejection_reason(member, request)
         if reason:
             here.counters["members_rejected"] += 1
-            here.events.tell("trust", f"{here.cluster.display_name(member)} got no certificate: {reason}")
+            here.events.tell(
+                "trust", f"refused to issue a certificate to {here.cluster.display_name(member)}: {reason}"
+            )
             reply(Rejection(reason))
             return
-        had_vouched = application.has_vouched(here.standing.ledger.entitling_roots())
-        self._certify(application, reply, gives_secret=application.vouches and had_vouched)
+        had_vouched = request.has_vouched(here.standing.ledger.entitling_roots())
+        self._certify(request, reply, gives_secret=request.vouches and had_vouched)
 
-    def _why_not_member(self, member: NodeId, application: JoinRequest) -> str:
-        """Why ``member`` gets no certificate; empty if it does."""
+    def _member_rejection_reason(self, member: NodeId, request: JoinRequest) -> str:
+        """Return why the cluster node ``member`` cannot get a new certificate, or an empty string if it can."""
         if self._members_before is not None and member not in self._members_before:
-            return "the root's secret was stolen, and this node was not a member before that was known"
-        return "the applicant is another node" if application.node != member else self._why_not(application)
+            return "the old CA key was reported stolen, and the requesting node was not in the cluster before then"
+        return (
+            "the certificate request names a different node than its sender"
+            if request.node != member
+            else self._rejection_reason(request)
+        )
 
-    def _why_not(self, application: JoinRequest) -> str:
-        """Why nobody gets a certificate by this application; empty if somebody does."""
+    def _rejection_reason(self, request: JoinRequest) -> str:
+        """Return why the certificate request must be rejected, or an empty string if it is acceptable."""
         here = self._node
-        if not application.is_genuine:
-            return "the applicant does not own the key that it names"
-        if application.node in here.standing.ledger.expulsions:
-            return "the node was expelled"
+        if not request.is_genuine:
+            return "the certificate request is not signed with the requesting node's key"
+        if request.node in here.standing.ledger.expulsions:
+            return "the node was expelled from the cluster"
         if not here.standing.vouches:
             return DOES_NOT_VOUCH
         return ""
 
-    def _certify(self, application: JoinRequest, reply: Callable[[Decision], None], *, gives_secret: bool) -> None:
+    def _certify(self, request: JoinRequest, reply: Callable[[Decision], None], *, gives_secret: bool) -> None:
         here, root = self._node, self._node.standing.ledger.present
         secret = here.standing.secret(root.public)
         assert secret is not None
 
         def certified(answer: Certified) -> None:
             standing = here.standing
-            sealed = seal(application.public, secret.encode(), here.random_bytes) if gives_secret else b""
+            sealed = seal(request.public, secret.encode(), here.random_bytes) if gives_secret else b""
             approval = Approval(
                 standing.ledger.cluster,
                 here.enrolment.secret,
@@ -125,12 +135,12 @@ class Registrar:
 
         def failed(reason: str) -> None:
             here.events.tell("trust", reason)
-            reply(Rejection("the node there cannot make certificates: see its log"))
+            reply(Rejection("the contacted node cannot create certificates; check its agent's log"))
 
-        certify = Certify(root.certificate, secret.tls_key, application.tls_public, application.node)
+        certify = Certify(root.certificate, secret.tls_key, request.tls_public, request.node)
         here.questions.ask(certify, certified, failed)
 
 
-def _called(application: JoinRequest) -> str:
-    """What people know the applicant by."""
-    return application.name or application.node[:8]
+def _display_name(request: JoinRequest) -> str:
+    """Return the requesting node's name for messages, or the start of its id if it has no name."""
+    return request.name or request.node[:8]

@@ -1,13 +1,12 @@
-"""Keeping this node's certificate up to date: it has to be of the cluster's present root.
+"""Renew this node's TLS certificate after the cluster's root CA is rotated.
 
-When a rotation has named a new root, each node that vouched gets the root's secret half and certifies itself. Every
-other node applies to one that vouches. Until a node has its new certificate it shows the old one, which peers trust
-until the overlap ends. What is shown to the transport changes with the certificate, and when a former root is no longer
-trusted.
+Each node that held the old CA key gets the new one and issues its own certificate. Every other node requests one from a
+node with the CA key. Until then it uses its old certificate, which peers trust until the overlap ends. The transport's
+credentials are updated when the certificate changes, and when a previous CA expires.
 
-A node does not announce that it has the new secret: thousands would do so at once, and each would hear of all others.
-A node that has applied to one without the secret applies to another. So the secret spreads by pulling (anti-entropy;
-Demers and others, 1987, 1.3): the number of nodes that have it doubles with every round.
+Nodes do not announce that they have the new key, because thousands would broadcast at once. A node that asks a peer
+without the key simply asks another. The key thus spreads by pull anti-entropy (Demers et al., 1987, 1.3), and the
+number of nodes that have it doubles with each round.
 """
 
 from __future__ import annotations
@@ -26,78 +25,78 @@ RETRY_S = 2.0
 ASK_NEXT_S = 0.5
 ASK_NEXT_GROWTH = 1.1
 ASK_NEXT_MAX_S = 30.0
-"""After so much time it applies to another node; longer each time, for it may be that nobody alive has the secret."""
+"""The backoff before asking another node. It grows, because no live node may have the CA key."""
 FAILED_RETRY_S = 60.0
 SPREAD_S = 0.05
-"""A renewal makes all connections of its node anew. Those of a cluster are spread over so much time for each node."""
+"""Renewal reopens all of a node's connections, so renewals are spread over this much time per node in the cluster."""
 SPREAD_MAX_S = 60.0
 SPREAD_URGENT_MAX_S = 2.0
 CHECK_S = 3600.0
 NO_GUEST = bytes(31) + b"\1"
-"""The number from which the notary makes a guest's key, where none is needed."""
+"""A placeholder seed for ``MakeKeys`` when no temporary join key is needed."""
 
 
 class Renewal:
     def __init__(self, here: TrustingNode) -> None:
         self._node = here
-        self._shown: Credentials | None = None
+        self._installed: Credentials | None = None
         self._deadline = 0
         self._keys: Keys | None = None
         self._is_making_keys = False
         self._asked: NodeId = ""
         self._ask_next_s = ASK_NEXT_S
 
-    # When to check
+    # Scheduling
 
     def start(self) -> None:
-        """The transport was started with the credentials of this node's standing."""
+        """Start certificate renewal. The transport already uses this node's stored credentials."""
         self.credentials_shown(self._node.standing.credentials(self._node.clock.wall_s()))
 
     def credentials_shown(self, credentials: Credentials) -> None:
-        """The transport shows ``credentials`` from now on. Their root may have been replaced already."""
-        self._shown = credentials
-        self._check_in(0.0)
+        """Record that the transport now uses ``credentials``, and check at once whether their CA is still current."""
+        self._installed = credentials
+        self._schedule_check(0.0)
 
     def root_changed(self, *, is_urgent: bool) -> None:
-        """There is another present root."""
+        """Schedule a certificate renewal after a random delay, because the root CA was rotated."""
         self._ask_next_s = ASK_NEXT_S
         spread_s = min(SPREAD_URGENT_MAX_S if is_urgent else SPREAD_MAX_S, SPREAD_S * len(self._node.cluster.alive))
-        self._check_in(self._node.rng.uniform(0.0, spread_s))
+        self._schedule_check(self._node.rng.uniform(0.0, spread_s))
 
     def clock_was_set(self) -> None:
-        """Which former roots are trusted depends on the date."""
-        self._check_in(0.0)
+        """Check the TLS credentials again after a clock change, since trust in previous CAs depends on the date."""
+        self._schedule_check(0.0)
 
-    def _check_in(self, delay_s: float) -> None:
+    def _schedule_check(self, delay_s: float) -> None:
         self._node.clock.forget(self._deadline)
         self._deadline = self._node.clock.after(delay_s, lambda now: self._check())
 
     def _check(self) -> None:
-        """Show the credentials of this moment, and get a certificate if the present one is out of date."""
+        """Install the current TLS credentials if they changed, and renew the certificate if its CA was replaced."""
         here, standing = self._node, self._node.standing
         wall_s = here.clock.wall_s()
         credentials = standing.credentials(wall_s)
-        if credentials != self._shown:
-            self._shown = credentials
+        if credentials != self._installed:
+            self._installed = credentials
             here.questions.ask(
                 InstallCredentials(credentials), lambda done: None, lambda reason: here.events.tell("trust", reason)
             )
         due = [until_s - wall_s for until_s in standing.ledger.until_s() if until_s > wall_s]
         is_out_of_date = not standing.is_certified or self._lacks_secret
-        self._check_in(RETRY_S if is_out_of_date else min([CHECK_S, *(delay_s + 0.1 for delay_s in due)]))
+        self._schedule_check(RETRY_S if is_out_of_date else min([CHECK_S, *(delay_s + 0.1 for delay_s in due)]))
         if is_out_of_date:
             self._renew()
 
     @property
     def _lacks_secret(self) -> bool:
-        """It is entitled to the present root's secret and does not have it yet."""
+        """Whether this node is entitled to the current CA key but does not have it yet."""
         standing = self._node.standing
         return self._node.settings.vouches and not standing.vouches and standing.former_secret is not None
 
-    # How to get a certificate
+    # Getting a certificate
 
     def _renew(self) -> None:
-        """Make a key, then certify it here if this node has the root's secret, else apply to a node that vouches."""
+        """Generate a TLS key, then sign its certificate locally if this node has the CA key, or else ask a peer."""
         here = self._node
         if self._keys is None:
             if not self._is_making_keys:
@@ -111,43 +110,43 @@ class Renewal:
             return
         vouchers = here.cluster.vouchers()
         if vouchers:
-            self._apply_to(here.rng.choice(vouchers), self._keys)
+            self._request_from(here.rng.choice(vouchers), self._keys)
 
     def _keys_made(self, keys: Keys) -> None:
         self._is_making_keys, self._keys = False, keys
-        self._check_in(0.0)
+        self._schedule_check(0.0)
 
     def _failed(self, reason: str) -> None:
         self._is_making_keys = False
         self._node.events.tell("trust", reason)
-        self._check_in(FAILED_RETRY_S)
+        self._schedule_check(FAILED_RETRY_S)
 
     def _certified(self, root: bytes, answer: Certified) -> None:
-        """This node has certified itself with the secret of ``root``."""
+        """Save the certificate that this node issued to itself, unless the CA ``root`` has been replaced meanwhile."""
         here, keys = self._node, self._keys
         if keys is None or root != here.standing.ledger.present.public:
             return
         self._keys = None
         chain, made_s = here.standing.chain(root, answer.certificate), int(here.clock.wall_s())
         tls = Tls(keys.tls_key, chain, root, made_s)
-        here.persist([here.standing.set_tls(tls)], lambda at: self._check_in(0.0))
+        here.persist([here.standing.set_tls(tls)], lambda at: self._schedule_check(0.0))
 
-    # Applying to another node
+    # Requesting a certificate from a peer
 
-    def _apply_to(self, voucher: NodeId, keys: Keys) -> None:
+    def _request_from(self, key_holder: NodeId, keys: Keys) -> None:
         here, former = self._node, self._node.standing.former_secret
-        application = apply(
+        request = apply(
             here.key,
             keys.tls_public,
             here.settings.name,
             vouches=here.settings.vouches,
             vouched=None if former is None else former.key,
         )
-        self._asked = voucher
-        here.outbox.send(voucher, CertificateExchange(encode(application)))
+        self._asked = key_holder
+        here.outbox.send(key_holder, CertificateExchange(encode(request)))
 
     def decision(self, sender: NodeId, decision: Decision) -> None:
-        """``sender`` has decided about an application of this node."""
+        """Handle the approval or rejection of this node's certificate request by ``sender``."""
         if sender != self._asked or self._keys is None:
             self._node.counters["admittances_unexpected"] += 1
             return
@@ -160,33 +159,36 @@ class Renewal:
     def _rejection(self, sender: NodeId, rejection: Rejection) -> None:
         here = self._node
         if rejection.others_may:
-            self._check_in(self._ask_next_s * here.rng.uniform(0.75, 1.25))
+            self._schedule_check(self._ask_next_s * here.rng.uniform(0.75, 1.25))
             self._ask_next_s = min(self._ask_next_s * ASK_NEXT_GROWTH, ASK_NEXT_MAX_S)
         else:
-            here.events.tell("trust", f"{here.cluster.display_name(sender)} gave no certificate: {rejection.reason}")
+            here.events.tell(
+                "trust",
+                f"{here.cluster.display_name(sender)} refused to renew this node's certificate: {rejection.reason}",
+            )
 
     def _approval(self, approval: Approval, keys: Keys) -> None:
-        """The notary examines the certificate before it is used."""
+        """Have a certificate received from a peer verified before it is used."""
         here, ledger = self._node, self._node.standing.ledger
         given = (approval.cluster, approval.founding, approval.issuer)
         if given != (ledger.cluster, ledger.founding, ledger.present.public):
             here.counters["admittances_unexpected"] += 1
             return
         examine = Examine(ledger.present.certificate, approval.certificate, keys.tls_public, here.node)
-        here.questions.ask(examine, lambda answer: self._examined(keys, approval), self._failed)
+        here.questions.ask(examine, lambda answer: self._on_verified(keys, approval), self._failed)
 
-    def _examined(self, keys: Keys, approval: Approval) -> None:
-        """The certificate is for this node's key and signed by the present root."""
+    def _on_verified(self, keys: Keys, approval: Approval) -> None:
+        """Save and use a renewed certificate, now verified to match this node's key and the current CA."""
         here = self._node
         try:
             writes = here.standing.renew(keys.tls_key, approval, here.clock.wall_s())
         except BadStatement as error:
-            here.events.tell("trust", f"a certificate cannot be used: {error}")
+            here.events.tell("trust", f"cannot use the renewed certificate: {error}")
             return
         self._keys = None
 
         def durable(at: float) -> None:
-            self._check_in(0.0)
+            self._schedule_check(0.0)
             here.standing_changed()
 
         here.persist(writes, durable)

@@ -1,6 +1,6 @@
-"""This node's standing in its cluster: its ledger, the certificate that it shows, and the roots' secrets that it has.
+"""This node's trust state: its trust ledger, its TLS certificate, and the CA keys that it holds. No IO.
 
-Pure: methods change it and return the writes that make the change durable. The table ``trust`` on disk has all of it;
+Methods change the state and return the disk writes that save the change. All of it is stored in the table ``trust``;
 see ``gary.core.records``.
 """
 
@@ -36,17 +36,18 @@ from gary.storage.base import Write
 from gossip.transport import Credentials
 
 UNNAMED_MAX = 8
-"""How many secrets are kept of roots that no statement has named yet: some never will be."""
+"""How many keys of unannounced CAs are kept. Some of those CAs will never be announced."""
 
 
 class InvalidTrustState(GaryError):
-    """The world failed: what the disk says of this node's standing cannot be read or does not fit together."""
+    """The certificates and keys on this node's disk are unreadable or inconsistent."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """The certificate that this node shows its peers, and its key; both PEM. ``issuer``: the public key of the root
-    that signed it. ``made_s``: when, in seconds since 1970 by this node's clock.
+    """This node's TLS certificate and private key, both in PEM.
+
+    ``issuer`` is the public key of the signing CA. ``made_s`` is the creation time, as Unix time on this node.
     """
 
     key: str = field(repr=False)
@@ -57,7 +58,7 @@ class Tls:
 
 @dataclass(frozen=True, slots=True)
 class RootSecret:
-    """The secret half of a root. ``seed`` signs statements, ``tls_key`` (PEM) signs certificates."""
+    """The private keys of a root CA. ``seed`` signs ledger statements, and ``tls_key`` (PEM) signs certificates."""
 
     seed: bytes = field(repr=False)
     tls_key: str = field(repr=False)
@@ -72,20 +73,20 @@ class RootSecret:
 
     @staticmethod
     def decode(data: bytes) -> RootSecret:
-        """The inverse of ``encode``; raises ``ValueError``."""
+        """Decode a CA's private keys from the output of ``encode``. Raises ``ValueError``."""
         match unpack(data):
             case [bytes(seed), str(tls_key), *_] if len(seed) == 32:
                 return RootSecret(seed, tls_key)
-        raise ValueError("not a root's secret")
+        raise ValueError("invalid CA key: expected a 32-byte seed and a TLS key")
 
 
 def found(seed: bytes, node: NodeId) -> CreateCa:
-    """The question to the notary that makes ``node`` a cluster of one. ``seed``: 32 random bytes for its root."""
+    """Return the request that creates the root CA of a new single-node cluster. ``seed`` is 32 random bytes."""
     return CreateCa(root_name(KeyPair(seed).public), node)
 
 
 def founding_writes(seed: bytes, founded: CaCreated, wall_s: float) -> list[Write]:
-    """What makes that cluster durable, at ``wall_s`` (seconds since 1970)."""
+    """Return the disk writes that save a new cluster's CA and this node's certificate. ``wall_s`` is Unix time."""
     public = KeyPair(seed).public
     return [
         put_root(public, founded.root_certificate),
@@ -95,7 +96,10 @@ def founding_writes(seed: bytes, founded: CaCreated, wall_s: float) -> list[Writ
 
 
 class TrustState:
-    """``records``: the table ``trust``. Raises ``InvalidTrustState``."""
+    """This node's trust ledger, certificate and CA keys, loaded from the table ``trust``.
+
+    Raises ``InvalidTrustState`` if the records are unreadable.
+    """
 
     def __init__(self, key: KeyPair, cluster: bytes, records: Mapping[str, bytes]) -> None:
         self._key = key
@@ -104,7 +108,7 @@ class TrustState:
             founding, self.tls = Root(*read_root(records)), Tls(*read_tls(records))
             self._secrets = {root: RootSecret.decode(raw) for root, raw in read_root_secrets(records)}
         except ValueError as error:
-            raise InvalidTrustState(f"the node's standing on the disk cannot be read: {error!r}") from error
+            raise InvalidTrustState(f"cannot read the node's certificates and keys from disk: {error!r}") from error
         self.ledger = Ledger(cluster, founding)
         self._unwritten: set[bytes] = set()
         self._unreadable: list[bytes] = []
@@ -114,16 +118,16 @@ class TrustState:
             except BadStatement:
                 self._unreadable.append(id)
 
-    # What it says
+    # Queries
 
     @property
     def vouches(self) -> bool:
-        """It has the present root's secret: it can let nodes in, and sign statements."""
+        """Whether this node holds the current CA key, and so can admit nodes and sign ledger statements."""
         return self.ledger.present.public in self._secrets
 
     @property
     def is_moving(self) -> bool:
-        """It has left its cluster, or joins one and that is not on the disk yet. It compares no ledgers now."""
+        """Whether this node has left its cluster, or is joining one and has not saved that yet. Ledger sync pauses."""
         return self._is_moving
 
     def secret(self, root: bytes) -> RootSecret | None:
@@ -135,62 +139,62 @@ class TrustState:
 
     @property
     def former_secret(self) -> RootSecret | None:
-        """The secret of a former root by which this node can show that it is entitled to the present one's."""
+        """The key of a previous CA with which this node can prove that it is entitled to the current CA key, if any."""
         return next((self._secrets[root] for root in self.ledger.entitling_roots() if root in self._secrets), None)
 
     @property
     def lacks_secret(self) -> bool:
-        """It does not vouch, and cannot show that it is entitled to. Only another invitation changes that."""
+        """Whether this node neither holds the CA key nor is entitled to it. Only a new invitation can change that."""
         return not self.vouches and self.former_secret is None
 
     @property
     def is_certified(self) -> bool:
-        """Its certificate is of the present root."""
+        """Whether this node's certificate was issued by the current root CA."""
         return self.tls.issuer == self.ledger.present.public
 
     def credentials(self, wall_s: float) -> Credentials:
-        """For the transport, at ``wall_s`` (seconds since 1970)."""
+        """Return this node's TLS certificate and key, with the CAs that are trusted at the Unix time ``wall_s``."""
         roots = tuple(root.certificate for root in self.ledger.trusted(wall_s))
         return Credentials(self.tls.certificate, self.tls.key, roots)
 
     def chain(self, root: bytes, certificate: str) -> str:
-        """``certificate``, signed by ``root``, with the cross-certificates for peers that know only former roots."""
+        """Append cross-signed CA certificates to ``certificate``, for peers that know only CAs older than ``root``."""
         chain = [certificate]
         while (rotation := self.ledger.rotation(root)) is not None:
             chain.append(rotation.cross_certificate)
             root = self.ledger.predecessor(root)
         return "".join(chain)
 
-    # What changes it
+    # Changes
 
     def drop_unreadable(self) -> list[Write]:
-        """Forget the statements on the disk that cannot be read. Other nodes have them, and send them again."""
+        """Return the disk writes that delete unreadable ledger statements. Other nodes will send them again."""
         unreadable, self._unreadable = self._unreadable, []
         return [drop_statement(id) for id in unreadable]
 
     def sign(self, statement: Statement) -> Signed:
-        """Sign ``statement`` with the present root's secret, which this node has to have."""
+        """Sign ``statement`` with the current CA key, which this node must hold."""
         secret = self.present_secret
-        assert secret is not None, "only a voucher speaks for the cluster"
+        assert secret is not None, "signing a ledger statement requires the CA key"
         return sign(statement, secret.key, self.ledger.cluster)
 
     def news(self, raw: bytes) -> Signed | None:
-        """The statement in ``raw`` if it is neither in the ledger nor being written down. Raises ``BadStatement``."""
+        """Return the statement in ``raw``, unless it is in the ledger or being saved. Raises ``BadStatement``."""
         signed = self.ledger.news(raw)
         return None if signed is None or signed.id in self._unwritten else signed
 
     def write_down(self, signed: Signed) -> Write:
-        """What makes it durable. After that, ``take`` adds it to the ledger."""
+        """Return the disk write that saves a ledger statement. Call ``take`` once it has completed."""
         self._unwritten.add(signed.id)
         return put_statement(signed.id, signed.raw)
 
     def take(self, signed: Signed, cluster: bytes) -> bool:
-        """Add it to the ledger, unless this node has left ``cluster`` meanwhile. Returns whether it was new."""
+        """Add a saved statement to the ledger, unless this node has left ``cluster``. Return whether it was new."""
         self._unwritten.discard(signed.id)
         return cluster == self.ledger.cluster and self.ledger.take(signed)
 
     def keep_secret(self, root: bytes, secret: RootSecret) -> list[Write]:
-        """Keep the secret of ``root``, and forget the oldest ones of roots that were never named."""
+        """Store the private key of the CA ``root``, and evict the oldest keys of CAs that were never announced."""
         self._secrets[root] = secret
         unnamed = [held for held in self._secrets if held != root and not self.ledger.knows(held)]
         gone = unnamed[:-UNNAMED_MAX]
@@ -199,27 +203,27 @@ class TrustState:
         return [put_root_secret(root, secret.encode()), *map(drop_root_secret, gone)]
 
     def set_tls(self, tls: Tls) -> Write:
-        """From now on this node shows another certificate."""
+        """Replace this node's TLS certificate, and return the disk write that saves it."""
         self.tls = tls
         return put_tls(tls.key, tls.certificate, tls.issuer, tls.made_s)
 
     def renew(self, tls_key: str, approval: Approval, wall_s: float) -> list[Write]:
-        """Use a certificate of the present root for ``tls_key``. Raises ``BadStatement``."""
-        secret = self._opened(approval)
+        """Store the renewed certificate in ``approval``, and the CA key if it is included. Raises ``BadStatement``."""
+        secret = self._decrypt_ca_key(approval)
         writes = [self.set_tls(Tls(tls_key, approval.certificate, approval.issuer, int(wall_s)))]
         return writes if secret is None else [*writes, *self.keep_secret(approval.issuer, secret)]
 
     def join(self, tls_key: str, approval: Approval, wall_s: float) -> list[Write]:
-        """Belong to the cluster that has let this node in: another one, or the same again.
+        """Adopt the certificate and ledger of the cluster that admitted this node, which may be its current cluster.
 
-        ``tls_key``: the key that was certified. Raises ``BadStatement`` if the approval is not consistent; then nothing
-        has changed.
+        ``tls_key`` is the certified key. Returns the disk writes. If the approval is inconsistent, raises
+        ``BadStatement`` and changes nothing.
         """
         ledger = Ledger(approval.cluster, approval.founding, approval.statements)
         is_known = approval.issuer in {root.public for root in ledger.trusted(0.0)}
-        secret = self._opened(approval)
+        secret = self._decrypt_ca_key(approval)
         if not is_known:
-            raise BadStatement("the certificate is of a root that nobody has named")
+            raise BadStatement("the certificate was issued by a CA that the cluster does not trust")
         tls = Tls(tls_key, approval.certificate, approval.issuer, int(wall_s))
         is_same = (ledger.cluster, ledger.founding) == (self.ledger.cluster, self.ledger.founding)
         writes = [] if is_same else self._forget()
@@ -233,28 +237,28 @@ class TrustState:
         return writes
 
     def joined(self) -> None:
-        """The writes of ``join`` are durable."""
+        """Mark joining the cluster as complete, once the writes returned by ``join`` are on disk."""
         self._is_moving = False
 
     def leave(self) -> list[Write]:
-        """Leave the cluster. After these writes the next start founds a cluster of one."""
+        """Return the disk writes that delete the certificates and keys, so the next start creates a new cluster."""
         self._is_moving = True
         return [*self._forget(), *drop_standing()]
 
-    def _opened(self, approval: Approval) -> RootSecret | None:
-        """The root's secret in ``approval``, if there is one."""
+    def _decrypt_ca_key(self, approval: Approval) -> RootSecret | None:
+        """Decrypt and return the CA key in ``approval``, or None if it has none."""
         if not approval.root_secret:
             return None
         try:
             secret = RootSecret.decode(self._key.open(approval.root_secret))
         except (BadSeal, ValueError) as error:
-            raise BadStatement(f"the root's secret cannot be read: {error}") from error
+            raise BadStatement(f"cannot read the received CA key: {error}") from error
         if secret.key.public != approval.issuer:
-            raise BadStatement("the secret is that of another root")
+            raise BadStatement("the received CA key does not belong to the CA that issued the certificate")
         return secret
 
     def _forget(self) -> list[Write]:
-        """Forget all secrets, and what the disk has of this cluster."""
+        """Forget all CA keys, and return the disk writes that delete them and the ledger's statements."""
         secrets, self._secrets = self._secrets, {}
         statements = sorted({*self.ledger.ids, *self._unwritten})
         return [*map(drop_root_secret, sorted(secrets)), *map(drop_statement, statements)]

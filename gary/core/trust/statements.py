@@ -1,11 +1,11 @@
-"""Statements about who belongs to a cluster. A root of the cluster signs them, and every node checks the signature.
+"""Signed entries of the trust ledger: CA rotations, node expulsions and operator grants.
 
-A statement is msgpack ``[kind, field, ...]``. It travels and is kept with the public key of the root that signed it and
-the signature, which covers the cluster's id as well. A node that holds a root's secret half *vouches* for the cluster.
+A root CA signs each statement, and every node verifies it. A statement is msgpack ``[kind, field, ...]``. It is sent
+and stored with the signing CA's public key and the signature, which also covers the cluster id.
 
-A later Gary may state something of a kind that this one does not know, or with more fields. If the signature is right,
-the statement is kept and passed on like all others, so that ledgers are equal, and has no effect here. Gary 0.1 refuses
-such a statement. It must therefore not be made before every node of the cluster reads the format that has it.
+A newer Gary may add kinds or fields. If the signature is valid, such a statement is stored and forwarded like any
+other, so that ledgers stay equal, but has no effect here. Gary 0.1 rejects it, so it must not be created before every
+node supports the format that introduces it.
 """
 
 from __future__ import annotations
@@ -25,32 +25,32 @@ CERTIFICATE_LENGTH_MAX = 4096
 STATEMENT_SIZE_BYTES_MAX = 16 * 1024
 _PURPOSE = b"gary statement 1\0"
 _UNREADABLE = (ValueError, TypeError, LookupError, OverflowError, RecursionError, msgpack.UnpackException)
-"""The errors of reading bytes that are no statement."""
+"""The exceptions that decoding an invalid statement can raise."""
 
 
 class BadStatement(GaryError):
-    """The peer's mistake: bytes that are no statement, or not signed by the root that they name."""
+    """A ledger statement from a peer is malformed, or its signature does not match the CA that it names."""
 
 
 @dataclass(frozen=True, slots=True)
 class Root:
-    """What a cluster trusts. ``public`` verifies statements, ``certificate`` (PEM) verifies certificates for TLS."""
+    """A root CA of the cluster. ``public`` verifies ledger statements, and ``certificate`` (PEM) TLS certificates."""
 
     public: bytes
     certificate: str
 
     @property
     def name(self) -> str:
-        """Its name in certificates, which no other root has."""
+        """The unique name of this CA in certificates."""
         return root_name(self.public)
 
 
 @dataclass(frozen=True, slots=True)
 class Rotation:
-    """``root`` takes the place of the root that signs this, which is trusted until ``until_s`` (seconds since 1970).
+    """A statement that the CA ``root`` replaces the signing CA, which stays trusted until ``until_s`` (Unix time).
 
-    ``cross_certificate``: the new root, certified by the old one. ``is_urgent``: the old root's secret may be stolen,
-    so only nodes that are members already get certificates of the new one.
+    ``cross_certificate`` is the new CA signed by the old one. ``is_urgent``: the old CA key may be stolen, so only
+    nodes that are already in the cluster get certificates from the new CA.
     """
 
     root: Root
@@ -61,10 +61,10 @@ class Rotation:
 
 @dataclass(frozen=True, slots=True)
 class Expulsion:
-    """``node``, which was called ``name``, is out of the cluster for ever.
+    """A statement that permanently bans ``node``, named ``name``, from the cluster.
 
-    ``by``: the node that signed this. ``operator``: the public key of who ordered it; empty if that is not known.
-    ``at_s``: seconds since 1970.
+    ``by`` is the node that signed it. ``operator`` is the public key of the user who requested it, or empty if unknown.
+    ``at_s`` is Unix time.
     """
 
     node: NodeId
@@ -76,7 +76,7 @@ class Expulsion:
 
 @dataclass(frozen=True, slots=True)
 class OperatorAdmission:
-    """The operator with this public key may command the cluster, through any node."""
+    """A statement that lets the operator with this public key run cluster-wide commands through any node."""
 
     operator: bytes
     by: NodeId
@@ -88,7 +88,7 @@ Statement = Rotation | Expulsion | OperatorAdmission
 
 @dataclass(frozen=True, slots=True)
 class Signed:
-    """A statement as it travels. ``id`` is a hash of ``raw``. ``statement``: None if only a later Gary can read it."""
+    """A ledger statement with its signed encoding ``raw``. ``statement`` is None if only a newer Gary can read it."""
 
     raw: bytes
     signer: bytes
@@ -104,27 +104,27 @@ def root_name(public: bytes) -> str:
 
 
 def sign(statement: Statement, root: KeyPair, cluster: bytes) -> Signed:
-    """``statement`` in the name of ``root``."""
+    """Encode ``statement`` and sign it with the CA key ``root``."""
     body: bytes = msgpack.packb(_fields(statement))
     raw: bytes = msgpack.packb([root.public, root.sign(_PURPOSE + cluster + body), body])
     return Signed(raw, root.public, statement)
 
 
 def read(raw: bytes, cluster: bytes) -> Signed:
-    """The statement in ``raw``, signed by whom it says. Raises ``BadStatement``."""
+    """Decode a ledger statement and verify its signature against the key that it names. Raises ``BadStatement``."""
     try:
         if len(raw) > STATEMENT_SIZE_BYTES_MAX:
-            raise ValueError("too large")
+            raise ValueError(f"the statement is larger than {STATEMENT_SIZE_BYTES_MAX} bytes")
         signer, signature, body = msgpack.unpackb(raw)
         _sized(signer, PUBLIC_SIZE_BYTES)
         _sized(signature, SIGNATURE_SIZE_BYTES)
         signed = _PURPOSE + cluster + body
         if msgpack.packb([signer, signature, body]) != raw:
-            raise ValueError("in another encoding, which would make a second statement of it")
+            raise ValueError("the statement's encoding is not canonical, which would give it a second id")
     except _UNREADABLE as error:
-        raise BadStatement(f"not a statement: {error}") from error
+        raise BadStatement(f"invalid statement in the trust ledger: {error}") from error
     if not is_signed(signer, signed, signature):
-        raise BadStatement("not signed by whom it says")
+        raise BadStatement("the ledger statement has an invalid signature")
     return Signed(raw, signer, _statement(body))
 
 
@@ -161,23 +161,23 @@ def _known(fields: Any) -> Statement | None:
 
 def _sized(value: Any, size: int) -> bytes:
     if not isinstance(value, bytes) or len(value) != size:
-        raise TypeError("not a key or a signature")
+        raise TypeError(f"invalid key or signature: expected {size} bytes")
     return value
 
 
 def _text(value: Any, length_max: int) -> str:
     if not isinstance(value, str) or len(value) > length_max:
-        raise TypeError("not a text")
+        raise TypeError(f"invalid statement field: expected a string of at most {length_max} characters")
     return value
 
 
 def _node(value: Any) -> NodeId:
     if not is_node_id(value):
-        raise TypeError("not a node id")
+        raise TypeError("invalid statement field: expected a node id")
     return str(value)
 
 
 def _time(value: Any) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < 2**40:
-        raise TypeError("not a time")
+        raise TypeError("invalid statement field: expected a Unix time")
     return value

@@ -1,8 +1,8 @@
-"""Tokens: an invitation as one line of text, which people carry to the host that is to join.
+"""Encode and decode join tokens: an invitation as one line of text, which the user copies to the joining host.
 
-A token has the address of the node that issued it, and the certificate of the cluster's root, by which a stranger
-recognises the cluster. It also has a guest's certificate, and the number from which the guest's key is made. With these
-a stranger can connect by TLS, and do nothing but apply: see ``application``.
+A token has the issuing node's address, and the root CA certificate with which the joining node verifies the cluster. It
+also has a temporary certificate and the seed of its key. These allow a TLS connection that can only send a join
+request: see ``join_request``.
 """
 
 from __future__ import annotations
@@ -29,13 +29,15 @@ CHECKSUM_SIZE_BYTES = 4
 
 
 class BadToken(GaryError):
-    """The user's mistake: a text that is no token, or only a part of one."""
+    """The user passed a string that is not a valid join token, or only part of one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """``invitation``: its id, 32 hex characters. ``issuer``: the only node that redeems it, at one of ``addresses``.
-    ``expires_s``: seconds since 1970. ``guest_number``: makes the key of ``guest_certificate``.
+    """The contents of a token for joining a cluster.
+
+    ``invitation`` is its id, 32 hex characters. ``issuer`` is the only node that accepts it, at one of ``addresses``.
+    ``expires_s`` is Unix time. ``guest_number`` is the seed of the key of the temporary ``guest_certificate``.
     """
 
     cluster: bytes
@@ -49,17 +51,17 @@ class Token:
 
     @property
     def guest(self) -> str:
-        """The name in the guest's certificate."""
+        """The name in the temporary certificate that the joining node uses."""
         return GUEST + self.invitation
 
     def credentials(self, guest_key: str) -> Credentials:
-        """For a guest's TLS connection. ``guest_key``: what the notary makes of ``guest_number``."""
+        """Return the TLS credentials for sending a join request. ``guest_key`` is derived from ``guest_number``."""
         return Credentials(self.guest_certificate, guest_key, (self.root_certificate,))
 
 
 def write(token: Token) -> str:
-    """``token`` as one line without spaces."""
-    # Certificates as text are a third longer than they need to be; compressed they are not.
+    """Encode a join token as one line without spaces."""
+    # Compression removes the one-third overhead of PEM.
     body = zlib.compress(
         msgpack.packb(
             [
@@ -78,20 +80,20 @@ def write(token: Token) -> str:
 
 
 def read(text: str) -> Token:
-    """The token in ``text``, around which there may be spaces. Raises ``BadToken`` saying what is wrong with it."""
+    """Decode a join token, ignoring whitespace. Raises ``BadToken`` with the reason if it is invalid."""
     text = "".join(text.split())
     if not text.startswith(PREFIX):
-        raise BadToken(f"a token begins with {PREFIX!r}; 'gary invite' prints one")
+        raise BadToken(f"invalid join token: it must start with {PREFIX!r}; create one with 'gary invite'")
     if len(text) > LENGTH_MAX:
-        raise BadToken("that is longer than any token")
+        raise BadToken(f"invalid join token: longer than {LENGTH_MAX} characters")
     try:
         encoded = text[len(PREFIX) :]
         data = base64.b64decode(encoded + "=" * (-len(encoded) % 4), altchars=b"-_", validate=True)
     except ValueError as error:
-        raise BadToken("the token is damaged: it has characters that no token has") from error
+        raise BadToken("the join token is damaged: it contains invalid characters") from error
     body = data[CHECKSUM_SIZE_BYTES:]
     if data[:CHECKSUM_SIZE_BYTES] != _checksum(body):
-        raise BadToken("the token is damaged or was cut short: copy all of it")
+        raise BadToken("the join token is damaged or incomplete; copy the whole token")
     try:
         return _token(_unpacked(body))
     except (
@@ -103,12 +105,14 @@ def read(text: str) -> Token:
         msgpack.UnpackException,
         zlib.error,
     ) as error:
-        raise BadToken("the token was made by another version of Gary, or by something else") from error
+        raise BadToken(
+            "cannot read the join token: it was created by another version of Gary or by another program"
+        ) from error
 
 
 def _token(fields: Any) -> Token:
     cluster, issuer, addresses, invitation, expires_s, root_certificate, guest_certificate, number = fields[:8]
-    is_whole = (
+    is_valid = (
         (isinstance(cluster, bytes) and len(cluster) == 16)
         and (is_node_id(issuer) and is_node_id(invitation))
         and (isinstance(number, bytes) and len(number) == NUMBER_SIZE_BYTES)
@@ -116,8 +120,8 @@ def _token(fields: Any) -> Token:
         and (isinstance(addresses, list) and 0 < len(addresses) <= ADDRESSES_MAX)
         and all(isinstance(address, str) and 0 < len(address) <= 300 for address in addresses)
     )
-    if not is_whole:
-        raise ValueError("a field is of the wrong kind")
+    if not is_valid:
+        raise ValueError("a token field has the wrong type or size")
     return Token(
         cluster,
         issuer,
@@ -131,7 +135,7 @@ def _token(fields: Any) -> Token:
 
 
 def _checksum(body: bytes) -> bytes:
-    """Finds slips of the hand. It need not stop a forger: TLS does."""
+    """Return a checksum that detects copying mistakes in a token. TLS, not the checksum, prevents forgery."""
     return hashlib.sha256(body).digest()[:CHECKSUM_SIZE_BYTES]
 
 
@@ -139,11 +143,11 @@ def _unpacked(body: bytes) -> Any:
     decompressor = zlib.decompressobj()
     data = decompressor.decompress(body, UNPACKED_SIZE_BYTES_MAX)
     if decompressor.unconsumed_tail or not decompressor.eof:
-        raise ValueError("larger than any token")
+        raise ValueError("the decompressed token is too large or incomplete")
     return msgpack.unpackb(data)
 
 
 def _text(value: Any) -> str:
     if not isinstance(value, str) or not 0 < len(value) <= CERTIFICATE_LENGTH_MAX:
-        raise TypeError("not a certificate")
+        raise TypeError("invalid token field: expected a certificate")
     return value

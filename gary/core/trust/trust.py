@@ -1,6 +1,6 @@
-"""This node's part in who belongs to the cluster: inviting, admitting, joining, expelling, replacing the root.
+"""The entry point for cluster security: inviting, admitting, joining and expelling nodes, and rotating the CA.
 
-It holds the parts together, gives each message to its part, and says what follows from a new statement.
+It creates the components of this package, dispatches messages to them, and reacts to new ledger statements.
 """
 
 from __future__ import annotations
@@ -36,16 +36,16 @@ from gary.identity import NodeId
 from gossip.transport import GUEST, NOT_TRUSTED, Peer
 
 FAREWELL_S = 0.5
-"""How long an expelled node's connections stay open, so that it can hear that it is expelled."""
+"""How long an expelled node's connections stay open, so that it can be notified."""
 INVITATION_ID_SIZE_BYTES = 16
 TELL_AGAIN_S = 600.0
 REFUSED_S = 60.0
-"""How long a peer's refusal counts. Peers are tried more often than that, so a refusal that lasts is renewed."""
+"""How long a peer's rejection of this node's certificate counts. Retries come sooner, so a lasting one is renewed."""
 CLOCK_AGAIN_S = 2.0
-"""How often a clock that is behind is looked at."""
+"""How often a clock that is behind is checked again."""
 DAY_S = 86_400
-SET_CLOCK = "set it, and the node rejoins by itself: timedatectl set-ntp true"
-REINVITE = "An invitation helps: 'gary invite' on one of them, then 'gary join --token-file FILE' here."
+SET_CLOCK = "correct the clock with 'timedatectl set-ntp true', and the node rejoins automatically"
+REINVITE = "To rejoin, run 'gary invite' on another node, then 'gary join --token-file FILE' here."
 
 
 class Trust:
@@ -56,7 +56,7 @@ class Trust:
         self.renewal = Renewal(here)
         self.ledger_sync = LedgerSync(here, self._accepted)
         self.succession = CaRotation(here, self.ledger_sync.publish)
-        self._told = RateLimit(TELL_AGAIN_S)
+        self._warnings = RateLimit(TELL_AGAIN_S)
         self._refused_at = float("-inf")
         self._is_watching_clock = False
 
@@ -67,18 +67,21 @@ class Trust:
         unreadable = here.standing.drop_unreadable()
         if unreadable:
             here.persist(unreadable)
-            said = f"{len(unreadable)} of the cluster's statements on the disk could not be read: others tell them anew"
-            here.events.tell("storage", said)
+            message = (
+                f"cannot read {len(unreadable)} of the trust ledger's entries from disk; other nodes will send "
+                "them again"
+            )
+            here.events.tell("storage", message)
         self.renewal.start()
 
     # Messages
 
     def guest_frame(self, guest: str, frame: bytes, reply: Callable[[bytes], None]) -> None:
-        """A frame of a guest, who is no node yet and has an invitation."""
-        application = self._application(frame)
-        if application is not None:
+        """Handle a join request from a node that holds an invitation but is not in the cluster yet."""
+        request = self._decode_request(frame)
+        if request is not None:
             invitation = guest.removeprefix(GUEST).partition(":")[0]
-            self.registrar.guest_application(invitation, application, self._sealing(application, reply))
+            self.registrar.guest_application(invitation, request, self._sealing(request, reply))
 
     def deliver(
         self,
@@ -98,16 +101,14 @@ class Trust:
                 self.succession.entrusted(sender, message)
 
     def _certificate_exchange(self, sender: NodeId, body: bytes) -> None:
-        """A member's application, or its answer to one of this node's."""
+        """Handle a peer's certificate request, or its response to this node's request."""
         if body.startswith(addressee(self._node.node)):
             self._answer(sender, body)
             return
-        application = self._application(body)
-        if application is not None:
-            reply = self._sealing(
-                application, lambda answer: self._node.outbox.send(sender, CertificateExchange(answer))
-            )
-            self.registrar.member_application(sender, application, reply)
+        request = self._decode_request(body)
+        if request is not None:
+            reply = self._sealing(request, lambda answer: self._node.outbox.send(sender, CertificateExchange(answer)))
+            self.registrar.member_application(sender, request, reply)
 
     def _answer(self, sender: NodeId, sealed: bytes) -> None:
         try:
@@ -118,7 +119,7 @@ class Trust:
         if not isinstance(answer, JoinRequest):
             self.renewal.decision(sender, answer)
 
-    def _application(self, frame: bytes) -> JoinRequest | None:
+    def _decode_request(self, frame: bytes) -> JoinRequest | None:
         try:
             message = decode(frame)
         except InvalidJoinRequest:
@@ -128,41 +129,47 @@ class Trust:
         self._node.counters["entries_malformed"] += 1
         return None
 
-    def _sealing(self, application: JoinRequest, reply: Callable[[bytes], None]) -> Callable[[Decision], None]:
-        """A ``reply`` that seals each decision, so that only the applicant can read it."""
-        return lambda decision: reply(seal_answer(decision, application.public, self._node.random_bytes))
+    def _sealing(self, request: JoinRequest, reply: Callable[[bytes], None]) -> Callable[[Decision], None]:
+        """Wrap ``reply`` so that the response to a join request is encrypted for the requesting node."""
+        return lambda decision: reply(seal_answer(decision, request.public, self._node.random_bytes))
 
-    # Being refused by peers
+    # When peers reject this node's certificate
 
     def unreachable(self, address: str, reason: str) -> None:
-        """The node at ``address`` cannot be reached.
+        """Diagnose a failed connection to the peer at ``address``, and log an event if certificates are the cause.
 
-        If no peer can be reached and one of them refuses this node's certificate, the cluster has probably changed its
-        root while this node was away. A clock by which certificates have not begun yet looks the same to a transport.
+        If no peer is reachable and one rejects this node's certificate, the CA was probably rotated while this node was
+        down. A clock that is so far behind that certificates are not valid yet causes the same TLS error.
         """
         here = self._node
         if not (reason.startswith(NOT_TRUSTED) and address in here.enrolment.addresses and here.cluster.is_isolated):
             return
         if self.clock_behind_s:
-            self._blame_clock()
+            self._warn_about_clock()
             return
         self._refused_at = here.clock.now
-        if self._told.allows("refused", here.clock.now):
-            words = "the peers of this node refuse its certificate: was the cluster's root changed while it was away?"
-            here.events.tell("trust", f"{words} {REINVITE} A clock that is days off, here or there, does the same.")
+        if self._warnings.allows("refused", here.clock.now):
+            message = (
+                "other nodes reject this node's certificate, probably because the cluster's CA was rotated while "
+                "it was down."
+            )
+            here.events.tell(
+                "trust",
+                f"{message} {REINVITE} A clock that is wrong by days, here or on those nodes, has the same effect.",
+            )
 
     @property
     def clock_behind_s(self) -> float:
-        """By how much this host's clock is behind at least, if that keeps this node from its peers; else 0."""
+        """A lower bound on how many seconds this host's clock is behind, if that blocks TLS to peers; otherwise 0."""
         here = self._node
         behind_s = here.standing.tls.made_s - here.clock.wall_s()
         return behind_s if behind_s > BACKDATED_DAYS * DAY_S and here.cluster.is_isolated else 0.0
 
-    def _blame_clock(self) -> None:
+    def _warn_about_clock(self) -> None:
         here = self._node
-        if self._told.allows("clock", here.clock.now):
-            words = f"this host's clock is at least {self.clock_behind_s / DAY_S:.0f} days behind"
-            here.events.tell("clock", f"{words}, so the cluster's certificates are not valid yet here; {SET_CLOCK}")
+        if self._warnings.allows("clock", here.clock.now):
+            message = f"this host's clock is at least {self.clock_behind_s / DAY_S:.0f} days behind"
+            here.events.tell("clock", f"{message}, so the cluster's certificates are not valid yet here; {SET_CLOCK}")
         if not self._is_watching_clock:
             self._watch_clock()
 
@@ -171,21 +178,21 @@ class Trust:
         if self._is_watching_clock:
             self._node.clock.after(CLOCK_AGAIN_S, lambda now: self._watch_clock())
         else:
-            self._node.events.tell("clock", "this host's clock no longer keeps the node from its peers")
+            self._node.events.tell("clock", "this host's clock no longer prevents connections to other nodes")
             self.renewal.clock_was_set()
 
     @property
     def is_left_behind(self) -> bool:
-        """This node is all alone, because its peers refuse its certificate."""
+        """Whether this node is cut off from the cluster because its peers reject its certificate."""
         here = self._node
         return here.cluster.is_isolated and here.clock.now < self._refused_at + REFUSED_S
 
-    # What operators order; this node has to vouch for all but ``revoke``
+    # Operator commands. All except ``revoke`` require the CA key.
 
     def invite(
         self, uses_max: int, expires_s: int, done: Callable[[Token], None], failed: OnFailure, *, vouches: bool
     ) -> None:
-        """Issue an invitation. Raises ``TooManyInvitations``."""
+        """Create an invitation to join the cluster, and pass its token to ``done``. Raises ``TooManyInvitations``."""
         here = self._node
         root, secret = here.standing.ledger.present, here.standing.present_secret
         assert secret is not None
@@ -211,16 +218,16 @@ class Trust:
         self.ledger_sync.state(Expulsion(node, name, here.node, operator, int(here.clock.wall_s())), done)
 
     def admit(self, operator: bytes, done: OnDone) -> None:
-        """Let the operator with this public key command the cluster, through any node."""
+        """Allow the operator with this public key to run cluster-wide commands through any node."""
         here = self._node
         self.ledger_sync.state(OperatorAdmission(operator, here.node, int(here.clock.wall_s())), done)
 
     # Joining
 
     def take_over(self, issuer: Peer, tls_key: str, approval: Approval, entered: OnDone, refused: OnFailure) -> None:
-        """Belong to the cluster into which ``issuer`` has let this node: another one, or the same again.
+        """Save and install the credentials of the cluster to which ``issuer`` has admitted this node.
 
-        Raises ``BadStatement``.
+        This may be the node's current cluster. Raises ``BadStatement``.
         """
         here = self._node
         is_another = approval.cluster != here.standing.ledger.cluster
@@ -241,7 +248,7 @@ class Trust:
 
         here.persist(writes, durable)
 
-    # What follows from a new statement
+    # Reacting to new ledger statements
 
     def _accepted(self, signed: Signed) -> None:
         match signed.statement:
@@ -250,12 +257,14 @@ class Trust:
             case Rotation() as rotation:
                 self._rotation(rotation)
             case OperatorAdmission(operator):
-                self._node.events.tell("trust", f"the operator {operator.hex()[:8]} may command the cluster")
+                self._node.events.tell(
+                    "trust", f"the operator with the key {operator.hex()[:8]} may now run cluster-wide commands"
+                )
 
     def _rotation(self, rotation: Rotation) -> None:
         if rotation.is_urgent:
             self.registrar.close_to_strangers(self._node.known_members())
-        self._node.events.tell("trust", "the cluster's root was changed")
+        self._node.events.tell("trust", "the cluster's root CA was rotated")
         self.renewal.root_changed(is_urgent=rotation.is_urgent)
 
     def _expulsion(self, signed: Signed, expulsion: Expulsion) -> None:
@@ -263,16 +272,16 @@ class Trust:
         node, by = expulsion.node, here.cluster.display_name(expulsion.by)
         is_first = len(ledger.expulsions[node]) == 1
         if node == here.node:
-            words = f"{by} expelled this node: it starts nothing any more; "
-            words += "'gary leave' stops its containers and makes it a cluster of its own"
-            here.events.tell("expelled", words)
+            message = f"{by} expelled this node from the cluster, so it starts no more containers; "
+            message += "run 'gary leave' to stop its containers and make it a single-node cluster"
+            here.events.tell("expelled", message)
             return
         for opponent in ledger.opponents(node):
             names = f"{here.cluster.display_name(opponent)} and {expulsion.name}"
-            here.events.tell("expelled", f"{names} have expelled each other: both are out")
+            here.events.tell("expelled", f"{names} have expelled each other, so both are banned from the cluster")
         if not is_first:
             return
-        here.events.tell("expelled", f"{expulsion.name} was expelled by {by}")
+        here.events.tell("expelled", f"node {expulsion.name} was expelled from the cluster by {by}")
         here.outbox.send(node, LedgerStatements((signed.raw,)))
         here.cast_out(node)
         here.clock.after(FAREWELL_S, lambda now: here.cut(node))

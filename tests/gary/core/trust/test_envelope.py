@@ -117,22 +117,22 @@ def test_a_signed_order_with_anything_in_a_field_is_an_order_or_none(place: int,
 
 def test_an_order_in_another_s_name_is_none() -> None:
     order = replace(open_order(written().envelope, NODE), operator=OTHER.public)
-    with pytest.raises(BadEnvelope, match="not signed"):
+    with pytest.raises(BadEnvelope, match="invalid signature"):
         open_order(seal_order(order, NODE.public, OPERATOR, os.urandom), NODE)
 
 
 def test_a_signature_of_something_else_is_no_order() -> None:
     body = msgpack.packb(_FIELDS)
-    with pytest.raises(BadEnvelope, match="not signed"):
+    with pytest.raises(BadEnvelope, match="invalid signature"):
         open_order(seal(NODE.public, OPERATOR.sign(body) + body, os.urandom), NODE)
 
 
 def test_an_order_that_is_too_large_is_neither_written_nor_opened(monkeypatch: pytest.MonkeyPatch) -> None:
     large = written("deploy", spec="x" * 2000).envelope
     monkeypatch.setattr(envelope, "ENVELOPE_SIZE_BYTES_MAX", 1000)
-    with pytest.raises(BadEnvelope, match="at most 1000"):
+    with pytest.raises(BadEnvelope, match="the limit is 1000"):
         written("deploy", spec="x" * 2000)
-    with pytest.raises(BadEnvelope, match="larger"):
+    with pytest.raises(BadEnvelope, match="encrypted command is too large"):
         open_order(large, NODE)
 
 
@@ -167,7 +167,7 @@ def test_an_answer_to_another_order_is_refused_even_with_the_same_key_for_answer
     writing = written()
     order = open_order(writing.envelope, NODE)
     elsewhere = AnswerSealer(replace(order, id=b"0" * 16), NODE, os.urandom)
-    with pytest.raises(BadEnvelope, match="another order"):
+    with pytest.raises(BadEnvelope, match="different command"):
         writing.open(elsewhere.seal({}, last=True))
     with pytest.raises(BadEnvelope):
         written().open(answering(writing).seal({}, last=True))

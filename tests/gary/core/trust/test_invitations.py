@@ -31,7 +31,7 @@ def test_it_is_good_for_as_many_nodes_as_it_says_and_for_those_again() -> None:
         assert kept.why_not(node, 10.0) == ""
         invitations.admit(ONE.id, node)
     [kept] = invitations
-    assert kept.why_not(C, 10.0) == "the invitation is used up"
+    assert kept.why_not(C, 10.0) == "the invitation has reached its maximum number of uses"
     assert kept.why_not(B, 10.0) == ""
     assert not kept.is_open(10.0)
 

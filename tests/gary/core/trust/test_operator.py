@@ -117,7 +117,7 @@ def test_what_the_agent_at_hand_can_answer_itself_asks_nobody_else_and_needs_no_
 
 def test_nothing_is_said_to_a_node_that_does_not_know_the_watchword() -> None:
     for stranger in (Node(1, None), Node(2, STRANGER)):
-        with pytest.raises(CommandError, match="watchword"):
+        with pytest.raises(CommandError, match="verification secret"):
             status(AtHand(stranger))
         assert stranger.done == [("hello", {})]
     liar, member = Node(1, None), Node(3)

@@ -22,7 +22,7 @@ def test_an_order_is_taken_once() -> None:
     guard = ReplayGuard(NODE)
     guard.check(order(), 2, NOW)
     guard.take(order())
-    with pytest.raises(CommandError, match="before"):
+    with pytest.raises(CommandError, match="already been run, and"):
         guard.check(order(), 2, NOW)
     guard.check(order(1), 2, NOW)
 
@@ -34,12 +34,14 @@ def test_an_order_for_another_node_is_refused() -> None:
 
 @pytest.mark.parametrize("epoch", [1, 3])
 def test_an_order_for_another_life_of_the_node_is_refused_and_may_be_given_again(epoch: int) -> None:
-    with pytest.raises(CommandError, match="another life") as refused:
+    with pytest.raises(CommandError, match="has restarted") as refused:
         ReplayGuard(NODE).check(order(epoch=epoch), 2, NOW)
     assert refused.value.code is ErrorCode.UNAVAILABLE
 
 
-@pytest.mark.parametrize(("apart_s", "words"), [(WINDOW_S + 60, "6 minutes ago"), (-7200.0, "120 minutes from now")])
+@pytest.mark.parametrize(
+    ("apart_s", "words"), [(WINDOW_S + 60, "6 minutes ago"), (-7200.0, "120 minutes in the future")]
+)
 def test_an_order_outside_of_the_window_is_refused_with_words_about_clocks(apart_s: float, words: str) -> None:
     with pytest.raises(CommandError, match=words) as refused:
         ReplayGuard(NODE).check(order(at_s=NOW - apart_s), 2, NOW)
@@ -56,6 +58,6 @@ def test_what_is_remembered_is_bounded_and_what_was_forgotten_is_not_taken_again
     for number in (0, over // 2, over - 1, over, REMEMBERED_MAX):
         with pytest.raises(CommandError):
             guard.check(order(number, at_s=NOW + number / 100), 2, NOW)
-    with pytest.raises(CommandError, match="older"):
+    with pytest.raises(CommandError, match="too old"):
         guard.check(order(10**9, at_s=NOW), 2, NOW)
     guard.check(order(10**9, at_s=NOW + (REMEMBERED_MAX + over) / 100), 2, NOW)
