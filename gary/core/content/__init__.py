@@ -1,1 +1,1 @@
-"""Which images and other content this node needs, and from whom it gets them."""
+"""Decide which images and files this node needs, and from which registry or peer to download them."""

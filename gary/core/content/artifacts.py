@@ -1,4 +1,4 @@
-"""Which content a deployment has, which of it a member needs, and who keeps copies. Pure."""
+"""Work out a deployment's images and files: which ones a node needs, and which nodes store copies. No IO."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ CANDIDATES_MIN = 8
 
 @dataclass(frozen=True, slots=True)
 class Artifact:
-    """What is copied as a whole, such as all variants of an image."""
+    """An image with all its platform variants, or an uploaded file. It is replicated as one unit."""
 
     name: str
     origin: Origin
@@ -36,11 +36,12 @@ class Artifact:
 
     @property
     def in_words(self) -> str:
+        """The name for messages. It is used in stored reasons, and must begin with one of ``CONTENT_KINDS``."""
         return f"the image {self.name}" if self.is_image else self.name
 
 
 def key_of(content: Content) -> str:
-    """By what members name it to each other."""
+    """Return the key by which nodes identify an image or file to each other: its digest or image id."""
     if isinstance(content, Blob):
         return content.digest
     id = next((variant.id for variant in content.pin.variants if variant.platform == content.platform), "")
@@ -48,15 +49,22 @@ def key_of(content: Content) -> str:
 
 
 def blobs_of(service: Service, seedable: Collection[str] | None = None) -> dict[Blob, str]:
-    """Its payloads that are not in the spec, with their names. Of seeds only those for ``seedable``; None: all."""
-    mounts = (one for one in service.mounts if one.read_only or seedable is None or one.source in seedable)
-    named: list[tuple[Payload | None, str]] = [(one.payload, f"the {one.kind} {one.name}") for one in service.files]
-    named += [(one.payload, f"the path {one.beside or one.source}") for one in mounts]
-    return {Blob(one.digest, one.size_bytes): name for one, name in named if one is not None and one.data is None}
+    """Return the files of ``service`` that are transferred separately from the spec, with their display names.
+
+    Initial contents of writable mounts are included only for the sources in ``seedable``, or for all if it is None.
+    """
+    mounts = (mount for mount in service.mounts if mount.read_only or seedable is None or mount.source in seedable)
+    named: list[tuple[Payload | None, str]] = [(file.payload, f"the {file.kind} {file.name}") for file in service.files]
+    named += [(mount.payload, f"the path {mount.beside or mount.source}") for mount in mounts]
+    return {
+        Blob(payload.digest, payload.size_bytes): name
+        for payload, name in named
+        if payload is not None and payload.data is None
+    }
 
 
 def artifacts_of(spec: Spec) -> tuple[Artifact, ...]:
-    """All that travels with ``spec``."""
+    """Return all pinned images and uploaded files that ``spec`` refers to."""
     pinned = dict.fromkeys((service.image, service.pin) for service in spec.services if service.pin is not None)
     images = (
         Artifact(name, pin.origin, tuple(Image(name, pin, variant.platform) for variant in pin.variants))
@@ -75,22 +83,29 @@ def contents_in(artifacts: Iterable[Artifact]) -> tuple[Content, ...]:
 
 
 def variant_for(pin: Pin, platform: str, abilities: Capabilities) -> Variant | None:
-    """What an engine runs of ``pin``: its own platform's before one that it emulates. ``platform``: the service's."""
-    named = [one for one in pin.variants if not platform or Capabilities(platform).runs(one.platform)]
+    """Return the image variant that an engine would run, preferring its native platform to an emulated one.
+
+    ``platform`` is the service's ``platform`` setting, if any.
+    """
+    named = [variant for variant in pin.variants if not platform or Capabilities(platform).runs(variant.platform)]
     best, native = platform or abilities.platform, Capabilities(abilities.platform)
-    fitting = (one for one in named if not abilities.platform or abilities.runs(one.platform))
-    return max(fitting, key=lambda one: (one.platform == best, native.runs(one.platform), one.platform), default=None)
+    fitting = (variant for variant in named if not abilities.platform or abilities.runs(variant.platform))
+    return max(
+        fitting,
+        key=lambda variant: (variant.platform == best, native.runs(variant.platform), variant.platform),
+        default=None,
+    )
 
 
 def needed_to_run(service: Service, abilities: Capabilities) -> tuple[Content, ...]:
-    """The image that has to be on a host before a container of ``service`` is created there."""
+    """Return the image that must be on a host before a container of ``service`` can be created there."""
     if service.pin is None or (variant := variant_for(service.pin, service.platform, abilities)) is None:
         return ()
     return (Image(service.image, service.pin, variant.platform),)
 
 
 def services_to_run(state: State, node: NodeId) -> list[Service]:
-    """What ``node`` has promised, unless that has ended for good, and what is to replace it."""
+    """Return the services that ``node`` runs, except finished ones, and the new versions that will replace them."""
     found: list[Service | None] = []
     for promise in state.promises_of(node):
         if state.ending(promise) is None:
@@ -101,32 +116,40 @@ def services_to_run(state: State, node: NodeId) -> list[Service]:
 
 
 def retained(state: State) -> tuple[Artifact, ...]:
-    """Of the generations that are wanted, run or may be gone back to, and of the last one that had other content.
+    """Return the images and files that a deployment must keep, newest first.
 
-    The latest come first.
+    These belong to the versions that are desired, running or possible rollback targets, and to the last version with
+    different content.
     """
     latest_first = sorted(state.specs, key=lambda generation: generation.order, reverse=True)
     present = () if state.spec is None else artifacts_of(state.spec)
-    living = (one for one in latest_first if one.instance in state.instances)
+    living = (generation for generation in latest_first if generation.instance in state.instances)
     counting = {
         state.effective,
-        next((one for one in living if artifacts_of(state.specs[one]) != present), None),
+        next((generation for generation in living if artifacts_of(state.specs[generation]) != present), None),
         *(promise.generation for promises in state.standing.values() for promise in promises),
         *(trial.before for trial in state.last_trials.values() if trial.stage is not Stage.OVER),
     }
-    return tuple(dict.fromkeys(p for one in latest_first if one in counting for p in artifacts_of(state.specs[one])))
+    return tuple(
+        dict.fromkeys(
+            artifact
+            for generation in latest_first
+            if generation in counting
+            for artifact in artifacts_of(state.specs[generation])
+        )
+    )
 
 
 def is_all_known(state: State) -> bool:
-    """Whether this Gary can tell from the document all that travels with it."""
+    """Whether this Gary version can read all of the deployment's specs, and so knows every image and file it needs."""
     specs = state.specs.values()
-    return bool(specs) and not any(spec.unread or any(one.unread for one in spec.services) for spec in specs)
+    return bool(specs) and not any(spec.unread or any(service.unread for service in spec.services) for spec in specs)
 
 
 def guardians(state: State, view: ClusterView) -> tuple[NodeId, ...]:
-    """The members among which copies are counted, in the order in which they take one.
+    """Return the nodes that are candidates for storing copies of a deployment's images and files, in preferred order.
 
-    They are few however large the deployment is, and none of them is about to leave.
+    The list is short even for a large deployment, and excludes nodes that are about to leave it.
     """
     able = [node for node in staying_members(state, view) if node not in view.behind]
     lasting = (node for node in rendezvous(state.name, able) if not is_dispensable(state, replace(view, node=node)))

@@ -1,4 +1,4 @@
-"""The content of one deployment on this member: what its containers need, and the copies that it keeps for others."""
+"""Manage one deployment's images and files on this node: those its containers need, and copies kept for peers."""
 
 from __future__ import annotations
 
@@ -25,11 +25,14 @@ from gary.spec.pins import Origin
 from gary.transfer.base import Content, Image
 
 LOOK_S = 50.0
-"""After so long it is looked whether a copy is still here. Somebody may have removed it."""
+"""How often to check that a stored copy still exists, since a user may have deleted it."""
 
 
 class DeploymentContent:
-    """``items``: by key, one for all content that is retained, be it here or not."""
+    """The images and files of one deployment on this node.
+
+    ``items`` has a ``Download`` for each retained image or file, by key, whether or not it is present.
+    """
 
     def __init__(self, here: ContentNode, deployment: Deployment) -> None:
         self.items: dict[str, Download] = {}
@@ -38,8 +41,8 @@ class DeploymentContent:
         self._copies = Copies(here, deployment)
         self._artifacts: tuple[Artifact, ...] = ()
         self._state = State()
-        self._company: dict[NodeId, int] = {}
-        """The live holders of the document, with their boot epochs."""
+        self._live_members: dict[NodeId, int] = {}
+        """The live members of the deployment, with their boot epochs."""
         self._is_leaving = False
 
     @property
@@ -47,12 +50,16 @@ class DeploymentContent:
         return contents_in(self._artifacts)
 
     def read(self) -> None:
-        """Take in what the document says now."""
+        """Update the list of images and files from the deployment's current state."""
         before, state = self._state, self._deployment.state
         if state is before:
             return
         self._state, self._artifacts = state, self._artifacts if state.is_removed else retained(state)
-        contents = {key_of(one): (one, p.in_words) for p in reversed(self._artifacts) for one in reversed(p.contents)}
+        contents = {
+            key_of(content): (content, artifact.in_words)
+            for artifact in reversed(self._artifacts)
+            for content in reversed(artifact.contents)
+        }
         for key in [key for key in self.items if key not in contents]:
             self.items.pop(key).want(None)
         for key, (content, in_words) in contents.items():
@@ -67,7 +74,10 @@ class DeploymentContent:
                     item.look()
 
     def needed_for(self, service: Service) -> list[Download]:
-        """Nothing while the engine does not answer, and no image for a runtime that sees to its images itself."""
+        """Return the downloads that must finish before a container of ``service`` can start.
+
+        The list is empty while the engine is unreachable. Images are left out for a runtime that manages them itself.
+        """
         engines = self._node.engines
         if not self.items or engines.away_since(runtime := engines.runtime_for(service)) is not None:
             return []
@@ -78,11 +88,13 @@ class DeploymentContent:
         return [self.items[key] for key in map(key_of, needed) if key in self.items]
 
     def _seedable(self, service: Service) -> set[str]:
-        """A home does not wait for a seed that it has no use for."""
+        """Return the sources of the writable mounts that this host may have to fill with uploaded initial contents."""
         if all(mount.read_only or mount.payload is None for mount in service.mounts):
             return set()
         state, node = self._state, self._node.node
-        renewed = {one.source for one in with_versions(state, service).mounts if set(one.replaces) - {one.imprint}}
+        renewed = {
+            mount.source for mount in with_versions(state, service).mounts if set(mount.replaces) - {mount.imprint}
+        }
         return renewed.union(*(seedable(state, node, slot, service) for slot in self._slots(service)))
 
     def _enclosing(self, service: Service) -> tuple[Mount, ...]:
@@ -90,10 +102,14 @@ class DeploymentContent:
         return tuple(mount for slot in slots for mount in enclosing(self._state, self._node.node, slot, service))
 
     def _slots(self, service: Service) -> list[Slot]:
-        return [one.slot for one in self._state.promises_of(self._node.node) if service_of(one.slot) == service.name]
+        return [
+            promise.slot
+            for promise in self._state.promises_of(self._node.node)
+            if service_of(promise.slot) == service.name
+        ]
 
     def consider(self) -> None:
-        """Have come what is missing."""
+        """Start fetching the missing images and files."""
         if self._state.is_removed or not self.items:
             self.close()
             return
@@ -107,11 +123,12 @@ class DeploymentContent:
             item.want(wants.get(key))
 
     def doubt_copies(self) -> None:
+        """Count the copies of the images and files again, because a peer has found too few."""
         self._copies.doubt()
         self._node.evaluate(self._deployment.id)
 
     def hand_over(self) -> bool:
-        """This member would leave. Returns whether enough others have what it has."""
+        """Prepare to leave the deployment. Return whether enough other nodes have copies of its images and files."""
         self._is_leaving = True
         return not self.items or self._consider_copies()
 
@@ -124,7 +141,7 @@ class DeploymentContent:
             item.want(None)
 
     def _consider_copies(self) -> bool:
-        self._greet_newcomers()
+        self._handle_new_members()
         artifacts = [artifact for artifact in self._artifacts if artifact.origin is not Origin.PUBLIC]
         items = {key: self.items[key] for artifact in artifacts for key in artifact.keys}
         for item in items.values():
@@ -135,11 +152,11 @@ class DeploymentContent:
         own = {key: item.holding for key, item in items.items()}
         return self._copies.consider(artifacts, own, is_leaving=self._is_leaving)
 
-    def _greet_newcomers(self) -> None:
-        """Who has come, or has come back, may have what nobody had."""
-        alive, before = self._node.cluster.alive, self._company
-        self._company = {node: alive[node] for node in self._state.holders if node in alive}
-        if self._company.items() - before.items():
+    def _handle_new_members(self) -> None:
+        """Retry downloads and recount copies when a member joins or returns, since it may have missing content."""
+        alive, before = self._node.cluster.alive, self._live_members
+        self._live_members = {node: alive[node] for node in self._state.holders if node in alive}
+        if self._live_members.items() - before.items():
             self._copies.count_again()
             for item in self.items.values():
                 item.reset_backoff()

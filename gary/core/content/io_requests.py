@@ -1,4 +1,4 @@
-"""What the core asks its driver about images and other content. Each may take minutes, or stay ``IoFailure``."""
+"""IO requests for images and files: pull, transfer, mount and clean up. Each may take minutes, or fail."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ from gary.transfer.base import Content, Image, Login, Source, Ticket
 
 @dataclass(frozen=True, slots=True)
 class InspectImage(IoRequest[Pin | None]):
-    """What does this name mean in this host's engine? It has a digest if it came from a registry, and then counts as
-    private: the engine does not know whether others may pull it.
+    """Request to look up the image ``name`` in this host's engine.
+
+    The result has a digest if the image came from a registry. It then counts as private, because the engine does not
+    know whether others may pull it.
     """
 
     name: str
@@ -22,7 +24,7 @@ class InspectImage(IoRequest[Pin | None]):
 
 @dataclass(frozen=True, slots=True)
 class QueryRegistry(IoRequest[Pin]):
-    """What does this name mean at its registry? It is asked without ``login`` first, to know whether it is public."""
+    """Request to resolve the image ``name`` at its registry. An anonymous attempt shows whether it is public."""
 
     name: str
     login: Login | None = None
@@ -30,7 +32,7 @@ class QueryRegistry(IoRequest[Pin]):
 
 @dataclass(frozen=True, slots=True)
 class Pull(IoRequest[Pin]):
-    """Have the engine pull it by its digest. The answer is its pin, with the id and size of that variant."""
+    """Request to pull an image by digest. Returns its pin, with the id and size of the pulled platform variant."""
 
     deployment: DeploymentId
     image: Image
@@ -39,9 +41,11 @@ class Pull(IoRequest[Pin]):
 
 @dataclass(frozen=True, slots=True)
 class Presence:
-    """``is_loaded``: the engine has it. ``is_stored``: the store has all of it. Either way others can fetch it here.
+    """Whether an image or file is on this host.
 
-    ``stored_bytes``: how far a transfer is. ``engine_id``: what ``docker images`` shows for it here; empty if unknown.
+    ``is_loaded``: the engine has it. ``is_stored``: Gary's content store has all of it. In either case peers can fetch
+    it from here. ``stored_bytes``: the progress of a transfer. ``engine_id``: the id shown by ``docker images``, or
+    empty if unknown.
     """
 
     is_loaded: bool = False
@@ -52,7 +56,7 @@ class Presence:
 
 @dataclass(frozen=True, slots=True)
 class Find(IoRequest[Presence]):
-    """Is it on this host? Quickly answered."""
+    """Request to check whether an image or file is on this host. It completes quickly."""
 
     deployment: DeploymentId
     content: Content
@@ -60,7 +64,10 @@ class Find(IoRequest[Presence]):
 
 @dataclass(frozen=True, slots=True)
 class IssueTicket(IoRequest[Ticket]):
-    """Let somebody fetch these here, also while they are still arriving; or, with ``to_upload``, bring them here."""
+    """Request for an access ticket to download ``contents`` from this host, or, with ``to_upload``, to upload them.
+
+    A download may begin while the contents are still arriving here.
+    """
 
     deployment: DeploymentId
     contents: tuple[Content, ...]
@@ -69,8 +76,9 @@ class IssueTicket(IoRequest[Ticket]):
 
 @dataclass(frozen=True, slots=True)
 class Fetch(IoRequest[None]):
-    """Have all of it in the store. What is missing comes from this host's engine, else from ``sources``, the first
-    of which are preferred. ``loads``: have it in the engine, too.
+    """Request to get an image or file into this host's content store, and with ``loads`` also into the engine.
+
+    Missing data comes from the local engine, or else from ``sources`` in order of preference.
     """
 
     deployment: DeploymentId
@@ -81,8 +89,10 @@ class Fetch(IoRequest[None]):
 
 @dataclass(frozen=True, slots=True)
 class Keep(IoRequest[None]):
-    """Keep this, and let go of all else that Gary has brought here: at once of what belongs to deployments that are
-    not named, transfers and tickets included. None: it is not known what that deployment needs, so all of it stays.
+    """Request to garbage-collect all images and files that Gary brought to this host, except those in ``needed``.
+
+    Deployments that are not listed lose their content, transfers and tickets at once. A value of None means that the
+    deployment's needs are unknown, so all its content stays.
     """
 
     needed: Mapping[DeploymentId, tuple[Content, ...] | None]
@@ -90,12 +100,11 @@ class Keep(IoRequest[None]):
 
 @dataclass(frozen=True, slots=True)
 class PrepareMounts(IoRequest[tuple[Mount, ...]]):
-    """Put on this host what a container of ``service`` mounts. Its blobs are in the store.
+    """Request to create the files and directories that a container of ``service`` mounts, from the content store.
 
-    The answer is all mounts of that container, as ordinary ones: those of ``service``, then one for each of its files.
-    ``seedable``: the sources of the writable mounts that may be made if they are missing. Any other that lay beside the
-    Compose file has to be there. ``creatable``: absolute paths that become empty directories if they are missing, each
-    with a directory above it that has to exist.
+    Returns all of the container's mounts as ordinary ones: those of ``service``, then one per secret or config.
+    ``seedable``: the sources of writable mounts that may be created if missing; any other relative bind mount must
+    exist. ``creatable``: absolute paths to create as empty directories if missing, each with a parent that must exist.
     """
 
     deployment: DeploymentId
@@ -108,16 +117,16 @@ class PrepareMounts(IoRequest[tuple[Mount, ...]]):
 
 @dataclass(frozen=True, slots=True)
 class CountUnpacked(IoRequest[Mapping[str, int]]):
-    """How many bytes are done of each archive that a ``PrepareMounts`` is unpacking, by digest. Quickly answered."""
+    """Request for the bytes unpacked so far from each archive of a ``PrepareMounts``, by digest. It is quick."""
 
     deployment: DeploymentId
 
 
 @dataclass(frozen=True, slots=True)
 class GuardFiles(IoRequest[None]):
-    """Restore the modes and owners of what was laid down before this agent started, and keep them so.
+    """Request to restore and maintain the modes and owners of mounted files created before this agent started.
 
-    ``PrepareMounts`` includes that. What services write is left alone.
+    ``PrepareMounts`` does this too. Files that services write are left alone.
     """
 
     deployment: DeploymentId
@@ -127,9 +136,10 @@ class GuardFiles(IoRequest[None]):
 
 @dataclass(frozen=True, slots=True)
 class KeepFiles(IoRequest[None]):
-    """Remove what was laid down for other fingerprints than these, but nothing that services write.
+    """Request to delete the mount files prepared for container versions whose fingerprints are not in ``needed``.
 
-    None: all of that deployment stays. So do the files of every container that an engine has by then.
+    A value of None keeps all files of that deployment. Data that services write is never deleted, nor are the files of
+    any container that exists by then.
     """
 
     needed: Mapping[DeploymentId, frozenset[str] | None]

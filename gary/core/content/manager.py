@@ -1,4 +1,7 @@
-"""The content of all deployments on this node, and what of it may go. Deployments see it as ``ContentProvider``."""
+"""Manage and garbage-collect the images and files of all deployments on this node.
+
+Deployments use it through the ``ContentProvider`` interface.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +21,12 @@ from gary.spec import Service
 from gary.transfer.base import Content
 
 FRESH_S = 1.0
-"""A container is created only if its content was seen so lately. Somebody may have removed it."""
+"""A container is created only if its content was checked this recently, since a user may have deleted it."""
 FIRST_SWEEP_S = 60.0
 SWEEP_S = 3600.0
-"""So often the driver is told what to keep although nothing has changed: something may be left from before."""
-DOUBT_S = 600.0
-"""How long a document that the disk has lost has to come back, before its content is let go."""
+"""How often garbage collection runs even without changes, to remove earlier leftovers."""
+LOST_DOCUMENT_WAIT_S = 600.0
+"""How long the content of a deployment with an unreadable document is kept, in case the document is recovered."""
 
 Needed = dict[DeploymentId, tuple[Content, ...] | None]
 
@@ -31,7 +34,7 @@ Needed = dict[DeploymentId, tuple[Content, ...] | None]
 class ContentManager:
     def __init__(self, here: ContentNode) -> None:
         self._node = here
-        self._stocks: dict[DeploymentId, DeploymentContent] = {}
+        self._contents: dict[DeploymentId, DeploymentContent] = {}
         self._touched: dict[DeploymentId, None] = {}
         self._staged = Staging(here, self._staging_changed)
         self._preparing = MountPreparer(here)
@@ -40,50 +43,50 @@ class ContentManager:
         self._lost: list[DeploymentId] = []
 
     def start(self, lost: Iterable[DeploymentId], *, has_run_before: bool) -> None:
-        """``lost``: the deployments whose documents the disk had, and that could not be read."""
+        """Schedule the first garbage collection. ``lost``: the deployments whose stored state was unreadable."""
         self._sweep_at_s = self._node.clock.now + (FIRST_SWEEP_S if has_run_before else SWEEP_S)
         self._lost = list(lost)
         if self._lost:
-            self._node.clock.after(DOUBT_S, self._give_up_the_lost)
+            self._node.clock.after(LOST_DOCUMENT_WAIT_S, self._release_lost)
 
-    def _give_up_the_lost(self, now: float) -> None:
+    def _release_lost(self, now: float) -> None:
         self._lost = []
-        self._keep()
+        self._collect_garbage()
 
     def leave(self) -> None:
-        """This node leaves its cluster, and keeps nothing."""
+        """Release all images and files, because this node is leaving its cluster."""
         for deployment, _ in list(self._staged):
             self._staged.forget(deployment)
         self._lost = []
-        self._keep(is_sweep=True)
+        self._collect_garbage(is_sweep=True)
         self._preparing.consider((), is_sweep=False)
 
     def stock(self, deployment: DeploymentId) -> DeploymentContent:
-        """Of a deployment that is held here."""
-        if deployment not in self._stocks:
-            self._stocks[deployment] = DeploymentContent(self._node, self._node.deployments[deployment])
-        self._stocks[deployment].read()
-        return self._stocks[deployment]
+        """Return the up-to-date images and files of a deployment that this node is a member of."""
+        if deployment not in self._contents:
+            self._contents[deployment] = DeploymentContent(self._node, self._node.deployments[deployment])
+        self._contents[deployment].read()
+        return self._contents[deployment]
 
     def stage(self, deployment: DeploymentId, contents: Iterable[Content]) -> None:
-        """Keep these for a deploy that is under way, although no document names them yet."""
+        """Protect ``contents`` from garbage collection while a deploy that will refer to them is in progress."""
         self._staged.add(deployment, contents)
-        self._keep()
+        self._collect_garbage()
 
     def _staging_changed(self, deployment: DeploymentId) -> None:
         self._node.evaluate(deployment)
         self.look_soon(deployment)
 
     def drop(self, deployment: DeploymentId) -> None:
-        """Its document is held here no longer."""
-        if deployment in self._stocks:
-            self._stocks.pop(deployment).close()
+        """Release the images and files of a deployment that this node no longer takes part in."""
+        if deployment in self._contents:
+            self._contents.pop(deployment).close()
         if not self._staged.is_under_way(deployment):
             self._staged.forget(deployment)
         self._lost = [id for id in self._lost if id != deployment]
         self.look_soon(deployment)
 
-    # What deployments ask
+    # The ``ContentProvider`` interface
 
     def lack(self, deployment: DeploymentId, service: Service) -> MissingContent | None:
         lacks = filter(None, (item.lack() for item in self.stock(deployment).needed_for(service)))
@@ -103,7 +106,7 @@ class ContentManager:
         self._preparing.launch(runtime, request, only_creates=only_creates)
 
     def progress(self, deployment: DeploymentId) -> dict[Slot, str]:
-        """For reports: how far this node is with the files of each slot that waits for them."""
+        """Return a progress line for each replica whose mounted files are being unpacked on this node."""
         return self._preparing.progress(deployment)
 
     def hand_over(self, deployment: DeploymentId) -> bool:
@@ -126,11 +129,11 @@ class ContentManager:
         self._preparing.consider(self._touched, is_sweep=is_sweep)
         self._touched.clear()
         if is_sweep or self._kept or any(stock.items for stock in stocks):
-            self._keep(is_sweep=is_sweep)
+            self._collect_garbage(is_sweep=is_sweep)
         for stock in stocks:
             stock.consider()
 
-    def _keep(self, *, is_sweep: bool = False) -> None:
+    def _collect_garbage(self, *, is_sweep: bool = False) -> None:
         here, now = self._node, self._node.clock.now
         self._staged.forget_deployed()
         needed = self._needed()
@@ -139,11 +142,15 @@ class ContentManager:
             here.questions.ask(
                 Keep(needed),
                 lambda _: None,
-                lambda reason: here.events.tell("image", f"what is not needed any more stays for now: {reason}"),
+                lambda reason: here.events.tell("image", f"cannot remove unused images and files yet: {reason}"),
             )
 
     def _needed(self) -> Needed:
-        """Of containers without a document nothing is known, and nothing of theirs is let go (rule 5)."""
+        """Return the images and files to keep, by deployment. None means keep all, because the needs are unknown.
+
+        That includes containers whose deployment has no document here: missing information never causes deletion (rule
+        5).
+        """
         needed: Needed = dict.fromkeys((*self._lost, *self._node.engines.deployments()))
         for id, deployment in self._node.deployments.items():
             needed[id] = self.stock(id).contents if is_all_known(deployment.state) else None

@@ -1,4 +1,4 @@
-"""What a container mounts is laid down before it is created or started, and removed when none needs it."""
+"""Prepare a container's mounted files before it is created or started, and delete them once they are unused."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from gary.spec.files import written
 
 RETRY_S = 30.0
 PROGRESS_STEP_PERCENT = 10
-"""Each step is a line in the output of ``gary deploy``."""
+"""Progress is rounded to this step, because each change prints a line in ``gary deploy``."""
 
 _Needed = dict[DeploymentId, frozenset[str]]
 
 
 def has_files(service: Service) -> bool:
-    """Whether anything is laid down, or looked for, before a container of it starts."""
-    return bool(service.files) or any(one.payload or is_seeded(service, one) for one in service.mounts)
+    """Whether a container of ``service`` has mounted files that must be created or checked before it starts."""
+    return bool(service.files) or any(mount.payload or is_seeded(service, mount) for mount in service.mounts)
 
 
 class MountPreparer:
@@ -33,16 +33,18 @@ class MountPreparer:
         self._node = here
         self._is_in_use = False
         self._kept: _Needed | None = None
-        self._trouble = ""
+        self._error = ""
         self._launched: dict[DeploymentId, set[str]] = {}
-        """The fingerprints that an engine may be starting, whatever has become of their promises."""
+        """The fingerprints of containers that an engine may be starting, even if their promises were withdrawn."""
         self._guarded: dict[DeploymentId, set[str]] = {}
-        """The fingerprints whose files the driver has been told about since this agent started."""
+        """The fingerprints whose files have been reported to the driver since this agent started."""
         self._under_way: dict[tuple[DeploymentId, Slot], Service] = {}
         self._unpacked: dict[DeploymentId, Mapping[str, int]] = {}
 
     def progress(self, id: DeploymentId) -> dict[Slot, str]:
-        """How far the slots are whose files are being unpacked. It asks the driver, for the next call."""
+        """Return a progress line for each replica whose files are being unpacked, and request new numbers for next
+        time.
+        """
         services = {slot: service for (of, slot), service in self._under_way.items() if of == id}
 
         def counted(unpacked: Mapping[str, int]) -> None:
@@ -60,22 +62,23 @@ class MountPreparer:
         }
 
     def launch(self, runtime: str, request: StartRequest, *, only_creates: bool) -> None:
-        """See ``ContentProvider``."""
+        """Prepare a container's mounts, then create or start it. The result is reported to its deployment."""
         here, labels, service = self._node, request.labels, request.service
         operate = here.engines.create_container if only_creates else here.engines.start_container
         deployment = here.deployments[labels.deployment]
         new = self._creatable(deployment.state, request)
-        if not (has_files(service) or new) or runtime == RuntimeName.PROCESS:  # That one refuses them, and says why.
+        # That runtime rejects mounts with its own error.
+        if not (has_files(service) or new) or runtime == RuntimeName.PROCESS:
             operate(runtime, request)
             return
         outer = enclosing(deployment.state, here.node, labels.slot, service)
 
-        def over() -> None:
+        def clear_progress() -> None:
             self._under_way.pop((labels.deployment, labels.slot), None)
             self._unpacked.pop(labels.deployment, None)
 
         def ended(reason: str) -> None:
-            over()
+            clear_progress()
             if here.deployments.get(labels.deployment) is not deployment:
                 return
             if only_creates:
@@ -83,37 +86,40 @@ class MountPreparer:
             else:
                 deployment.operated(labels.slot, None, reason, here.clock.now)
 
-        def laid(mounts: tuple[Mount, ...]) -> None:
-            over()
+        def prepared(mounts: tuple[Mount, ...]) -> None:
+            clear_progress()
             is_kept = any(promise.slot == labels.slot for promise in deployment.state.promises_of(here.node))
             if is_kept and labels.fingerprint in self._promised(labels.deployment):
                 operate(runtime, replace(request, service=replace(service, mounts=mounts[len(outer) :], files=())))
             else:
-                ended("")  # It is not wanted any more, which is no failure of what comes next.
+                ended("")  # The container is no longer wanted, which must not count as a failure of its successor.
 
         self._is_in_use, self._kept = True, None
         self._launched.setdefault(labels.deployment, set()).add(labels.fingerprint)
-        sources = seedable(deployment.state, here.node, labels.slot, service).union(one.source for one in outer)
-        if only_creates:  # The container before it may still write.
-            asked = replace(service, mounts=tuple(replace(mount, replaces=()) for mount in service.mounts))
+        sources = seedable(deployment.state, here.node, labels.slot, service).union(mount.source for mount in outer)
+        if only_creates:  # The previous container may still be writing.
+            to_prepare = replace(service, mounts=tuple(replace(mount, replaces=()) for mount in service.mounts))
         else:
-            asked = with_versions(deployment.state, service)
-        asked = replace(asked, mounts=(*outer, *asked.mounts))
-        self._under_way[labels.deployment, labels.slot] = asked
+            to_prepare = with_versions(deployment.state, service)
+        to_prepare = replace(to_prepare, mounts=(*outer, *to_prepare.mounts))
+        self._under_way[labels.deployment, labels.slot] = to_prepare
         self._guarded.setdefault(labels.deployment, set()).add(labels.fingerprint)
         here.questions.ask(
-            PrepareMounts(labels.deployment, labels.fingerprint, runtime, asked, sources, new), laid, ended
+            PrepareMounts(labels.deployment, labels.fingerprint, runtime, to_prepare, sources, new), prepared, ended
         )
 
     def _creatable(self, state: State, request: StartRequest) -> tuple[tuple[str, str], ...]:
-        """Nothing for a container that exists: it has had its directories, even if it was never healthy."""
+        """Return the missing bind mount directories that may be created for a new container.
+
+        There are none for an existing container, which already had its directories even if it was never healthy.
+        """
         here, labels = self._node, request.labels
         new = creatable(state, here.node, labels.slot, request.service)
         present = here.engines.containers(labels.deployment) if new else ()
-        return () if any(one.labels.fingerprint == labels.fingerprint for one in present) else new
+        return () if any(container.labels.fingerprint == labels.fingerprint for container in present) else new
 
     def consider(self, touched: Collection[DeploymentId], *, is_sweep: bool) -> None:
-        """Have removed what is not needed. While an engine is away, nobody knows what that is."""
+        """Delete mounted files that no container needs. Skipped while an engine is down, as its needs are unknown."""
         here = self._node
         specs = (spec for id in touched if id in here.deployments for spec in here.deployments[id].state.specs.values())
         self._is_in_use = self._is_in_use or any(has_files(service) for spec in specs for service in spec.services)
@@ -127,7 +133,7 @@ class MountPreparer:
             here.questions.ask(KeepFiles(needed), lambda _: None, self._failed)
 
     def _guard(self, id: DeploymentId) -> None:
-        """Tell the driver of the files that containers had before this agent started."""
+        """Have the driver maintain the permissions of files that were mounted before this agent started."""
         here, known = self._node, self._guarded.pop(id, set())
         if (deployment := here.deployments.get(id)) is None:
             return
@@ -147,24 +153,26 @@ class MountPreparer:
 
     def _failed(self, reason: str) -> None:
         def again(now: float) -> None:
-            self._trouble, self._kept = "", None
+            self._error, self._kept = "", None
             self.consider((), is_sweep=False)
 
-        if not self._trouble:
-            self._trouble = reason
-            self._node.events.tell("volumes", f"files that are not needed any more stay for now: {reason}")
+        if not self._error:
+            self._error = reason
+            self._node.events.tell("volumes", f"cannot remove unused mount files yet: {reason}")
             self._node.clock.after(RETRY_S, again)
 
     def _needed(self) -> _Needed:
         held = self._node.deployments
-        self._launched = {id: one for id, one in self._launched.items() if id in held and held[id].keeper.is_busy}
+        self._launched = {
+            id: launched for id, launched in self._launched.items() if id in held and held[id].keeper.is_busy
+        }
         needed = {id: self._promised(id).union(self._launched.get(id, ())) for id in held}
         for container in self._node.engines.containers():
             needed.setdefault(container.labels.deployment, set()).add(container.labels.fingerprint)
         return {id: frozenset(fingerprints) for id, fingerprints in needed.items() if fingerprints}
 
     def _promised(self, id: DeploymentId) -> set[str]:
-        """The fingerprints of what this node keeps, and of what is to replace that."""
+        """Return the configuration fingerprints of this node's replicas of a deployment, and of their replacements."""
         deployment = self._node.deployments.get(id)
         if deployment is None or (state := deployment.state).is_removed:
             return set()

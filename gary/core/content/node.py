@@ -1,4 +1,4 @@
-"""What the supply of content needs of its node. ``gary.core.node.Node`` has it."""
+"""The interface that the ``content`` package needs from the local node. ``gary.core.node.Node`` implements it."""
 
 from __future__ import annotations
 
@@ -32,4 +32,4 @@ class ContentNode(Protocol):
     deployments: dict[DeploymentId, Deployment]
 
     def evaluate(self, deployment: DeploymentId) -> None:
-        """Let that deployment look at its state anew before the present input ends."""
+        """Schedule the deployment to be reconciled before the agent finishes handling the current input."""

@@ -1,4 +1,7 @@
-"""What a member asks its fellows about content. They answer in ``gary.core.commands.content``."""
+"""Ask a deployment's other nodes which images and files they have, and request tickets to download them.
+
+The handlers are in ``gary.core.commands.content``.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +21,13 @@ HOLDINGS = "content_holdings"
 TICKET = "content_ticket"
 HOLDINGS_WAIT_S = 2.5
 TICKET_WAIT_S = 6.0
-"""The other side may have to start its courier."""
+"""This includes time for the peer to start its transfer worker."""
 OTHERS_ASKED_MAX = 8
 _PORT_MAX = 65535
 
 
 class Holding(StrEnum):
-    """How it stands with some content at one member."""
+    """The status of an image or file on one node."""
 
     HELD = "held"
     COMING = "coming"
@@ -33,18 +36,18 @@ class Holding(StrEnum):
 
 
 Holdings = Mapping[str, Holding]
-"""By key. Content of which the member has not heard is left out."""
+"""The status by content key. Content that the node does not know of is left out."""
 
 
 class PeerRequests:
-    """The other live holders of one document."""
+    """A client for requests about images and files to the other live members of one deployment."""
 
     def __init__(self, here: ContentNode, deployment: Deployment) -> None:
         self._node = here
         self._deployment = deployment
 
     def to_ask(self) -> list[NodeId]:
-        """Those that are likely to have content, and some others by chance."""
+        """Return the peers to ask: those likely to have the deployment's images and files, and a few random others."""
         state, view = self._deployment.state, self._deployment.view()
         likely = {*guardians(state, view), *view.draining, *(generation.author for generation in state.specs)}
         live = [node for node in state.holders if node in view.alive and node != view.node]
@@ -55,14 +58,16 @@ class PeerRequests:
     def survey(
         self, keys: Sequence[str], heard: Callable[[Mapping[NodeId, Holdings], bool], None], *, recount: bool = False
     ) -> None:
-        """With each answer ``heard`` gets all so far, and whether it was the last. Who does not answer has told of
-        nothing. With ``recount`` they count the copies, too.
+        """Ask peers which of the images and files in ``keys`` they have.
+
+        After each response, ``heard`` gets all responses so far and whether this was the last. A peer that does not
+        respond counts as reporting nothing. With ``recount``, the peers also count the copies again.
         """
         nodes, asked = self.to_ask(), {"keys": keys, "recount": True} if recount else {"keys": keys}
         answers: dict[NodeId, Holdings] = {}
 
-        def answered(node: NodeId, said: Mapping[str, Any]) -> None:
-            answers[node] = {key: Holding(said[key]) for key in keys if said.get(key) in tuple(Holding)}
+        def answered(node: NodeId, response: Mapping[str, Any]) -> None:
+            answers[node] = {key: Holding(response[key]) for key in keys if response.get(key) in tuple(Holding)}
             heard(answers, len(answers) == len(nodes))
 
         def failed(node: NodeId, reason: str) -> None:
@@ -76,20 +81,26 @@ class PeerRequests:
     def ask_for_ticket(
         self, node: NodeId, key: str, given: Callable[[Source, NodeId], None], failed: Callable[[str], None]
     ) -> None:
-        """``given`` also gets the fellow that has asked there just before, or nobody."""
+        """Request a ticket to download ``key`` from ``node``.
+
+        ``given`` gets the source, and the peer that requested the same content just before, or an empty string.
+        """
         name = self._node.cluster.display_name(node)
 
-        def answered(said: Mapping[str, Any]) -> None:
+        def answered(response: Mapping[str, Any]) -> None:
             member = self._node.swim.member(node)
-            match said:
-                case {"port": int(port), "certificate": str(shown), "secret": str(secret), "after": str(after)} if (
-                    member is not None and 0 < port <= _PORT_MAX
-                ):
+            match response:
+                case {
+                    "port": int(port),
+                    "certificate": str(certificate),
+                    "secret": str(secret),
+                    "after": str(after),
+                } if member is not None and 0 < port <= _PORT_MAX:
                     host = member.address.rpartition(":")[0].strip("[]")
                     is_peer = after != self._node.node and after in self._deployment.state.holders
-                    given(Source(name, host, Ticket(port, shown, secret)), after if is_peer else "")
+                    given(Source(name, host, Ticket(port, certificate, secret)), after if is_peer else "")
                 case _:
-                    failed(f"{name} gave no ticket")
+                    failed(f"{name} did not return a valid download ticket")
 
         self._ask(node, TICKET, {"key": key}, TICKET_WAIT_S, answered, lambda reason: failed(f"{name}: {reason}"))
 
@@ -102,16 +113,16 @@ class PeerRequests:
         answered: Callable[[Mapping[str, Any]], None],
         failed: Callable[[str], None],
     ) -> None:
-        """Exactly one of the two is called, whatever the other side sends."""
+        """Send a request to a peer, and call exactly one of ``answered`` and ``failed``, whatever the peer sends."""
         here, is_open = self._node, True
         request: int
 
-        def end(tell: Callable[[], None]) -> None:
+        def end(callback: Callable[[], None]) -> None:
             nonlocal is_open
             here.requests.cancel(request)
             if is_open:
                 is_open = False
-                tell()
+                callback()
 
         try:
             request = here.requests.ask(

@@ -1,8 +1,8 @@
-"""That as many members as ``resilience`` says have all content that no public registry has.
+"""Replicate the images and files that no public registry has to as many members as ``resilience`` requires.
 
-Who has what is not in the document. A guardian that lacks something counts the copies when the guardians or the content
-have changed, and again until there are enough. So does a member that is about to leave. At rest nobody asks anything.
-So a guardian that fails to get its copy has the others count again.
+The document does not record which node has what. A candidate node (see ``guardians``) that lacks something counts the
+copies when the candidates or the content change, and repeats until there are enough. So does a member that is about to
+leave. In a steady state no requests are sent, so a candidate that fails to get its copy asks the others to count again.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ LEAVING_PAUSE_S_MAX = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Share:
-    """What one member has to do about a parcel: the keys to fetch, and whether to count again."""
+    """One node's part in replicating an image or file: the keys to fetch, and whether to count the copies again."""
 
     keys: frozenset[str] = frozenset()
     is_open: bool = False
@@ -33,25 +33,29 @@ class Share:
 def share(
     keys: Sequence[str], node: NodeId, ranked: Sequence[NodeId], wanted: int, answers: Mapping[NodeId, Holdings]
 ) -> Share:
-    """``ranked``: the guardians. ``answers``: of all who were asked, and of ``node`` itself.
+    """Decide whether ``node`` should fetch a copy of the image or file with these ``keys``.
 
-    Who is fetching it anyway comes first, and who fails to is passed over. What nobody has cannot be copied.
+    ``ranked`` lists the candidate nodes, ``wanted`` is the number of copies, and ``answers`` has the status on each
+    queried node and on ``node``. Nodes that are already fetching are preferred, and failing ones are skipped. Content
+    that no node has cannot be copied.
     """
-    existing = [key for key in keys if any(said.get(key) is Holding.HELD for said in answers.values())]
-    stands = {one: {answers.get(one, {}).get(key) for key in existing} for one in ranked}
-    lacking = [one for one in ranked if stands[one] - {Holding.HELD}]
+    existing = [key for key in keys if any(holdings.get(key) is Holding.HELD for holdings in answers.values())]
+    statuses = {candidate: {answers.get(candidate, {}).get(key) for key in existing} for candidate in ranked}
+    lacking = [candidate for candidate in ranked if statuses[candidate] - {Holding.HELD}]
     short = wanted - (len(ranked) - len(lacking))
     if short <= 0 or not lacking:
-        untold = (said.get(key) for said in answers.values() for key in keys if key not in existing)
-        return Share(is_open=any(one in (None, Holding.COMING) for one in untold))
-    able = [one for one in lacking if one == node or not stands[one] & {None, Holding.FAILING}]
-    chosen = sorted(able, key=lambda one: Holding.ABSENT in stands[one])[:short]
+        unavailable = (holdings.get(key) for holdings in answers.values() for key in keys if key not in existing)
+        return Share(is_open=any(status in (None, Holding.COMING) for status in unavailable))
+    able = [
+        candidate for candidate in lacking if candidate == node or not statuses[candidate] & {None, Holding.FAILING}
+    ]
+    chosen = sorted(able, key=lambda candidate: Holding.ABSENT in statuses[candidate])[:short]
     return Share(frozenset(existing if node in chosen else ()), is_open=True)
 
 
 @dataclass(frozen=True, slots=True)
-class _Occasion:
-    """All on which a count depends. ``artifacts``: the keys of those that concern this member."""
+class _CountInputs:
+    """The inputs that determine a count of copies. ``artifacts`` has the keys of those relevant to this node."""
 
     artifacts: tuple[tuple[str, ...], ...]
     guardians: tuple[NodeId, ...]
@@ -59,26 +63,26 @@ class _Occasion:
 
 
 class Copies:
-    """``to_fetch``: the keys of which this member is to have copies."""
+    """The replication of one deployment's images and files. ``to_fetch``: the keys that this node should store."""
 
     def __init__(self, here: ContentNode, deployment: Deployment) -> None:
         self.to_fetch: frozenset[str] = frozenset()
         self._node = here
         self._deployment = deployment
         self._own: Holdings = {}
-        self._occasion: _Occasion | None = None
+        self._inputs: _CountInputs | None = None
         self._is_settled = False
 
     def count_again(self) -> None:
-        self._occasion = None
+        self._inputs = None
 
     def doubt(self) -> None:
-        """A fellow has found too few copies. A count that goes on here will find that by itself."""
+        """Count the copies again, because a peer found too few. A count in progress will notice that itself."""
         if self._is_settled:
             self.count_again()
 
     def consider(self, artifacts: Sequence[Artifact], own: Holdings, *, is_leaving: bool) -> bool:
-        """Count if there is cause to. Returns whether nothing is left to do for this member."""
+        """Count the copies on other nodes if anything has changed. Return whether this node has nothing left to do."""
         state, view = self._deployment.state, self._deployment.view()
         ranked = guardians(state, view) if artifacts else ()
         self._own = own
@@ -90,40 +94,42 @@ class Copies:
             concerning = [
                 artifact.keys for artifact in artifacts if view.node in ranked and not held >= set(artifact.keys)
             ]
-        occasion = _Occasion(tuple(filter(None, concerning)), ranked, max(1, resilience(state, view)))
-        if occasion != self._occasion:
-            self._occasion, self._is_settled = occasion, not occasion.artifacts
-            if occasion.artifacts:
-                self._count(occasion, PAUSE_S_MIN)
+        inputs = _CountInputs(tuple(filter(None, concerning)), ranked, max(1, resilience(state, view)))
+        if inputs != self._inputs:
+            self._inputs, self._is_settled = inputs, not inputs.artifacts
+            if inputs.artifacts:
+                self._count(inputs, PAUSE_S_MIN)
             else:
                 self.to_fetch = frozenset()
         return self._is_settled
 
-    def _count(self, occasion: _Occasion, pause_s: float) -> None:
-        if occasion is self._occasion:
-            keys = sorted({key for artifact in occasion.artifacts for key in artifact})
-            # Never at the first count: two that fail would have each other count without end.
+    def _count(self, inputs: _CountInputs, pause_s: float) -> None:
+        if inputs is self._inputs:
+            keys = sorted({key for artifact in inputs.artifacts for key in artifact})
+            # Never on the first count, or two failing nodes would make each other recount forever.
             recount = pause_s > PAUSE_S_MIN and any(self._own.get(key) is Holding.FAILING for key in self.to_fetch)
             PeerRequests(self._node, self._deployment).survey(
-                keys, partial(self._heard, occasion, pause_s), recount=recount
+                keys, partial(self._on_answers, inputs, pause_s), recount=recount
             )
 
-    def _heard(self, occasion: _Occasion, pause_s: float, answers: Mapping[NodeId, Holdings], is_last: bool) -> None:
-        if not is_last or occasion is not self._occasion:
+    def _on_answers(
+        self, inputs: _CountInputs, pause_s: float, answers: Mapping[NodeId, Holdings], is_last: bool
+    ) -> None:
+        if not is_last or inputs is not self._inputs:
             return
         here = self._node
-        everybody = {**answers, here.node: self._own}
-        shares = [share(keys, here.node, occasion.guardians, occasion.wanted, everybody) for keys in occasion.artifacts]
-        self.to_fetch = frozenset(key for one in shares for key in one.keys)
-        self._is_settled = not any(one.is_open for one in shares) and not self._misses_any(occasion, everybody)
+        all_answers = {**answers, here.node: self._own}
+        shares = [share(keys, here.node, inputs.guardians, inputs.wanted, all_answers) for keys in inputs.artifacts]
+        self.to_fetch = frozenset(key for part in shares for key in part.keys)
+        self._is_settled = not any(part.is_open for part in shares) and not self._misses_any(inputs, all_answers)
         if not self._is_settled:
             longest_s = LEAVING_PAUSE_S_MAX if here.advertising.is_draining else PAUSE_S_MAX
-            here.clock.after(pause_s, lambda now: self._count(occasion, min(longest_s, 2 * pause_s)))
+            here.clock.after(pause_s, lambda now: self._count(inputs, min(longest_s, 2 * pause_s)))
         here.evaluate(self._deployment.id)
 
-    def _misses_any(self, occasion: _Occasion, answers: Mapping[NodeId, Holdings]) -> bool:
-        """Whether nobody has anything of a parcel of the effective spec. A user may yet load it on some host."""
+    def _misses_any(self, inputs: _CountInputs, answers: Mapping[NodeId, Holdings]) -> bool:
+        """Whether an image or file of the current spec is on no node at all. A user may still load it on some host."""
         spec = self._deployment.state.spec
-        held = {key for said in answers.values() for key in said if said[key] is Holding.HELD}
+        held = {key for holdings in answers.values() for key in holdings if holdings[key] is Holding.HELD}
         present = () if spec is None else artifacts_of(spec)
-        return any(artifact.keys in occasion.artifacts and held.isdisjoint(artifact.keys) for artifact in present)
+        return any(artifact.keys in inputs.artifacts and held.isdisjoint(artifact.keys) for artifact in present)

@@ -1,9 +1,10 @@
-"""One attempt to get some content from a fellow.
+"""Find a peer from which to download an image or file.
 
-The first fellow that says it has all of it is asked for a ticket. With the ticket it names who has asked just before.
-That one is the preferred source, while it is still receiving. So newcomers form a chain, and each host sends once.
+The first peer that reports a complete copy is asked for a ticket. With the ticket, it names the node that asked just
+before. That node is the preferred source, even while it is still downloading. Downloads thus form a chain, and each
+host sends the content once.
 
-A chain has no circle: everybody follows somebody who has asked earlier, and who has tried before follows nobody.
+The chain has no cycles: each node follows one that asked earlier, and a node that is retrying follows none.
 """
 
 from __future__ import annotations
@@ -14,24 +15,24 @@ from gary.core.content.peer_requests import Holding, Holdings, PeerRequests
 from gary.identity import NodeId
 from gary.transfer.base import Source
 
-NOBODY_HAS_IT = "no member in reach has it"
+NOBODY_HAS_IT = "no reachable node of the deployment has a copy"
 
 
 class Search:
-    """Ends in ``found(sources)`` or ``failed(reason)``.
+    """One search for peers that have an image or file. It ends by calling ``found(sources)`` or ``failed(reason)``.
 
-    ``tried``: the holders that were chosen before, the latest last. The one that is chosen now goes to its end.
+    ``tried`` lists the peers chosen in earlier searches, most recent last. The newly chosen peer is moved to its end.
     """
 
     def __init__(
         self,
-        fellows: PeerRequests,
+        peers: PeerRequests,
         key: str,
         tried: list[NodeId],
         found: Callable[[tuple[Source, ...]], None],
         failed: Callable[[str], None],
     ) -> None:
-        self._peers = fellows
+        self._peers = peers
         self._key = key
         self._tried = tried
         self._found = found
@@ -40,12 +41,12 @@ class Search:
         self._has_chosen = False
 
     def begin(self) -> None:
-        self._peers.survey([self._key], self._heard)
+        self._peers.survey([self._key], self._on_answers)
 
-    def _heard(self, answers: Mapping[NodeId, Holdings], is_last: bool) -> None:
+    def _on_answers(self, answers: Mapping[NodeId, Holdings], is_last: bool) -> None:
         if self._has_chosen:
             return
-        holders = [node for node, said in answers.items() if said.get(self._key) is Holding.HELD]
+        holders = [node for node, holdings in answers.items() if holdings.get(self._key) is Holding.HELD]
         untried = [node for node in holders if node not in self._tried]
         if untried:
             self._choose(untried[0])
@@ -57,9 +58,9 @@ class Search:
     def _choose(self, holder: NodeId) -> None:
         self._has_chosen = True
         self._tried[:] = [*(node for node in self._tried if node != holder), holder]
-        self._peers.ask_for_ticket(holder, self._key, self._given, self._failed)
+        self._peers.ask_for_ticket(holder, self._key, self._on_ticket, self._failed)
 
-    def _given(self, holder: Source, before: NodeId) -> None:
+    def _on_ticket(self, holder: Source, before: NodeId) -> None:
         if before and self._may_follow:
             self._peers.ask_for_ticket(
                 before, self._key, lambda link, _: self._found((link, holder)), lambda _: self._found((holder,))
