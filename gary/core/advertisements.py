@@ -1,4 +1,7 @@
-"""What a node publishes about itself to the whole cluster. Coarse: it changes seldom, and offers are exact."""
+"""Encode and decode the profile that each node publishes to the cluster: its name, key and free capacity.
+
+Capacities are rounded so that the profile rarely changes. Placement gets exact values from offers.
+"""
 
 from __future__ import annotations
 
@@ -19,18 +22,24 @@ CPU_STEP = 0.5
 EXACT_CONTAINERS = 8
 PROTOCOL = 1
 _PROFILES_REMEMBERED_MAX = 2048
-_LATER: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0)
-"""What an older Gary does not say of itself."""
+_DEFAULTS: tuple[Any, ...] = (formats.FIRST, formats.FIRST, (), 0, 0)
+"""Defaults for the fields that older Gary versions do not send."""
 
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """``key``: the public key of the node, of which its id is a hash. ``cell`` is for clusters above about 10,000
-    nodes; empty until then. ``vouches``: it holds the secret half of the cluster's root, or of one before that gets it
-    the new one. ``reads``: the latest format that it reads; ``settled``: the one up to which it has heard that the
-    cluster's upgrades have ended. ``keeps``: the deployments of whose slots it has data, though not their documents.
-    ``tunnel_port``: where other hosts reach its containers; 0: it has no private networks. Gary 0.1 says none of these.
-    ``host_epoch``: see ``Boot``; since 0.4.
+    """The description that a node publishes about itself to the whole cluster.
+
+    - ``key``: the node's public key. The node id is its hash.
+    - ``cell``: reserved for clusters of more than about 10,000 nodes; empty otherwise.
+    - ``vouches``: the node holds the cluster's CA key, or a previous one that entitles it to the current one.
+    - ``reads``: the newest data format that the node can read.
+    - ``settled``: the newest data format to which, as far as the node knows, the cluster has finished upgrading.
+    - ``keeps``: the deployments for which the node has volumes but no document.
+    - ``tunnel_port``: the port through which other hosts reach its containers; 0 if it has no private networks.
+    - ``host_epoch``: see ``Boot``. Sent since Gary 0.4.
+
+    Gary 0.1 does not send ``reads``, ``settled``, ``keeps`` or ``tunnel_port``.
     """
 
     name: str
@@ -60,10 +69,10 @@ def encode_profile(profile: Profile) -> bytes:
             profile.protocol,
             profile.name,
             profile.key,
-            room_fields(_coarse(profile.room)),
+            room_fields(_rounded(profile.room)),
             profile.cpus,
             profile.memory_bytes,
-            _step(profile.containers),
+            _round_count(profile.containers),
             profile.containers_max,
             profile.version,
             profile.cell,
@@ -78,14 +87,14 @@ def encode_profile(profile: Profile) -> bytes:
 
 @lru_cache(_PROFILES_REMEMBERED_MAX)
 def decode_profile(body: bytes) -> Profile | None:
-    """The profile in ``body``; None for anything that is none."""
+    """Decode a node profile from ``body``. Return None if it is invalid."""
     try:
         fields = msgpack.unpackb(body)
         protocol, name, key, room, cpus, memory, containers, containers_max, version, cell, vouches = fields[:11]
         if not is_key(key):
             return None
         later: list[Any] = fields[11:16]
-        reads, settled, keeps, tunnel_port, host_epoch = (*later, *_LATER[len(later) :])
+        reads, settled, keeps, tunnel_port, host_epoch = (*later, *_DEFAULTS[len(later) :])
         return Profile(
             str(name)[:64],
             key,
@@ -110,22 +119,22 @@ def decode_profile(body: bytes) -> Profile | None:
 
 def _port(value: int) -> int:
     if not 0 <= value < 65536:
-        raise ValueError(f"{value} is no port")
+        raise ValueError(f"invalid port {value}: must be between 0 and 65535")
     return int(value)
 
 
-def _coarse(room: AvailableResources) -> AvailableResources:
+def _rounded(room: AvailableResources) -> AvailableResources:
     return replace(
         room,
         free_cpus=room.free_cpus // CPU_STEP * CPU_STEP,
         free_memory_bytes=room.free_memory_bytes // MEMORY_STEP_BYTES * MEMORY_STEP_BYTES,
-        free_containers=_step(room.free_containers),
+        free_containers=_round_count(room.free_containers),
         ports=frozenset(),
     )
 
 
-def _step(count: int) -> int:
-    """Exact while small, then in steps of about a quarter."""
+def _round_count(count: int) -> int:
+    """Round ``count`` down so that it rarely changes: exact while small, then in steps of up to a quarter."""
     if count <= EXACT_CONTAINERS:
         return count
     step = 1 << (count.bit_length() - 3)

@@ -1,4 +1,4 @@
-"""What this node has to offer, and publishing it: the room that its promises leave, and which documents it holds."""
+"""Compute this node's free capacity, and publish it to the cluster with the list of the node's deployments."""
 
 from __future__ import annotations
 
@@ -25,18 +25,24 @@ from gary.spec import Service
 from gossip import VERSIONS, Advertisement, VersionRange
 
 ADVERTISE_S = 1.0
-"""Changes that come within this time of each other are published once."""
+"""Changes within this interval are published together."""
 KEEPS_MAX = 500
-"""So many removed deployments are published whose data are still here: 8 KB."""
+"""The maximum number of removed deployments whose leftover volumes a node advertises. The list takes 8 KB."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What an operator says about this node. ``vouches``: it may hold the secret half of its cluster's root.
-    ``speaks``: versions of the protocol between nodes. ``names_runtimes``: each of its runtimes was asked for.
-    ``tunnel_port``: see ``Profile``. ``network_mtu``: of the packets in private networks.
-    ``network_obstacles``: why this host has none, though it ought to. ``network_range``: from where it draws theirs.
-    ``emulates`` and ``has_gpus``: see ``capabilities_of``. ``content_port``: of its courier; 0: any free one.
+    """The operator's configuration of this node.
+
+    - ``vouches``: the node may hold the cluster's CA key.
+    - ``speaks``: the supported versions of the protocol between nodes.
+    - ``names_runtimes``: the runtimes were configured explicitly, so each one is expected to work.
+    - ``tunnel_port``: see ``Profile``.
+    - ``network_mtu``: the MTU of private networks.
+    - ``network_obstacles``: the reasons why private networks are enabled but cannot work on this host.
+    - ``network_range``: the address pool for private networks.
+    - ``emulates``, ``has_gpus``: see ``capabilities_of``.
+    - ``content_port``: the port for image and file transfers; 0 picks a free one.
     """
 
     name: str
@@ -58,15 +64,17 @@ class Settings:
 
 
 class HeldDeployment(Protocol):
-    """A deployment of which this node may keep slots."""
+    """A deployment that may have replicas on this node."""
 
     def services_kept(self) -> Iterable[Service]:
-        """The service of each of them."""
+        """Return the service of each replica that this node runs."""
 
 
 class Advertising:
-    """``key``: the public one of this node. ``deployments`` are those that it holds, as they change; ``publish`` makes
-    an advertisement known. ``host_epoch``: see ``Boot``.
+    """The publisher of this node's advertisement: its profile and the ids of its deployments.
+
+    ``key`` is the node's public key. ``deployments`` is a live view of the node's deployments. ``publish`` sends an
+    advertisement to the cluster. ``host_epoch``: see ``Boot``.
     """
 
     def __init__(
@@ -101,7 +109,7 @@ class Advertising:
         self._known_capabilities = Capabilities()
 
     def room(self) -> AvailableResources:
-        """What this node has to offer now."""
+        """Return this node's free CPUs, memory and container count, with its labels and the ports in use."""
         answering = self._engines.answering()
         cpus, memory = self._engines.capacity(answering)
         ports: set[tuple[int, str]] = set()
@@ -128,14 +136,14 @@ class Advertising:
         )
 
     def objection(self, service: Service) -> str:
-        """Why this node does not run ``service`` however much room it has; empty: it does."""
+        """Return why this node cannot run ``service`` regardless of free capacity, or an empty string if it can."""
         runtimes, policy = tuple(self._engines.answering()), self._settings.policy
         needed, room = (
             requirement(service),
             AvailableResources(self._node, runtimes=runtimes, abilities=self.abilities(), policy=policy),
         )
         if not supports(needed.runtime, room):
-            return policy.objection(needed.use) or ""  # What its engine can do is known when that answers.
+            return policy.objection(needed.use) or ""  # The engine's capabilities are unknown until it responds.
         return objection(needed, room) or ""
 
     def abilities(self) -> Capabilities:
@@ -171,18 +179,18 @@ class Advertising:
             self._emit([SetAlarm(Alarm("advertise", "", 0), ADVERTISE_S)])
 
     def due(self) -> None:
-        """The alarm of ``publish_soon`` went off."""
+        """Publish the advertisement. Called when the timer set by ``publish_soon`` fires."""
         self._is_due = False
         self.publish()
 
     def publish(self) -> None:
-        """Publish what has changed since the last time."""
+        """Publish this node's advertisement to the cluster if it has changed."""
         advertisement = Advertisement(tuple(sorted(self._deployments)), encode_profile(self.profile()))
         if advertisement != self._published:
             self._published = advertisement
             self._publish(advertisement)
 
     def publish_again(self) -> None:
-        """Publish it to a cluster that has not heard of this node."""
+        """Publish this node's advertisement even if it is unchanged, for a cluster that the node has just joined."""
         self._published = None
         self.publish()

@@ -1,19 +1,19 @@
-"""The agent: one node's whole behaviour, without a clock, a socket or a file (rule 9).
+"""The agent as a state machine: all behaviour of one node, with no clock, socket or file access (rule 9).
 
-Every input returns effects in the order in which they must happen. The daemon drives one agent in the real world, the
-simulation drives thousands in virtual time; both drive this class (rule 10). Each input goes to who handles it:
+Every input returns effects in the order in which they must happen. The daemon drives one agent on a real host, and the
+simulator drives thousands in virtual time. Both use this class, so simulations test the real code (rule 10).
 
-| input | who handles it |
-| --- | --- |
-| ``received``, ``unreachable``, ``timer`` | ``gossip.Swim``; what it makes of them goes to ``Gossip`` |
-| ``alarm`` | whoever set it: a ``Deployment``, the ``Clock``, ``Advertising``, ``Gossip``, ``Orphans``, the agent |
-| ``persisted``, ``persist_failed`` | the node's ``WriteQueue``, or that of the ``Deployment`` whose write it was |
-| ``observed``, ``programs_seen``, ``operated`` | ``Engines``, then the ``Deployment`` |
-| ``command``, ``cancel``, ``logged``, ``reader_lags``, ``reader_caught_up`` | ``Commands`` |
-| ``logged``, if no command has asked for it | ``Failures`` |
-| ``answered`` | whoever has asked: ``IoRequests`` knows |
+Inputs are dispatched as follows:
 
-Thereafter every deployment that was touched is evaluated.
+- ``received``, ``unreachable``, ``timer``: to ``gossip.Swim``, whose effects go to ``Gossip``.
+- ``alarm``: to the component that set it (``Deployment``, ``Clock``, ``Advertising``, ``Gossip``, ``Orphans``).
+- ``persisted``, ``persist_failed``: to the ``WriteQueue`` of the node or of the deployment that wrote.
+- ``observed``, ``programs_seen``, ``operated``: to ``Engines``, then to the ``Deployment``.
+- ``command``, ``cancel``, ``logged``, ``reader_lags``, ``reader_caught_up``: to ``Commands``.
+- ``logged``, if no command requested the logs: to ``Failures``.
+- ``answered``: to the callback registered with ``IoRequests``.
+
+After each input, every affected deployment is reconciled.
 """
 
 from __future__ import annotations
@@ -50,10 +50,12 @@ __all__ = ["Agent", "Settings"]
 
 
 class Agent:
-    """One node. ``entropy(n)`` gives n random bytes; ``address`` is where peers reach this node. ``agent_wait_s``: how
-    long others' agents have to come back while their hosts are up.
+    """The state machine of one node. Each input method returns the effects for the daemon to perform.
 
-    ``here`` is the node whose parts simulations look at; the daemon needs only what is named below.
+    ``entropy(n)`` returns n random bytes. ``address`` is where peers reach this node. ``agent_wait_s`` is how long to
+    wait for a peer's agent to restart while its host is up.
+
+    ``here`` exposes the node's components to simulations. The daemon needs only the methods and properties below.
     """
 
     def __init__(
@@ -92,7 +94,7 @@ class Agent:
     # Inputs
 
     def start(self, now: float) -> list[Effect]:
-        """The first input. What the disk held is taken up; the node looks for the peers it knew."""
+        """Load the stored state and start contacting known peers. This must be the first input."""
         here = self.here
         here.clock.now = now
         here.cluster.start((peer.node for peer in self._seeds), here.standing.ledger.expulsions, now)
@@ -102,8 +104,8 @@ class Agent:
         for id, stored in self._stored.documents.items():
             pending_deploy = pending_deploy_in(self._stored.records[Table.DEPLOYMENT].get(id, b""))
             here.restore(id, stored, pending_deploy, self._full_disk.reason)
-        for what in self._stored.set_aside:
-            here.events.tell("storage", f"{what} could not be read, and was set aside")
+        for description in self._stored.set_aside:
+            here.events.tell("storage", f"cannot read {description}; kept it under another name")
         here.failures.keep_only(here.deployments)
         lost = [id for id in self._stored.documents if id not in here.deployments]
         here.supply.start(lost, has_run_before=here.boot_epoch > 1 or bool(self._stored.set_aside))
@@ -124,10 +126,9 @@ class Agent:
         now: float,
         older: frozenset[NodeId] = frozenset(),
     ) -> None:
-        """Have known everybody for long, as if nobody had to be told: for simulations that begin with a formed cluster.
+        """Start with full knowledge of all nodes, without gossip. For simulations that begin with a formed cluster.
 
-        ``older``: those that run an older Gary. All are made once and shared by all agents: they must not change any
-        more.
+        ``older``: the nodes that run an older Gary. All agents share the arguments, so they must not be modified.
         """
         self.here.clock.now = now
         self.swim.adopt(roll, now)
@@ -135,17 +136,17 @@ class Agent:
         self.here.cluster.adopt(epochs, profiles, older)
 
     def pause(self, now: float) -> list[Effect]:
-        """The last input of a process that is to be followed by another one."""
+        """Tell peers that this agent is about to restart. This must be the last input of the process."""
         self.here.clock.now = now
         self._gossip.take(self.swim.pause(now))
         return self._finish()
 
     def clock(self, wall_offset_s: float) -> None:
-        """What to add to ``now`` to get seconds since 1970; only people and generations see it."""
+        """Set the offset from the monotonic ``now`` to Unix time. Only timestamps and generations use Unix time."""
         self.here.clock.wall_offset_s = wall_offset_s
 
     def received(self, sender: NodeId, lane: Lane, frame: bytes, now: float) -> list[Effect]:
-        """``sender`` is a node, or a guest that wants to become one."""
+        """Handle a network frame from ``sender``, which is either a peer or a node that wants to join."""
         self.here.clock.now = now
         if self._full_disk.reason:
             self.here.counters["frames_unanswered"] += 1
@@ -206,13 +207,13 @@ class Agent:
         return self._finish()
 
     def persist_failed(self, token: int, reason: str, now: float) -> list[Effect]:
-        """The disk did not take it: nothing that depends on it is told to anybody until it does."""
+        """Handle a failed disk write. It is retried, and nothing that depends on it is sent until it succeeds."""
         here = self.here
         here.clock.now = now
         here.counters["writes_failed"] += 1
         if here.write_queue.holds(token):
             if here.write_queue.persist_failed(reason):
-                here.events.tell("storage", f"nothing can be written: {reason}; it will be tried again")
+                here.events.tell("storage", f"cannot write to disk: {reason}; retrying")
             here.emit([SetAlarm(Alarm("rewrite", "", 0), RETRY_WRITE_S)])
         for deployment in list(here.deployments.values()):
             if deployment.replication.persist_failed(token, reason):
@@ -227,7 +228,10 @@ class Agent:
         now: float,
         reason: str = "",
     ) -> list[Effect]:
-        """What ``runtime`` runs now; None: it does not answer. ``capacity`` None: as before."""
+        """Update the container list of ``runtime``.
+
+        ``containers`` is None if the engine is unreachable. ``capacity`` is None if it has not changed.
+        """
         here = self.here
         here.clock.now = now
         if here.engines.observed(runtime, containers, capacity, now, reason):
@@ -237,7 +241,7 @@ class Agent:
         return self._finish()
 
     def programs_seen(self, runtime: str, living: Collection[str], now: float) -> list[Effect]:
-        """``runtime`` does not answer; ``living`` are the containers whose programs are seen to run on."""
+        """Record which containers (``living``) still have running processes while their engine is unreachable."""
         here = self.here
         here.clock.now = now
         if here.engines.programs_seen(runtime, living):
@@ -245,7 +249,7 @@ class Agent:
         return self._finish()
 
     def operated(self, operation: int, container: Container | None, error: str, now: float) -> list[Effect]:
-        """A container was started (``container``) or stopped (None), or that failed (``error``)."""
+        """Handle the result of a container operation: started (``container``), stopped (None) or failed (``error``)."""
         here = self.here
         here.clock.now = now
         ended = here.engines.operated(operation, container, error)
@@ -256,14 +260,14 @@ class Agent:
             else:
                 deployment.operated(ended.slot, container, error, now)
             if ended.container_id:
-                here.evaluate(deployment.id)  # Its shared networks hear that the container is gone.
+                here.evaluate(deployment.id)  # Update its shared networks, since the container is gone.
         elif ended is not None:
             here.supply.look_soon(ended.deployment)
         here.orphans.look_soon()
         return self._finish()
 
     def command(self, command: int, operation: str, arguments: Mapping[str, Any], now: float) -> list[Effect]:
-        """What a local operator asks. The answer comes as ``Reply`` effects that carry ``command``."""
+        """Run a command from the local API. The response is sent as ``Reply`` effects with the id ``command``."""
         self.here.clock.now = now
         refusal = self._full_disk.refusal(operation)
         if refusal is None:
@@ -273,46 +277,46 @@ class Agent:
         return self._finish()
 
     def cancel(self, command: int, now: float) -> list[Effect]:
-        """Nobody waits for the answer to ``command`` any more."""
+        """Cancel ``command``, because its client no longer waits for the response."""
         self.here.clock.now = now
         self.here.commands.cancel(command)
         return self._finish()
 
     def answered(self, number: int, answer: object, now: float) -> list[Effect]:
-        """What the world says to the question that an ``RequestIo`` had; ``IoFailure``: it failed."""
+        """Handle the result of the IO request ``number``. ``answer`` is an ``IoFailure`` if the request failed."""
         self.here.clock.now = now
         self.here.questions.answered(number, answer)
         return self._finish()
 
     def logged(self, stream: int, chunk: tuple[str, bytes] | None, now: float) -> list[Effect]:
-        """A piece (stream name, bytes) of a container's output; None: that was all."""
+        """Handle a chunk (stream name, bytes) of a container's logs. None marks the end of the logs."""
         self.here.clock.now = now
         self.here.commands.logged(stream, chunk)
         self.here.failures.logged(stream, chunk)
         return self._finish()
 
     def is_log_held(self, stream: int) -> bool:
-        """Whether the next piece for ``logged`` ought to wait, because its reader lags."""
+        """Whether reading the log stream should pause because its client is too slow (backpressure)."""
         return self.here.commands.is_log_held(stream)
 
     def reader_lags(self, command: int) -> None:
-        """Replies to ``command`` pile up. Other nodes are asked for no more until ``reader_caught_up``."""
+        """Stop requesting data from other nodes for ``command``, whose client is slow, until ``reader_caught_up``."""
         self.here.commands.reader_lags(command)
 
     def reader_caught_up(self, command: int, now: float) -> list[Effect]:
-        """There is room for replies to ``command`` again."""
+        """Resume the response to ``command`` now that its slow client has caught up."""
         self.here.clock.now = now
         self.here.commands.reader_caught_up(command)
         return self._finish()
 
     def _finish(self) -> list[Effect]:
-        """Evaluate what was touched, and hand over the effects."""
+        """Reconcile the deployments that the current input affected, and return the pending effects."""
         here = self.here
         here.evaluate_touched()
         self._gossip.remember_peers_soon()
         return here.take_effects()
 
-    # What a driver sees
+    # State exposed to the daemon and the simulator
 
     @property
     def node(self) -> NodeId:
@@ -344,11 +348,11 @@ class Agent:
 
     @property
     def observed_nodes(self) -> tuple[NodeId, ...]:
-        """Whose containers are this host's to look after: this node's, and those of the ids that it had before."""
+        """Return this node's id and the host's previous node ids. The agent manages containers with any of them."""
         return self.here.enrolment.nodes
 
     def farewell(self, node: NodeId) -> bytes:
-        """The frame that proves to ``node`` that it was expelled; empty if it was not."""
+        """Return a frame that proves to ``node`` that it was expelled from the cluster, or empty bytes."""
         proof = self.standing.ledger.proof_of_expulsion(node)
         return self.swim.farewell(proof) if proof else b""
 
@@ -356,7 +360,7 @@ class Agent:
         return self.here.cluster.view(state)
 
     def gauges(self) -> dict[str, float]:
-        """How much there is of what is bounded or interesting, for the metrics."""
+        """Return the current values of the agent's gauge metrics, by name."""
         here, deployments = self.here, self.deployments.values()
         kept = [promise for d in deployments for promise in d.state.promises_of(here.node)]
         return {

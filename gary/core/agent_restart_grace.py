@@ -1,11 +1,11 @@
-"""Nodes that have died while their hosts live: an agent that was killed or has crashed, and may soon be started again.
+"""Delay failover while a peer's agent is down but its host is up, because the agent may restart soon.
 
-What such a node kept runs on without it, and a replacement would only be a double. That the host lives is known when it
-refuses connections: its kernel says that nobody listens. Only that makes anybody wait, and not for long. Of a host that
-is silent nothing is known, and its slots are replaced as soon as if nobody had looked.
+The containers of a crashed or killed agent keep running, so replacing them would only create duplicates. A host that
+refuses connections is known to be up: its kernel reports that nothing listens. Only this delays failover, and only
+briefly. If the host does not respond at all, its replicas are replaced without extra delay.
 
-Looked at is who keeps something that this node might replace, when it dies or this node first hears of that; nobody
-else, and no longer than until it is back or given up.
+This node probes only peers whose replicas it might have to replace. It starts when the peer dies, or when it first
+learns of that, and stops when the peer is back or the wait expires.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from gossip.transport import REFUSED
 
 WAIT_S = 30.0
 LOOK_AGAIN_S = 2.0
-"""Less than there is between the turns of those who may call for replacements (``deployments.recruitment``): they find
-out in any order that a host has gone as well, and act in that of their ranks all the same.
+"""The probe interval. It is shorter than the gap between the turns of the nodes that may start a failover
+(``deployments.recruitment``), so they act in rank order even if they notice a host failure in another order.
 """
 
 
 class AgentRestartGrace:
-    """``wait_s``: how long an agent has to come back; 0: nobody waits for one."""
+    """The grace period for crashed agents on other hosts. ``wait_s`` is its length; 0 disables it."""
 
     def __init__(
         self,
@@ -54,17 +54,20 @@ class AgentRestartGrace:
         self._wait_s = wait_s
 
     def consider(self, node: NodeId) -> None:
-        """``node`` is not alive, and that, or what it keeps, is news. Its host can answer before anybody acts on it."""
+        """Probe the host of the dead ``node``, to find out before any failover whether only its agent is down.
+
+        Called when the node dies, or when this node first learns which replicas it ran.
+        """
         cluster, member = self._cluster, self._swim.member(node)
         is_known = node in cluster.awaited or node in cluster.given_up
-        if member is None or is_known or not self._wait_s or not self._concerned(node):
+        if member is None or is_known or not self._wait_s or not self._affected_deployments(node):
             return
         if _host_of(member.address) == _host_of(self._swim.address):
-            return  # That this host is up says nothing: who runs several nodes on one plays that they are hosts.
-        self._look(member.address, node, cluster.missing_since(node))
+            return  # Several nodes on one host simulate separate hosts, so a host that is up proves nothing.
+        self._probe(member.address, node, cluster.missing_since(node))
 
-    def _concerned(self, node: NodeId) -> list[DeploymentId]:
-        """The deployments in which ``node`` was healthy with something, and the networks that this is in."""
+    def _affected_deployments(self, node: NodeId) -> list[DeploymentId]:
+        """Return the deployments and shared networks in which ``node`` last reported a healthy container."""
 
         def was_healthy(state: State) -> bool:
             is_guest = any(guest.node == node and guest.is_healthy for guest in state.guests)
@@ -72,25 +75,28 @@ class AgentRestartGrace:
 
         return [id for id, deployment in self._deployments.items() if was_healthy(deployment.state)]
 
-    def _look(self, address: str, node: NodeId, since_s: float) -> None:
+    def _probe(self, address: str, node: NodeId, since_s: float) -> None:
         if self._is_missing(node, since_s):
-            self._questions.ask(Dial(address), partial(self._looked, address, node, since_s))
+            self._questions.ask(Dial(address), partial(self._on_probe_result, address, node, since_s))
 
-    def _looked(self, address: str, node: NodeId, since_s: float, failures: Sequence[str]) -> None:
+    def _on_probe_result(self, address: str, node: NodeId, since_s: float, failures: Sequence[str]) -> None:
         if not self._is_missing(node, since_s):
             return
         cluster = self._cluster
         left_s = since_s + self._wait_s - self._clock.now
         is_refused = any(failure.endswith(REFUSED) for failure in failures)
-        # Once it is waited for, somebody who listens there again is a good sign.
+        # During the wait, a port that accepts connections again also shows that the host is up.
         is_up = is_refused or (not failures and node in cluster.awaited)
         if is_up and left_s > 0:
             if node not in cluster.awaited:
                 cluster.wait_for(node)
                 name = cluster.display_name(node)
-                self._events.tell("member", f"the host of {name} is up: its agent has {left_s:.0f} s to come back")
+                self._events.tell(
+                    "member",
+                    f"the agent on {name} is down but its host is up; waiting {left_s:.0f} s for it to restart",
+                )
                 self._evaluate_all(node)
-            self._clock.after(min(left_s, LOOK_AGAIN_S), lambda at: self._look(address, node, since_s))
+            self._clock.after(min(left_s, LOOK_AGAIN_S), lambda at: self._probe(address, node, since_s))
             return
         if failures and not is_refused:
             cluster.found_silent(node)
@@ -99,12 +105,12 @@ class AgentRestartGrace:
         self._evaluate_all(node)
 
     def _is_missing(self, node: NodeId, since_s: float) -> bool:
-        """Whether it still is what it was then: it may have been back meanwhile, or have left for good."""
+        """Whether ``node`` is still in the outage that began at ``since_s``, and has neither returned nor left."""
         cluster = self._cluster
         return node not in cluster.alive and node not in cluster.left and cluster.missing_since(node) == since_s
 
     def _evaluate_all(self, node: NodeId) -> None:
-        for id in self._concerned(node):
+        for id in self._affected_deployments(node):
             self._evaluate(id)
 
 

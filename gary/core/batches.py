@@ -1,7 +1,8 @@
-"""Many items of a stream in one, so that they share a frame and a seal: ``{"batch": [item, …], "first": number}``.
+"""Batch the items of a response stream, so that many items share one frame and one encryption.
 
-Items are numbered from 0, so the next batch shows how many a lost one had. A stream of batches ends with an empty one.
-Only who asks with the argument ``BATCHES`` gets them; Gary 0.1 neither asks for them nor sends any.
+A batch is ``{"batch": [item, …], "first": number}``. Items are numbered from 0, so the next batch shows how many items
+a lost batch had. An empty batch ends the stream. Batches are sent only if the request has the argument ``BATCHES``.
+Gary 0.1 neither requests nor sends them.
 """
 
 from __future__ import annotations
@@ -12,13 +13,13 @@ from typing import Any
 BATCHES = "batches"
 SIZE_BYTES = 32 * 1024
 ITEM_BYTES = 100
-"""What an item takes beside its texts."""
+"""The estimated size of an item, not counting its strings."""
 
 Item = Mapping[str, Any]
 
 
 class Packer:
-    """``items``: those that wait for their batch to be taken."""
+    """A buffer that collects stream items into batches. ``items`` holds those not yet taken."""
 
     def __init__(self) -> None:
         self.items: list[Item] = []
@@ -41,26 +42,26 @@ class Packer:
 
 
 class Unpacker:
-    """Reads one stream, whether it has batches or not."""
+    """A reader that yields the individual items of one stream, whether or not they are batched."""
 
     def __init__(self) -> None:
         self._next: int | None = None
 
-    def items_in(self, said: Item) -> Iterator[Item]:
-        """Single items, with ``{"lost": n}`` where n of them are missing."""
-        match said:
+    def items_in(self, received: Item) -> Iterator[Item]:
+        """Yield the items in a batch (or the single item), and ``{"lost": n}`` where n items are missing."""
+        match received:
             case {"batch": list(items), "first": int(first)}:
                 lost, self._next = first - (self._next or 0), first + len(items)
                 if lost > 0:
                     yield {"lost": lost}
                 yield from (item for item in items if isinstance(item, dict))
             case {"lost": _} if self._next is not None:
-                return  # It counts batches. The next one tells how many items they had.
+                return  # This counts batches. The next batch shows how many items were lost.
             case _:
-                yield said
+                yield received
 
 
 def unpacked(stream: Iterable[Item]) -> Iterator[Item]:
     unpacker = Unpacker()
-    for said in stream:
-        yield from unpacker.items_in(said)
+    for received in stream:
+        yield from unpacker.items_in(received)

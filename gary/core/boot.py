@@ -1,4 +1,4 @@
-"""What a node is when it starts: read from its disk, or made new on a disk that has nothing."""
+"""Load the node's identity from disk at startup, or create a new identity if the disk has none."""
 
 from __future__ import annotations
 
@@ -28,18 +28,23 @@ from gossip import Peer
 CLUSTER_ID_SIZE_BYTES = 16
 SECRET_SIZE_BYTES = 32
 EPOCH_MAX = 2**48
-"""A record with a higher one cannot be read."""
+"""A stored boot epoch at or above this limit is treated as corrupt."""
 EPOCH_RAISED_MAX = 2**40
-"""To no more than this is an epoch raised on the word of others, so that no word can use them up."""
+"""The limit to which peers can raise this node's boot epoch, so that a peer cannot exhaust the range."""
 
 
 @dataclass(frozen=True, slots=True)
 class Boot:
-    """``key`` makes the node who it is. ``epoch`` is higher at each start. ``former``: the ids that this host had
-    before its disk was lost. ``secret`` is the cluster's: it makes names into ids. ``is_founded``: the
-    disk has a standing in the cluster; else ``trust.standing.founding_writes`` has to make one. ``unwritten``: what
-    the disk has refused of this start, with ``failure`` as its reason. ``host_epoch``: the epoch of the first start
-    since the host booted; 0: no reboot is known. Containers that were reported in earlier epochs died with the host.
+    """The identity and cluster membership with which a node starts.
+
+    - ``key``: the key pair that identifies the node.
+    - ``epoch``: the boot epoch, which increases with every agent start.
+    - ``secret``: the cluster's secret, which turns deployment names into ids.
+    - ``is_founded``: the disk has the node's certificates. Otherwise ``trust.state.founding_writes`` must create them.
+    - ``former``: the node ids that this host had before its disk was lost.
+    - ``unwritten``, ``failure``: the startup writes that failed, and the error.
+    - ``host_epoch``: the epoch of the first agent start since the host booted; 0 if no reboot is known. Containers
+      reported in earlier epochs died in the reboot.
     """
 
     key: KeyPair
@@ -60,10 +65,10 @@ class Boot:
 
 
 def boot(stored: Stored, entropy: Callable[[int], bytes], boot_id: str = "") -> tuple[Boot, list[Write]]:
-    """Who this node is now, and what must be durable before it says a word to anybody.
+    """Return the node's identity for this start, and the writes that must be on disk before it contacts any peer.
 
-    A record that cannot be read counts as absent: the node then is a new one, and its peers treat it as such.
-    ``boot_id`` changes each time the host boots; empty: it is not known.
+    An unreadable record counts as missing: the node then gets a new identity, and its peers treat it as a new node.
+    ``boot_id`` changes each time the host boots, and is empty if unknown.
     """
     node = read_node(stored.records[Table.NODE])
     is_known = len(node.seed) == SEED_SIZE_BYTES and 0 < node.epoch < EPOCH_MAX
@@ -102,24 +107,25 @@ def _host_epoch(stored: Stored, boot_id: str, epoch: int) -> int:
     last_boot_id, host_epoch, last_epoch = recorded
     if last_boot_id == boot_id:
         return host_epoch if last_epoch < epoch else 0
-    # An older Gary keeps no record. If one ran in between, it may have started containers since the boot.
+    # Older Gary versions do not write this record. If one ran in between, it may have started containers since the
+    # boot.
     return epoch if last_epoch == epoch - 1 else 0
 
 
 def refused(identity: Boot, writes: Sequence[Write], error: StorageFailed) -> Boot:
-    """The start of a node whose disk has not taken the ``writes`` of ``boot``: its agent tries them again.
+    """Return ``identity`` with the startup ``writes`` marked as failed, so that the agent retries them.
 
-    Raises ``StorageFailed`` for a new node, which would be another one after the next start.
+    Raises ``StorageFailed`` for a new node, which would get a different identity at its next start.
     """
     if not identity.is_founded:
         raise StorageFailed(
-            f"{error}; a new node has to write down who it is: make room, or repair the disk"
+            f"{error}; a new node must save its identity before it starts: free up space or repair the disk"
         ) from error
     return replace(identity, unwritten=tuple(writes), failure=str(error))
 
 
 def peer_writes(before: dict[NodeId, str], peers: dict[NodeId, str]) -> list[Write]:
-    """What turns the stored peers into ``peers``."""
+    """Return the disk writes that change the stored peer list from ``before`` to ``peers``."""
     gone = [drop_peer(node) for node in sorted(before) if node not in peers]
     changed = [node for node in sorted(peers) if before.get(node) != peers[node]]
     return gone + [put_peer(node, peers[node]) for node in changed]

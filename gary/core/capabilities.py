@@ -1,4 +1,4 @@
-"""What a node's engine can run: for which platforms, with which runtimes, whether with GPUs. Pure."""
+"""Describe what a node's container engine supports: platforms, runtimes and GPUs. No IO."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ from gary.spec.platforms import platform
 GPU_RUNTIMES = ("nvidia", "amd")
 LABELS_MAX = 32
 LABEL_LENGTH_MAX = 256
-"""Of an engine's labels a node publishes only so many, and none that is longer with its value."""
+"""A node publishes at most ``LABELS_MAX`` engine labels, and skips any whose key and value together are longer than
+this.
+"""
 _SHIM = "io.containerd."
-"""An engine finds a runtime with such a name by itself, without having it in its list."""
-_ALSO = {
+"""The prefix of containerd shim runtimes, which the engine can use without listing them."""
+_COMPATIBLE_PLATFORMS = {
     "linux/amd64": ("linux/386",),
     "linux/arm/v7": ("linux/arm/v6", "linux/arm/v5"),
     "linux/arm/v6": ("linux/arm/v5",),
@@ -24,8 +26,10 @@ _ALSO = {
 
 @dataclass(frozen=True, slots=True)
 class Capabilities:
-    """``platform``: the engine's own, as ``linux/amd64``. ``runtimes``: the engine's, as ``runc``. Both are empty while
-    they are not known. ``emulates``: further platforms that it runs.
+    """The features of a node's container engine.
+
+    ``platform`` is the native platform, such as ``linux/amd64``. ``runtimes`` are OCI runtimes, such as ``runc``. Both
+    are empty while unknown. ``emulates`` lists further platforms that the engine can run.
     """
 
     platform: str = ""
@@ -43,27 +47,36 @@ class Capabilities:
         return self.platform.partition("/")[2].partition("/")[0]
 
     def runs(self, wanted: str) -> bool:
-        """Whether it runs images for that platform. Only the parts count that both name."""
-        own = (self.platform, *_ALSO.get(self.platform, ()), *self.emulates)
-        return any(all(a == b for a, b in zip(one.split("/"), wanted.split("/"), strict=False)) for one in own)
+        """Whether the engine runs images for the platform ``wanted``. Only the parts that both specify are compared."""
+        own = (self.platform, *_COMPATIBLE_PLATFORMS.get(self.platform, ()), *self.emulates)
+        return any(
+            all(a == b for a, b in zip(candidate.split("/"), wanted.split("/"), strict=False)) for candidate in own
+        )
 
     def lack(self, platforms: Collection[str], runtime: str, *, gpus: bool) -> str | None:
-        """What it lacks for a container that needs that; None: nothing. One of ``platforms`` will do."""
+        """Return why the engine cannot run a container with these requirements, or None if it can.
+
+        The engine must support at least one of ``platforms``.
+        """
         if platforms and not any(map(self.runs, platforms)):
-            return f"its platform is {self.platform or 'unknown'}, not {' or '.join(sorted(platforms))}"
+            return f"the node's platform is {self.platform or 'unknown'}, not {' or '.join(sorted(platforms))}"
         if runtime and self.runtimes and runtime not in self.runtimes and not runtime.startswith(_SHIM):
-            return f"its engine has no runtime {runtime}"
-        return "its engine has no GPUs" if gpus and not self.has_gpus else None
+            return f"the node's container engine has no runtime named {runtime}"
+        return "the node's container engine has no GPUs" if gpus and not self.has_gpus else None
 
 
 def capabilities_of(engine: Capacity | None, emulates: Sequence[str], has_gpus: bool | None) -> Capabilities:
-    """``engine`` None: none has answered yet. ``has_gpus`` None: it has some if it has a runtime for them."""
+    """Derive a node's capabilities from the information that its container engine reports.
+
+    ``engine`` is None if no engine has responded yet. If ``has_gpus`` is None, GPUs are assumed if the engine has a GPU
+    runtime.
+    """
     if engine is None:
         return Capabilities()
     try:
         own = platform(f"{engine.os or 'linux'}/{engine.architecture}")
     except ValueError:
-        own = ""  # A runtime need not know its architecture.
+        own = ""  # Not every runtime reports its architecture.
     return Capabilities(
         own,
         tuple(name for name in engine.runtimes if not name.startswith(_SHIM)),
@@ -74,6 +87,6 @@ def capabilities_of(engine: Capacity | None, emulates: Sequence[str], has_gpus: 
 
 
 def needs_gpus(service: Service) -> bool:
-    """What is asked of the driver ``cdi`` takes no runtime: only the engine can tell whether it is there."""
-    requests = (one for one in service.device_requests if one.driver != "cdi")
-    return any(one.driver in GPU_RUNTIMES or "gpu" in one.capabilities for one in requests)
+    """Whether ``service`` needs a GPU runtime. CDI device requests do not count: only the engine can check those."""
+    requests = (request for request in service.device_requests if request.driver != "cdi")
+    return any(request.driver in GPU_RUNTIMES or "gpu" in request.capabilities for request in requests)

@@ -1,26 +1,24 @@
-"""What a node asks of the notary, who makes its X.509 certificates for TLS, and what comes back.
+"""Requests to the certificate issuer, the child process that creates X.509 certificates for TLS, and its responses.
 
-A message is one msgpack array behind its length (4 bytes): of a request its name and its fields, of an answer ``true``
-and its fields, or ``false`` and the reason. All keys are on P-256, all texts PEM. ``gary.daemon.certificates`` is the
-notary.
+A message is a 4-byte length followed by one msgpack array. A request has its name and its fields. A response has
+``true`` and its fields, or ``false`` and the error. All keys are P-256, and all strings are PEM. The issuer is
+implemented in ``gary.daemon.certificates``.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field, fields
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgpack
 
 from gary.core.io_requests import IoRequest, T
 
-if TYPE_CHECKING:
-    pass
-
 YEARS = 10
-"""So long is a certificate good: a cluster must not die because nobody renewed. Who is out is said by the ledger."""
+"""The lifetime of certificates. It is long so that a missed renewal cannot break a cluster; the ledger revokes nodes.
+"""
 BACKDATED_DAYS = 2
-"""Certificates begin before they are made, for hosts whose clocks are behind."""
+"""Certificates are backdated so that hosts whose clocks are behind accept them."""
 NUMBER_SIZE_BYTES = 32
 MESSAGE_SIZE_BYTES_MAX = 1 << 20
 LENGTH_SIZE_BYTES = 4
@@ -28,7 +26,7 @@ LENGTH_SIZE_BYTES = 4
 
 @dataclass(frozen=True, slots=True)
 class CreateCa(IoRequest["CaCreated"]):
-    """Make a root called ``root`` and a certificate of it for ``node``. Answered by ``CaCreated``."""
+    """Request to create a root CA named ``root`` and a certificate for ``node`` signed by it."""
 
     root: str
     node: str
@@ -44,14 +42,14 @@ class CaCreated:
 
 @dataclass(frozen=True, slots=True)
 class MakeKeys(IoRequest["Keys"]):
-    """Make a key for this node's next certificate, and one of ``number`` for a guest. Answered by ``Keys``."""
+    """Request to generate a key for this node's next certificate, and derive a temporary join key from ``number``."""
 
     number: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """``tls_public``: the public half of ``tls_key``, DER."""
+    """Newly generated TLS keys. ``tls_public`` is the public key of ``tls_key``, in DER."""
 
     tls_key: str = field(repr=False)
     tls_public: bytes
@@ -60,7 +58,7 @@ class Keys:
 
 @dataclass(frozen=True, slots=True)
 class Certify(IoRequest["Certified"]):
-    """Certify that ``public`` (DER) is the key of ``name``, in the name of a root. Answered by ``Certified``."""
+    """Request to issue a certificate for ``name`` and the public key ``public`` (DER), signed by the given root CA."""
 
     root_certificate: str
     root_key: str = field(repr=False)
@@ -70,7 +68,7 @@ class Certify(IoRequest["Certified"]):
 
 @dataclass(frozen=True, slots=True)
 class CertifyGuest(IoRequest["GuestCertified"]):
-    """Make a secret number and certify that its key is the key of ``name``. Answered by ``GuestCertified``."""
+    """Request to issue the temporary certificate for a join token, named ``name``, with a key from a random seed."""
 
     root_certificate: str
     root_key: str = field(repr=False)
@@ -79,7 +77,7 @@ class CertifyGuest(IoRequest["GuestCertified"]):
 
 @dataclass(frozen=True, slots=True)
 class Examine(IoRequest["Certified"]):
-    """Is ``certificate`` one of ``public`` (DER) for ``name``, signed by that root? Answered by ``Certified``."""
+    """Request to verify that ``certificate`` is for ``name`` and ``public`` (DER), and signed by the given CA."""
 
     root_certificate: str
     certificate: str
@@ -94,7 +92,7 @@ class Certified:
 
 @dataclass(frozen=True, slots=True)
 class GuestCertified:
-    """``number``: 32 bytes that make the guest's key."""
+    """The temporary certificate for a join token. ``number`` is the 32-byte seed of its private key."""
 
     certificate: str
     number: bytes = field(repr=False)
@@ -102,7 +100,7 @@ class GuestCertified:
 
 @dataclass(frozen=True, slots=True)
 class RotateCa(IoRequest["CaRotated"]):
-    """Make a root called ``root``, certified by the one before it as well. Answered by ``CaRotated``."""
+    """Request to create a new root CA named ``root``, cross-signed by the current one."""
 
     root_certificate: str
     root_key: str = field(repr=False)
@@ -111,7 +109,7 @@ class RotateCa(IoRequest["CaRotated"]):
 
 @dataclass(frozen=True, slots=True)
 class CaRotated:
-    """``cross_certificate``: the new root in the name of the old one, for who trusts only that."""
+    """A new root CA. ``cross_certificate`` is the new CA signed by the old one, for peers that trust only that."""
 
     root_certificate: str
     root_key: str = field(repr=False)
@@ -134,37 +132,37 @@ _ANSWERS: dict[type[IoRequest[Any]], type[Any]] = {
 
 
 def encode(request: IoRequest[Any]) -> bytes:
-    """``request`` as it goes to the child."""
+    """Serialize ``request`` for the child process that issues certificates."""
     return _packed([type(request).__name__, *_values(request)])
 
 
 def decode_answer(request: IoRequest[T], answer: bytes) -> T:
-    """What the child said to ``request``; raises ``ValueError`` with its reason if it could not do it."""
+    """Decode the certificate issuer's response to ``request``. Raises ``ValueError`` if it reports an error."""
     done, *values = msgpack.unpackb(answer)
     if not done:
         raise ValueError(str(values[0]))
-    said: T = _ANSWERS[type(request)](*values)
-    return said
+    response: T = _ANSWERS[type(request)](*values)
+    return response
 
 
 def decode_request(body: bytes) -> NotaryRequest:
-    """What ``encode`` was given, without the length."""
+    """Decode a request made by ``encode``. ``body`` excludes the length prefix."""
     name, *values = msgpack.unpackb(body)
     return _REQUESTS[name](*values)
 
 
 def encode_answer(answer: NotaryAnswer) -> bytes:
-    """``answer`` as it goes back to who asked."""
+    """Serialize a successful response of the certificate issuer."""
     return _packed([True, *_values(answer)])
 
 
 def encode_refusal(reason: str) -> bytes:
-    """That it could not be done."""
+    """Serialize an error response of the certificate issuer."""
     return _packed([False, reason])
 
 
 def _values(message: Any) -> list[Any]:
-    return [getattr(message, one.name) for one in fields(message)]
+    return [getattr(message, attribute.name) for attribute in fields(message)]
 
 
 def _packed(values: list[Any]) -> bytes:

@@ -1,4 +1,4 @@
-"""Time as the core has it: the moment of the input that is being handled, and what is due later. It reads no clock."""
+"""The core's current time and its timers. The time comes with each input; the system clock is never read."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from collections.abc import Callable, Sequence
 from gary.core.effects import Alarm, SetAlarm
 
 DEADLINE = "deadline"
-"""The kind of the alarms that a deadline sets."""
+"""The ``Alarm.kind`` of the timers set by ``Clock.after``."""
 
 
 class Clock:
-    """``now`` is monotonic seconds; ``wall_offset_s`` is what to add to it to get seconds since 1970."""
+    """The current time and pending timers. ``now`` is monotonic seconds; add ``wall_offset_s`` to get Unix time."""
 
     def __init__(self, emit: Callable[[Sequence[SetAlarm]], None], next_number: Callable[[], int]) -> None:
         self.now = 0.0
@@ -21,21 +21,22 @@ class Clock:
         self._deadlines: dict[int, Callable[[float], None]] = {}
 
     def wall_s(self) -> float:
-        """Seconds since 1970 by this host's clock; only people and generations see it."""
+        """Return this host's Unix time in seconds, for timestamps and generations."""
         return self.now + self.wall_offset_s
 
     def after(self, delay_s: float, due: Callable[[float], None]) -> int:
-        """Call ``due(now)`` in ``delay_s``, unless the returned deadline is forgotten first."""
+        """Call ``due(now)`` after ``delay_s``. Return a timer id that ``forget`` can cancel."""
         deadline = self._next_number()
         self._deadlines[deadline] = due
         self._emit([SetAlarm(Alarm(DEADLINE, "", deadline), delay_s)])
         return deadline
 
     def forget(self, deadline: int) -> None:
+        """Cancel the timer with the id ``deadline``."""
         self._deadlines.pop(deadline, None)
 
     def passed(self, deadline: int) -> None:
-        """Its alarm went off."""
+        """Run the callback of the timer that has fired, unless the timer was cancelled."""
         due = self._deadlines.pop(deadline, None)
         if due is not None:
             due(self.now)

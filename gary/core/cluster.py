@@ -1,4 +1,4 @@
-"""The cluster as this node sees it: who is alive, since when others are not, and what each says of itself."""
+"""This node's view of the cluster: which nodes are alive, since when the others are down, and each node's profile."""
 
 from __future__ import annotations
 
@@ -18,14 +18,16 @@ from gossip import Layered, Status, Swim
 
 VANISHED_TOGETHER_S = 15.0
 ENTRIES_MAX = 64
-"""Entries are members, and a document has at most 128."""
+"""The maximum number of ingress nodes. Each must be a member of the deployment, and a document allows 128 members."""
 FORGOTTEN_MAX = 10_000
-"""Of so many nodes that gossip has forgotten it is known how long they have been away."""
+"""The maximum number of nodes whose downtime is still tracked after gossip has forgotten them."""
 
 
 class NodeChange(Enum):
-    """What news of a node means for those that count on it. ``CAME``: alive, anew or after a restart. ``OFFERS``:
-    something else than before.
+    """A change in a peer's status that may affect deployments.
+
+    ``CAME``: it joined, returned or restarted. ``WENT``: it is no longer alive. ``OFFERS``: its advertised resources
+    changed.
     """
 
     CAME = auto()
@@ -35,9 +37,9 @@ class NodeChange(Enum):
 
 
 class Cluster:
-    """All nodes, this one (``node``) among them.
+    """The known status of all nodes, including this one (``node``).
 
-    ``alive``: the boot epoch of every node that this one holds alive, itself included, in the order in which they came.
+    ``alive`` maps every node that is considered alive to its boot epoch, in order of arrival.
     """
 
     def __init__(
@@ -55,33 +57,37 @@ class Cluster:
         self._swim = swim
         self._engines = engines
         self._advertising = advertising
-        self._tell = tell
+        self._log_event = tell
         self._started_at = 0.0
         self._left: frozenset[NodeId] = frozenset()
         self._expelled: frozenset[NodeId] = frozenset()
         self._missing: dict[NodeId, float] = {}
         self._forgotten: dict[NodeId, float] = {}
-        """Since when nodes are missing that gossip has forgotten. Deployments remember them for longer."""
+        """When each node that gossip has forgotten went down. Deployments remember nodes for longer than gossip does.
+        """
         self._awaited: frozenset[NodeId] = frozenset()
         self._given_up: frozenset[NodeId] = frozenset()
         self._silent: set[NodeId] = set()
         self._returned: set[NodeId] = set()
-        """Nodes that are back from silence in a later epoch, and have not said yet whether their hosts rebooted."""
+        """Nodes that restarted after their host was unreachable, and have not yet reported whether the host rebooted.
+        """
         self._vanished: dict[NodeId, float] = {}
         self._known_before: frozenset[NodeId] = frozenset()
-        """Who was there before this one's restart: then they were all out of sight at once."""
+        """The peers known before this agent restarted. They count as having become unreachable together."""
         self._profiles: Layered[NodeId, Profile] = Layered()
         self._draining: frozenset[NodeId] = frozenset()
         self._unnamed: set[NodeId] = set()
         self._owners: dict[DeploymentId, set[NodeId]] = {}
         self._older: frozenset[NodeId] = frozenset()
-        """Who reads less than this node."""
+        """The nodes that support only older data formats than this node."""
 
-    # What comes in
+    # Updates
 
     def start(self, known: Iterable[NodeId], expelled: Iterable[NodeId], now: float) -> None:
-        """``known``: the nodes that were there before this one's restart. They are missing until they are heard of.
-        ``expelled``: those that are out for ever.
+        """Initialize the cluster view when the agent starts.
+
+        ``known``: the peers from before the restart, which count as down until they make contact. ``expelled``: the
+        nodes that were permanently banned.
         """
         self._started_at = now
         for node in expelled:
@@ -90,24 +96,25 @@ class Cluster:
         self._known_before = frozenset(self._missing)
 
     def adopt(self, epochs: dict[NodeId, int], profiles: dict[NodeId, Profile], older: frozenset[NodeId]) -> None:
-        """Everybody is alive and has introduced itself; ``older`` read less than this node. All are shared, and must
-        not change from now on.
+        """Mark all given nodes as alive with known profiles, for simulations that begin with a formed cluster.
+
+        ``older``: the nodes that support only older data formats. The arguments are shared and must not be modified.
         """
         self.alive, self._profiles, self._older = Layered(epochs), Layered(profiles), older
 
     def live_in(self, boot_epoch: int) -> None:
-        """This node's own boot epoch is another one from now on."""
+        """Set this node's own boot epoch (the count of agent starts)."""
         self.alive[self._node] = boot_epoch
 
     def update(self, node: NodeId, status: Status, boot_epoch: int, now: float) -> NodeChange:
-        """What gossip says of another node."""
+        """Record a peer's status as reported by gossip, and return how it changed."""
         before = self.alive.get(node)
         if (status is Status.LEFT) is not (node in self._left):
             self._left ^= {node}
         if status is not Status.DEAD:
-            self._await_nothing_of(node)
+            self._clear_wait(node)
         if status in (Status.ALIVE, Status.SUSPECT):
-            if node in self._silent and self._introduced_in(node) < boot_epoch:
+            if node in self._silent and self._profile_epoch(node) < boot_epoch:
                 self._returned.add(node)
             self._silent.discard(node)
             self._missing.pop(node, None)
@@ -124,28 +131,28 @@ class Cluster:
         return NodeChange.WENT if was_alive else NodeChange.NONE
 
     def introduced(self, node: NodeId, profile: Profile) -> bool:
-        """What another node says of itself. Whether its offer, its format or its ``host_epoch`` changed."""
+        """Store a peer's profile. Return whether its resources, data format or ``host_epoch`` changed."""
         before, host_epoch = self._profiles.get(node), self.host_epoch(node)
         self._profiles[node] = profile
-        if self._introduced_in(node) >= (self.alive.get(node) or 0):
+        if self._profile_epoch(node) >= (self.alive.get(node) or 0):
             self._returned.discard(node)
-        self._owns(node, () if before is None else before.keeps, profile.keeps)
+        self._update_owners(node, () if before is None else before.keeps, profile.keeps)
         if profile.room.accepting is (node in self._draining):
             self._draining ^= {node}
         if (profile.reads < formats.READS) is not (node in self._older):
             self._older ^= {node}
         if node in self._unnamed:
             self._unnamed.discard(node)
-            self._tell("member", f"{profile.name} is {Status.ALIVE.value}")
+            self._log_event("member", f"node {profile.name} is {Status.ALIVE.value}")
         is_same = before is not None and (before.room, before.reads) == (profile.room, profile.reads)
         return not is_same or host_epoch != self.host_epoch(node)
 
-    def _introduced_in(self, node: NodeId) -> int:
-        """The boot epoch of its last advertisement."""
+    def _profile_epoch(self, node: NodeId) -> int:
+        """Return the boot epoch (agent start count) in which ``node`` last published its profile, or 0."""
         publication = self._swim.publication(node)
         return 0 if publication is None else publication.version.epoch
 
-    def _owns(self, node: NodeId, before: Sequence[DeploymentId], now: Sequence[DeploymentId]) -> None:
+    def _update_owners(self, node: NodeId, before: Sequence[DeploymentId], now: Sequence[DeploymentId]) -> None:
         if before == now:
             return
         for id in before:
@@ -156,32 +163,32 @@ class Cluster:
             self._owners.setdefault(id, set()).add(node)
 
     def wait_for(self, node: NodeId) -> None:
-        """It is not alive, and its host is: its agent may be back soon."""
+        """Mark ``node`` as expected back soon: its agent is down, but its host is up."""
         self._awaited |= {node}
 
     def found_silent(self, node: NodeId) -> None:
-        """It is not alive, and its host does not answer either."""
+        """Record that ``node`` is down and that its host is unreachable too."""
         self._silent.add(node)
 
     def give_up(self, node: NodeId, now: float) -> None:
-        """Wait for it no longer. What it kept is missing from now on, and replaced as if it had just died."""
+        """Stop waiting for the agent of ``node`` to restart. Its replicas fail over as if it had just died."""
         self._awaited -= {node}
         self._given_up |= {node}
         self._missing[node] = now
 
-    def _await_nothing_of(self, node: NodeId) -> None:
+    def _clear_wait(self, node: NodeId) -> None:
         if node in self._awaited or node in self._given_up:
             self._awaited -= {node}
             self._given_up -= {node}
 
     def expel(self, node: NodeId) -> None:
-        """It is out for ever; nobody waits for what it has promised."""
-        self._await_nothing_of(node)
+        """Mark ``node`` as permanently banned from the cluster, so that no deployment waits for its replicas."""
+        self._clear_wait(node)
         self._expelled |= {node}
         self._left |= {node}
 
     def forget(self, node: NodeId) -> None:
-        self._await_nothing_of(node)
+        self._clear_wait(node)
         since = self._missing.pop(node, None)
         if since is not None:
             self._forgotten[node] = since
@@ -192,14 +199,14 @@ class Cluster:
         self._vanished.pop(node, None)
         self._known_before -= {node}
         profile = self._profiles.pop(node)
-        self._owns(node, () if profile is None else profile.keeps, ())
+        self._update_owners(node, () if profile is None else profile.keeps, ())
         self._draining -= {node}
         self._older -= {node}
         self._left -= {node} - self._expelled
         self._unnamed.discard(node)
 
     def tell_of(self, node: NodeId, status: Status, before: Status | None) -> None:
-        """Say who came and who went. A node that has not introduced itself yet is told of when it has."""
+        """Log an event when a node joins, dies or leaves. For a new node, the event waits until its name is known."""
         is_news = before is not status and status is not Status.SUSPECT
         if not is_news or (before is Status.SUSPECT and status is Status.ALIVE):
             return
@@ -207,23 +214,23 @@ class Cluster:
             self._unnamed.add(node)
             return
         self._unnamed.discard(node)
-        self._tell("member", f"{self.display_name(node)} is {status.value}")
+        self._log_event("member", f"node {self.display_name(node)} is {status.value}")
 
-    # What others ask
+    # Queries
 
     @property
     def left(self) -> frozenset[NodeId]:
-        """Who has gone on purpose."""
+        """The nodes that left the cluster deliberately."""
         return self._left
 
     @property
     def awaited(self) -> frozenset[NodeId]:
-        """Who is not alive, has a host that is, and may be back soon."""
+        """The nodes whose agent is down but whose host is up, so that they may be back soon."""
         return self._awaited
 
     @property
     def given_up(self) -> frozenset[NodeId]:
-        """Who was awaited in vain since it was last alive."""
+        """The nodes whose agent did not restart within the grace period, and that are still down."""
         return self._given_up
 
     @property
@@ -235,7 +242,7 @@ class Cluster:
         return len(self.alive) == 1
 
     def is_expecting_others(self, now: float, within_s: float) -> bool:
-        """This agent started less than ``within_s`` ago, and has heard of none of the nodes that were there before."""
+        """Whether this agent started less than ``within_s`` ago and has not yet reached any of its previous peers."""
         return self.is_isolated and bool(self._known_before) and self.is_starting(now, within_s)
 
     def is_starting(self, now: float, within_s: float) -> bool:
@@ -244,17 +251,18 @@ class Cluster:
 
     @property
     def is_well(self) -> bool:
-        """This node answers others, and is answered, as it should be."""
+        """Whether this node's failure detector sees no sign that the node itself is slow or cut off."""
         return self._swim.local_health == 0
 
     def is_silent(self, node: NodeId) -> bool:
-        """Whether it is gone with its host, as far as anybody here has tried."""
+        """Whether a probe from this node found the host of ``node`` unreachable, not only its agent."""
         return node in self._silent
 
     def host_epoch(self, node: NodeId) -> int:
-        """Its first boot epoch since its host booted; 0: no reboot is known.
+        """Return the boot epoch of the node's first agent start since its host booted, or 0 if no reboot is known.
 
-        A host that was silent counts as rebooted until its node says otherwise. It got no traffic before, either.
+        A host that was unreachable counts as rebooted until its node reports otherwise. This costs nothing, because it
+        received no traffic while it was unreachable.
         """
         if node == self._node:
             return self._advertising.host_epoch
@@ -264,33 +272,33 @@ class Cluster:
         return 0 if profile is None else profile.host_epoch
 
     def knows(self, node: NodeId) -> bool:
-        """Whether anybody has told of ``node`` since this agent's start, be it that it is dead."""
+        """Whether gossip has reported on ``node`` since this agent started, even if only that it is dead."""
         return self._swim.member(node) is not None
 
     def observers(self, node: NodeId) -> frozenset[NodeId]:
-        """The nodes, this one perhaps among them, that are known to have found ``node``, which is not alive, silent."""
+        """Return the nodes, possibly including this one, whose probes of the dead ``node`` are known to have failed."""
         evidence = self._swim.evidence(node)
         return frozenset() if evidence is None else frozenset(evidence.observers)
 
     def responsible(self, deployment: DeploymentId) -> tuple[NodeId, ...]:
-        """The nodes that advertise to hold that document, sorted."""
+        """Return the nodes that advertise being members of ``deployment``, sorted."""
         return self._swim.directory.responsible(deployment)
 
     def owners(self, deployment: DeploymentId) -> list[NodeId]:
-        """The nodes, alive or not, that have data of the deployment and not its document, as far as they say so."""
+        """Return the nodes, alive or not, that advertise leftover volumes of ``deployment`` without being members."""
         left = self._left - self._expelled
         return [node for node in sorted(self._owners.get(deployment, ())) if node not in left]
 
     def away(self) -> list[NodeId]:
-        """The nodes that are missing and may come back, as far as gossip remembers them."""
+        """Return the nodes that are down but may return, as far as gossip remembers them."""
         return sorted(self._missing.keys() - self._left - self._expelled)
 
     def missing_since(self, node: NodeId) -> float:
-        """Since when ``node`` has not been alive; the agent's start if it was never seen."""
+        """Return the time when ``node`` went down, or this agent's start time if the node was never seen."""
         return self._missing.get(node, self._forgotten.get(node, self._started_at))
 
     def vanished_with(self, node: NodeId) -> frozenset[NodeId]:
-        """``node`` and all that stopped being alive at about the same time, whether they have come back or not."""
+        """Return ``node`` and all nodes that went down at about the same time, even if they have since returned."""
         at = self._vanished.get(node)
         if at is None:
             return self._known_before - self._left | {node}
@@ -301,25 +309,27 @@ class Cluster:
         return self._advertising.profile() if node == self._node else self._profiles.get(node)
 
     def reads(self, node: NodeId) -> int:
-        """The latest format that its Gary reads; 0 of a node that has not introduced itself."""
+        """Return the newest data format that ``node`` can read, or 0 if it has not published its profile."""
         if node == self._node:
             return formats.READS
         profile = self._profiles.get(node)
         return 0 if profile is None else profile.reads
 
     def advertised(self, node: NodeId) -> AvailableResources | None:
-        """What another node last advertised."""
+        """Return the free resources that a peer last advertised, or None if they are unknown."""
         profile = self._profiles.get(node)
         return None if profile is None else profile.room
 
     def vouchers(self) -> list[NodeId]:
-        """The other live nodes that say that they vouch for the cluster's root, or will soon if it is new; sorted."""
+        """Return the live peers that report holding the cluster's CA key, or being entitled to a new one, sorted."""
         others = ((node, self._profiles.get(node)) for node in sorted(self.alive) if node != self._node)
         return [node for node, profile in others if profile is not None and profile.vouches]
 
     def vouchers_away(self) -> list[NodeId]:
-        """The nodes that have not left, are not alive or have not introduced themselves yet, and may vouch: those that
-        did when they were there, and those of which this node, since its own start, has not heard.
+        """Return the nodes that may hold the cluster's CA key but are down or have not published their profile yet.
+
+        A node may hold the key if it did when last seen, or if this agent has no profile of it. Nodes that left are
+        excluded.
         """
         unheard = (node for node in self.alive if node != self._node and node not in self._profiles)
         away = [node for node in self._missing if node not in self.alive and node not in self._left]
@@ -331,7 +341,7 @@ class Cluster:
         return node[:8] if profile is None else profile.name
 
     def view(self, state: State) -> ClusterView:
-        """The cluster as the decisions about one deployment see it."""
+        """Return a snapshot of the cluster for the placement decisions of the deployment with this ``state``."""
         eligible = {
             service.name: tuple(sorted(node for node in self.alive if self._is_eligible(node, service, state)))
             for service in state.services.values()
@@ -359,7 +369,7 @@ class Cluster:
         return {node: self.display_name(node) for node in (self._node, *state.members)}
 
     def _entries(self, service: Service) -> tuple[NodeId, ...]:
-        """The live nodes that ought to answer at the service's ports, and can."""
+        """Return the live nodes that should, and can, accept ingress traffic on the published ports of ``service``."""
         found = []
         for node in sorted(self.alive):
             room, profile = self.room(node), self.profile(node)
@@ -368,14 +378,14 @@ class Cluster:
         return tuple(found[:ENTRIES_MAX])
 
     def room(self, node: NodeId) -> AvailableResources | None:
-        """What this node has to offer, or another one last advertised."""
+        """Return the free resources of ``node``: current values for this node, or the advertised ones for a peer."""
         return self._advertising.room() if node == self._node else self.advertised(node)
 
     def _behind(self, format: int) -> frozenset[NodeId]:
         return frozenset(node for node in self._older if node in self.alive and self.reads(node) < format)
 
     def _is_eligible(self, node: NodeId, service: Service, state: State) -> bool:
-        """Whether ``node`` ought to run the global service. An engine that is away takes no slot from its keeper."""
+        """Whether ``node`` should run the global ``service``. A node keeps its replica while its engine is down."""
         room = self.room(node)
         if room is None or not room.accepting or self.reads(node) < state.format:
             return False

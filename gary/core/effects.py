@@ -1,9 +1,8 @@
-"""What the core asks its driver to do, in the order in which it must happen.
+"""Effects: the actions, such as starting a container or writing to disk, that the core asks its driver to perform.
 
-``gossip.Send``, ``gossip.SetTimer`` and ``gossip.CancelTimer`` are passed on as they are, ``RequestIo`` is in
-``questions``;
-the rest is here. The daemon executes effects on the real world, the simulation executes them in virtual time; nothing
-else does.
+Effects must be performed in order. The daemon performs them on the real host, and the simulator in virtual time.
+``gossip.Send``, ``gossip.SetTimer`` and ``gossip.CancelTimer`` are passed through unchanged, and ``RequestIo`` is
+defined in ``io_requests``.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from gossip import CancelTimer, Send, SetTimer
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """A timer of Gary's own. A stale one is a no-op: whoever set it compares ``token`` with the one it expects."""
+    """A timer set by the core. Its owner compares ``token`` with the expected value, and ignores stale timers."""
 
     kind: str
     key: str
@@ -29,7 +28,7 @@ class Alarm:
 
 @dataclass(frozen=True, slots=True)
 class SetAlarm:
-    """Give ``alarm`` back to ``Agent.alarm`` after ``delay_s``."""
+    """Effect that calls ``Agent.alarm`` with ``alarm`` after ``delay_s``."""
 
     alarm: Alarm
     delay_s: float
@@ -37,7 +36,7 @@ class SetAlarm:
 
 @dataclass(frozen=True, slots=True)
 class Persist:
-    """Make ``writes`` durable, after all earlier ones, then call ``Agent.persisted`` or ``Agent.persist_failed``."""
+    """Effect that writes to disk, after all earlier writes, then calls ``Agent.persisted`` or ``persist_failed``."""
 
     token: int
     writes: tuple[Write, ...]
@@ -45,7 +44,7 @@ class Persist:
 
 @dataclass(frozen=True, slots=True)
 class CreateContainer:
-    """Have ``runtime`` make sure that it is there, then call ``Agent.operated``."""
+    """Effect that creates a container, if it does not exist, without starting it, then calls ``Agent.operated``."""
 
     operation: int
     runtime: str
@@ -54,7 +53,7 @@ class CreateContainer:
 
 @dataclass(frozen=True, slots=True)
 class StartContainer:
-    """Have ``runtime`` start it, then call ``Agent.operated``."""
+    """Effect that starts a container, then calls ``Agent.operated``."""
 
     operation: int
     runtime: str
@@ -63,7 +62,7 @@ class StartContainer:
 
 @dataclass(frozen=True, slots=True)
 class StopContainer:
-    """Have ``runtime`` stop and remove it, then call ``Agent.operated``."""
+    """Effect that stops and removes a container, then calls ``Agent.operated``."""
 
     operation: int
     runtime: str
@@ -73,14 +72,14 @@ class StopContainer:
 
 @dataclass(frozen=True, slots=True)
 class Observe:
-    """Look at the containers of ``nodes`` (this node and the ids it had before) and call ``Agent.observed``."""
+    """Effect that lists the containers of ``nodes`` (all ids of this host), then calls ``Agent.observed``."""
 
     nodes: tuple[NodeId, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """One item of the answer to a local command. ``error`` set: it failed, so; ``last``: nothing follows."""
+    """One item of the response to a local command. ``error`` is set on failure, and ``last`` marks the final item."""
 
     command: int
     item: Mapping[str, object] = field(default_factory=dict)
@@ -90,7 +89,7 @@ class Reply:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """Something a person may want to know. ``at_s``: seconds since 1970 by this node's clock."""
+    """An entry in the node's event log, as shown by ``gary events``. ``at_s`` is Unix time on this node."""
 
     at_s: float
     kind: str
@@ -106,8 +105,10 @@ class Notify:
 
 @dataclass(frozen=True, slots=True)
 class ReadLogs:
-    """Read a container's output and feed it to ``Agent.logged``. ``tail`` None: from the beginning; ``since_s``: of its
-    last run alone, which started then.
+    """Effect that reads a container's logs and passes them to ``Agent.logged``.
+
+    If ``tail`` is None, the logs are read from the beginning. ``since_s`` is the start time of the container's last
+    run, and excludes earlier runs.
     """
 
     stream: int
@@ -125,14 +126,14 @@ class StopLogs:
 
 @dataclass(frozen=True, slots=True)
 class Expel:
-    """Have nothing to do with ``node`` any more, on any connection."""
+    """Effect that closes all connections to ``node`` and refuses new ones."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """The node has left its cluster; the agent ends."""
+    """Effect that makes the agent exit, after the node has left its cluster."""
 
 
 Effect = (

@@ -1,4 +1,4 @@
-"""What was last seen of this host's runtimes: their containers, their capacity, and since when one does not answer."""
+"""Track this host's container runtimes: their containers, their capacity, and whether they are reachable."""
 
 from __future__ import annotations
 
@@ -10,12 +10,17 @@ from gary.identity import DeploymentId, Slot
 from gary.runtime.base import Capacity, Container, StartRequest
 from gary.spec import RuntimeName, Service
 
-START_ENGINE = "start it, and let the agent's user use its socket; the agent needs no restart"
+START_ENGINE = (
+    "start the container engine and give the agent's user access to its socket; the agent does not need a restart"
+)
 
 
 @dataclass(frozen=True, slots=True)
 class EngineFacts:
-    """A runtime. ``has_answered``: at any time since the agent's start. ``reason``: why it does not answer now."""
+    """The status of one container runtime.
+
+    ``has_answered``: it has responded at least once since the agent started. ``reason``: why it is unreachable now.
+    """
 
     name: str
     answers: bool
@@ -29,16 +34,16 @@ class _Engine:
     containers: tuple[Container, ...] = ()
     away_since: float | None = 0.0
     reason: str = ""
-    """Why it does not answer."""
-    is_missed: bool = False
-    """It was told that it does not answer."""
+    """Why the engine is unreachable."""
+    is_reported_down: bool = False
+    """Whether an event has reported that the engine is unreachable."""
     living: frozenset[str] = frozenset()
-    """The containers whose programs were seen to live when it last did not answer."""
+    """The containers whose processes were still running when the engine was last unreachable."""
 
 
 @dataclass(frozen=True, slots=True)
 class PendingOperation:
-    """A container being started, or only created, or, with ``container_id``, being stopped."""
+    """A container operation in progress: a start, a create (``only_creates``), or a stop (``container_id`` is set)."""
 
     deployment: DeploymentId
     slot: Slot
@@ -48,9 +53,9 @@ class PendingOperation:
 
 
 class Engines:
-    """The runtimes of this host by name, in the order of the configuration. All count as away until they answer.
+    """This host's container runtimes by name, in configuration order. Each counts as down until it responds.
 
-    ``are_named``: the operator has asked for each of them. Else they are only tried, and one that answers will do.
+    ``are_named``: the operator configured the runtimes explicitly, so each must work. Otherwise one is enough.
     """
 
     def __init__(
@@ -69,9 +74,9 @@ class Engines:
         self._are_named = are_named
         self._next_number = next_number
         self._emit = emit
-        self._tell = tell
+        self._log_event = tell
 
-    # What comes in
+    # Updates
 
     def start(self, now: float) -> None:
         self._started_at = now
@@ -86,37 +91,42 @@ class Engines:
         now: float,
         reason: str,
     ) -> bool:
-        """What ``runtime`` runs now; None: it does not answer. ``capacity`` None: as before. Whether that is news."""
+        """Store the container list of ``runtime``, and return whether anything changed.
+
+        ``containers`` is None if the engine is unreachable. ``capacity`` is None if it has not changed.
+        """
         engine = self._engines[runtime]
         before = engine.away_since is None, engine.containers, engine.capacity
         engine.reason = reason
         if containers is None:
             if engine.away_since is None:
                 engine.away_since = now
-            if not engine.is_missed and self._is_expected(engine):
-                engine.is_missed = True
-                self._tell("engine", f"the {runtime} runtime does not answer: {reason}; {START_ENGINE}")
+            if not engine.is_reported_down and self._is_expected(engine):
+                engine.is_reported_down = True
+                self._log_event("engine", f"cannot reach the {runtime} runtime: {reason}; {START_ENGINE}")
         else:
-            if engine.is_missed:
-                engine.is_missed = False
-                self._tell("engine", f"the {runtime} runtime answers{'' if engine.capacity is None else ' again'}")
+            if engine.is_reported_down:
+                engine.is_reported_down = False
+                self._log_event(
+                    "engine", f"the {runtime} runtime is reachable{'' if engine.capacity is None else ' again'}"
+                )
             engine.away_since = None
             engine.containers = tuple(containers)
             engine.capacity = capacity or engine.capacity
         return before != (engine.away_since is None, engine.containers, engine.capacity)
 
     def programs_seen(self, runtime: str, living: Collection[str]) -> bool:
-        """``runtime`` does not answer; the programs of the containers ``living`` run on. Whether that is news."""
+        """Record which containers still run while their engine is unreachable. Return whether the set changed."""
         engine = self._engines[runtime]
         before, engine.living = engine.living, frozenset(living)
         return before != engine.living
 
     def _is_expected(self, engine: _Engine) -> bool:
         has_answered = engine.capacity is not None
-        return self._are_named or has_answered or all(one.reason for one in self._engines.values())
+        return self._are_named or has_answered or all(other.reason for other in self._engines.values())
 
     def operated(self, number: int, container: Container | None, error: str) -> PendingOperation | None:
-        """An operation has ended; it is returned, if it was one of these."""
+        """Apply the result of a container start or stop. Return the finished operation, or None if it is unknown."""
         operation = self._operations.pop(number, None)
         if operation is not None and not error:
             engine = self._engines[operation.runtime]
@@ -125,14 +135,14 @@ class Engines:
             engine.containers = others if container is None else (*others, container)
         return operation
 
-    # What follows from it
+    # Operations and queries
 
     def create_container(self, runtime: str, request: StartRequest) -> None:
-        """Make sure that a container is there; how it went comes back through ``operated``."""
+        """Create a container, if it does not exist, without starting it. The result arrives through ``operated``."""
         self._emit([CreateContainer(self._begin(runtime, request, only_creates=True), runtime, request)])
 
     def start_container(self, runtime: str, request: StartRequest) -> None:
-        """Likewise, and let it run."""
+        """Create a container if needed, and start it. The result arrives through ``operated``."""
         self._emit([StartContainer(self._begin(runtime, request), runtime, request)])
 
     def _begin(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> int:
@@ -141,7 +151,7 @@ class Engines:
         return number
 
     def stop_container(self, deployment: DeploymentId, slot: Slot, container: Container, grace_s: float) -> None:
-        """Stop and remove it, unless no runtime has it any more."""
+        """Stop and remove ``container``. Does nothing if no runtime has it any more."""
         runtime = self.runtime_of(container.id)
         if runtime is not None:
             number = self._next_number()
@@ -152,24 +162,24 @@ class Engines:
         return any(operation.container_id == container.id for operation in self._operations.values())
 
     def containers(self, deployment: DeploymentId = "") -> list[Container]:
-        """All that the runtimes that answer were last seen to have, or those of that deployment."""
+        """Return the last seen containers of all reachable runtimes, optionally only those of ``deployment``."""
         answering = [engine for engine in self._engines.values() if engine.away_since is None]
         return [c for engine in answering for c in engine.containers if deployment in ("", c.labels.deployment)]
 
     def living(self, deployment: DeploymentId = "") -> list[Container]:
-        """Likewise, what the runtimes that do not answer had when they last did, and whose programs run on."""
+        """Return the containers that still run although their runtime is unreachable, optionally of one deployment."""
         away = [engine for engine in self._engines.values() if engine.away_since is not None]
         living = [c for engine in away for c in engine.containers if c.id in engine.living]
         return [c for c in living if deployment in ("", c.labels.deployment)]
 
     def runtime_of(self, container: str) -> str | None:
-        """The runtime that has that container."""
+        """Return the name of the runtime that has the container with this id, or None."""
         return next(
             (name for name, engine in self._engines.items() if any(c.id == container for c in engine.containers)), None
         )
 
     def runtime_for(self, service: Service) -> str | None:
-        """The runtime that would keep the service here; None if there is none for it."""
+        """Return the name of the runtime that would run ``service`` on this host, or None if there is none."""
         if service.runtime is not RuntimeName.ANY:
             return service.runtime.value if service.runtime.value in self._engines else None
         preferred = ["docker", "process"] if service.image else ["process", "docker"]
@@ -178,39 +188,42 @@ class Engines:
         return next(iter([*answering, *present]), None)
 
     def deployments(self) -> list[DeploymentId]:
-        """Those of which containers were last seen here."""
+        """Return the ids of the deployments that had containers on this host when it was last checked."""
         return sorted({c.labels.deployment for engine in self._engines.values() for c in engine.containers})
 
     def answering(self) -> list[str]:
         return [name for name, engine in self._engines.items() if engine.away_since is None]
 
     def away(self) -> list[str]:
-        """The runtimes that do not answer at the moment."""
+        """Return the names of the container runtimes that are currently unreachable."""
         return [name for name, engine in self._engines.items() if engine.away_since is not None]
 
     def facts(self) -> tuple[EngineFacts, ...]:
-        """Each runtime as it was last seen."""
+        """Return the last known status of each container runtime."""
         return tuple(
             EngineFacts(name, engine.away_since is None, engine.capacity is not None, engine.reason)
             for name, engine in self._engines.items()
         )
 
     def away_since(self, runtime: str | None) -> float | None:
-        """Since when that runtime has not answered; None if it does. One that is not here never has."""
+        """Return the time when ``runtime`` became unreachable, or None if it is reachable.
+
+        A runtime that is not configured counts as unreachable since the agent started.
+        """
         return self._started_at if runtime not in self._engines else self._engines[runtime].away_since
 
     def ports_in_use(self, runtime: str) -> Collection[int]:
-        """The host's ports that are taken, as that runtime last said."""
+        """Return the host ports that ``runtime`` last reported as in use."""
         capacity = self._engines[runtime].capacity
         return () if capacity is None else capacity.ports_in_use
 
     def principal(self) -> Capacity | None:
-        """What the engine for containers last said of itself; without one, what the host says."""
+        """Return the capacity last reported by the container engine, or by the host if there is no engine."""
         ranked = sorted(self._engines, key=lambda name: (name != RuntimeName.DOCKER, name == RuntimeName.PROCESS))
         return next(filter(None, (self._engines[name].capacity for name in ranked)), None)
 
     def capacity(self, runtimes: Iterable[str]) -> tuple[float, int]:
-        """The CPUs and the bytes of memory of the host, by the runtimes named: several see the same ones."""
+        """Return the host's CPU count and memory in bytes: the maximum over ``runtimes``, since they share the host."""
         seen = [self._engines[name].capacity for name in runtimes]
         known = [capacity for capacity in seen if capacity is not None]
         cpus = max((capacity.cpus for capacity in known), default=0.0)

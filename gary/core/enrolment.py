@@ -1,6 +1,6 @@
-"""How this node is enrolled in its cluster, as its disk has it: the secret, the peers, and who this host was before.
+"""The node's cluster membership as stored on disk: the cluster secret, the peers, and this host's previous node ids.
 
-Who is alive is ``gossip``'s to say; this is what a restart begins with. Methods return the writes that make it durable.
+A restart begins with this data; liveness comes from ``gossip``. Methods return the disk writes that save a change.
 """
 
 from __future__ import annotations
@@ -15,7 +15,11 @@ from gossip import Peer
 
 
 class Enrolment:
-    """``former``: the ids that this host had before its disk was lost; its containers may still carry them."""
+    """The stored cluster membership of this node.
+
+    ``former``: the node ids that this host had before its disk was lost. Its containers may still be labelled with
+    them.
+    """
 
     def __init__(self, boot: Boot) -> None:
         self.node = boot.node
@@ -25,47 +29,52 @@ class Enrolment:
         self._peers = {peer.node: peer.address for peer in boot.peers}
         self._names = boot.peer_names
         self._others = set(self._peers)
-        """Who was there besides this host, and so never was it, whatever addresses they get."""
+        """Nodes known to be other hosts. They are never taken for a previous id of this host, whatever their address.
+        """
 
     @property
     def nodes(self) -> tuple[NodeId, ...]:
-        """Whose containers are this host's to look after: this node's, and those of the ids that it had before."""
+        """This node's id and the host's previous node ids. The agent manages containers with any of them."""
         return (self.node, *self.former)
 
     @property
     def addresses(self) -> Collection[str]:
-        """Where its peers were last seen."""
+        """The last known addresses of this node's peers."""
         return self._peers.values()
 
     @property
     def peers(self) -> Mapping[NodeId, str]:
-        """Whom a restart looks for, and at which address."""
+        """The peers to contact after a restart, with their addresses."""
         return self._peers
 
     def name_of(self, peer: NodeId) -> str:
-        """What it was called when it was last seen; the beginning of its id if that is not known."""
+        """Return the last known name of ``peer``, or the start of its id if the name is unknown."""
         return self._names.get(peer, peer[:8])
 
     def id_of(self, app: str) -> DeploymentId:
-        """The deployment id of ``app``, a name or a pseudonym, in this cluster."""
+        """Return the deployment id in this cluster for ``app``, an application name or its pseudonym (a hash)."""
         known = app if app.startswith(PSEUDONYM_MARK) else pseudonym(app, self.cluster)
         return deployment_id(known, self.secret)
 
     def joined(self, cluster: bytes, secret: bytes) -> list[Write]:
-        """Another cluster's secret makes this node one of its own; nothing to write if it was that already."""
+        """Switch to the given cluster id and secret. Return the disk writes, or none if the secret is unchanged."""
         is_new = secret != self.secret
         self.cluster, self.secret = cluster, secret
         return put_cluster(cluster, secret) if is_new else []
 
     def left(self, *, is_expelled: bool) -> list[Write]:
-        """What makes the next start one in a new cluster, with no peers. Who is expelled can be nobody's node again
-        under the same id, and becomes another one.
+        """Return the disk writes that make the next start create a new cluster with no peers.
+
+        An expelled node also gets a new identity, because its id is banned permanently.
         """
         another = [drop_seed(), put_ids(self.nodes)] if is_expelled else []
         return [*drop_cluster(), *another, *map(drop_peer, sorted(self._peers))]
 
     def remember(self, peers: Iterable[Peer], left: Collection[NodeId] = ()) -> list[Write]:
-        """Whom to ask after a restart. Seeing nobody forgets nobody but those that have ``left``."""
+        """Update the peers to contact after a restart, and return the disk writes.
+
+        If ``peers`` is empty, the stored peers are kept, except for those in ``left``.
+        """
         seen = {peer.node: peer.address for peer in peers if peer.node not in self.former}
         seen = seen or {node: address for node, address in self._peers.items() if node not in left}
         if seen == self._peers:
@@ -74,20 +83,23 @@ class Enrolment:
         return peer_writes(before, seen)
 
     def remember_names(self, heard: Mapping[NodeId, str]) -> list[Write]:
-        """What the peers call themselves. Those that have not said it since this node's start keep their names."""
+        """Update the stored peer names from ``heard``, and return the disk writes. Other peers keep their names."""
         before = self._names
         self._names = {node: name for node, name in {**before, **heard}.items() if node in self._peers}
         return [] if self._names == before else [put_peer_names(self._names)]
 
     def recognise(self, node: NodeId) -> list[Write]:
-        """``node`` was this host before; nothing to write if that is known, or cannot be."""
+        """Record ``node`` as a previous id of this host, and return the disk writes.
+
+        Does nothing if it is already recorded, or is known to be another host.
+        """
         if node in self.former or node in self._others:
             return []
         self.former = (*self.former, node)
         return [put_ids(self.nodes)]
 
     def distinguish(self, node: NodeId) -> list[Write]:
-        """``node`` was taken for this host as it was before, and is another one."""
+        """Record that ``node`` is another host, not a previous id of this one. Return the disk writes."""
         self._others.add(node)
         self.former = tuple(former for former in self.former if former != node)
         return [put_ids(self.nodes)]

@@ -1,4 +1,4 @@
-"""What happened on this node and a person may want to know: the latest of it, and who hears of what comes."""
+"""The node's event log: keeps recent events for ``gary events`` and passes new ones to listeners."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ EVENTS_MAX = 1000
 
 
 class EventLog:
-    """``past``: the last events, oldest first."""
+    """A bounded log of events. ``past`` holds the most recent ones, oldest first."""
 
     def __init__(self, clock: Clock, emit: Callable[[Sequence[Notify]], None]) -> None:
         self.past: deque[Event] = deque(maxlen=EVENTS_MAX)
@@ -22,7 +22,7 @@ class EventLog:
         self._listeners: list[Callable[[Event], None]] = []
 
     def listen(self, listener: Callable[[Event], None]) -> None:
-        """Call ``listener`` with every event from now on."""
+        """Call ``listener`` with every future event."""
         self._listeners.append(listener)
 
     def tell(self, kind: str, message: str, *, deployment: str = "", slot: Slot = "") -> None:

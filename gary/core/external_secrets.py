@@ -1,8 +1,9 @@
-"""External secrets and configs, as one node has to do with them.
+"""Fetch external secrets and configs for the applications on this node, and propagate new values to them.
 
-Each is a deployment without services. The members of the applications that use it hold its document, and say so there
-as its *guests*. They are let in as into a shared network: by a proof of the instance, which the application's spec has.
-An application has its own copy of the value (``deployments.secret_values``), so its containers never wait for this.
+Each secret or config is a deployment without services. The members of the applications that use it hold its document,
+and list themselves there as ``SharedEndpoint`` entries. As with a shared network, they gain access by proving that they
+know the instance id, which is in the application's spec. Each application has its own copy of the value
+(``deployments.secret_values``), so its containers never wait for this module.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ ASK_AGAIN_S = 2.0
 
 
 class ExternalSecrets:
-    """``deployments``: those held here, as they change. ``evaluate``: let one of them look at its state anew."""
+    """The link between this node's applications and the external secrets and configs that they use.
+
+    ``deployments`` is a live view of this node's deployments. ``evaluate`` schedules one of them to be reconciled.
+    """
 
     def __init__(
         self,
@@ -44,13 +48,18 @@ class ExternalSecrets:
         self._deployments = deployments
         self._evaluate = evaluate
         self._seen: dict[DeploymentId, tuple[Generation | None, frozenset[str]]] = {}
-        """Generation and instances of the secrets here and of their users, when they last heard of each other."""
+        """The generation and instances of each local secret and of each application that uses one, when last
+        synchronized.
+        """
         self._is_due = False
         self._asks = 0
         self._is_asking = False
 
     def values(self, origins: Mapping[str, Generation]) -> dict[str, Value]:
-        """Of those secrets whose documents are here, have that instance, and have come as far as that generation."""
+        """Return the values of the secrets in ``origins`` that this node has, at the given version or a later one.
+
+        A secret with the same name but another instance id is left out.
+        """
         found: dict[str, Value] = {}
         for name, origin in origins.items():
             held = self._deployments.get(self._id_of(name))
@@ -62,22 +71,25 @@ class ExternalSecrets:
         return found
 
     def guests(self, secret: DeploymentId) -> list[SharedEndpoint]:
-        """One for each application here that uses it, by its id alone. It is healthy if it has the present value."""
+        """Return an entry for each local application that uses ``secret``, identified only by its deployment id.
+
+        An entry is healthy if the application has the secret's current value.
+        """
         state = self._deployments[secret].state
         name, found = state.name.removeprefix(PREFIX), []
         for id, deployment in sorted(self._deployments.items()):
             spec, origin = deployment.state.spec, deployment.state.secrets.get(name)
             if spec is not None and origin is not None and origin.instance in state.instances:
-                has_it = all(file.payload == state.value for file in external_files(spec) if file.external == name)
-                found.append(SharedEndpoint(self._node, f"{id}/1", id, is_healthy=has_it, has_virtual=False))
+                is_current = all(file.payload == state.value for file in external_files(spec) if file.external == name)
+                found.append(SharedEndpoint(self._node, f"{id}/1", id, is_healthy=is_current, has_virtual=False))
         return found
 
     def look_soon(self) -> None:
-        """A document may have changed, come or gone."""
+        """Mark the secrets to be checked again, because a deployment may have been added, changed or removed."""
         self._is_due = True
 
     def consider(self) -> None:
-        """Let secrets say who uses them, and applications take up new values."""
+        """After a change, update each secret's list of users, and let applications pick up new secret values."""
         if not self._is_due:
             return
         self._is_due = False
@@ -92,7 +104,7 @@ class ExternalSecrets:
             self._ask_for_missing(self._clock.now)
 
     def ask_for(self, origins: Mapping[str, Generation]) -> bool:
-        """Ask for those of these documents that are not here. Returns whether there are any."""
+        """Request the secrets in ``origins`` that this node lacks from other nodes. Return whether any were missing."""
         self._asks += 1
         missing = [name for name in sorted(origins) if self._id_of(name) not in self._deployments]
         for name in missing:

@@ -1,7 +1,8 @@
-"""The last failure of each slot on this host: its cause, and the last lines that the container wrote.
+"""Record the last failure of each replica on this host, with its cause and the container's last log lines.
 
-The lines are read as soon as a container has failed, because its engine discards them with the container. They are
-stored on this node's disk, never in the document, and only while this node holds the deployment (rule 2).
+The logs are read as soon as a container fails, because the engine deletes them with the container. They are stored on
+this node's disk, only while it is a member of the deployment. They are never replicated, because they may be private
+(rule 2).
 """
 
 from __future__ import annotations
@@ -22,25 +23,27 @@ from gary.runtime.base import Container, ContainerState
 
 LINES_MAX = 100
 SIZE_BYTES_MAX = 16 * 1024
-"""Of one failure's lines together."""
+"""The maximum total size of the log lines of one failure."""
 CHECK_OUTPUT_LENGTH_MAX = 600
 SLOTS_MAX = 32
-"""So many slots of one deployment have their failure kept on one host. The oldest is dropped first."""
+"""The maximum number of failures that a host stores per deployment. The oldest is dropped first."""
 READ_TIMEOUT_S = 3.0
-"""A failed container is not removed or restarted while its lines are read, but for no longer than this."""
+"""The maximum time for which reading a failed container's logs delays its removal or restart."""
 CHECK_FAILED = "its health check failed"
-"""How runtimes begin the reason of an unhealthy container. The check's output follows."""
+"""The prefix that runtimes put before the health check's output in the reason of an unhealthy container."""
 
 Line = tuple[str, str]
-"""The stream (``stdout`` or ``stderr``) and the text."""
+"""A log line: the stream (``stdout`` or ``stderr``) and the text."""
 _Key = tuple[DeploymentId, Slot]
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """``run`` identifies one run of one container. ``generation`` and ``fingerprint`` are the container's labels.
+    """One failure of a container, with its cause and last log lines.
 
-    ``at_s``: when this node noticed the failure, in seconds since 1970. ``check_output``: of the failing health check.
+    ``run`` identifies one run of one container. ``generation`` and ``fingerprint`` come from the container's labels.
+    ``at_s`` is the Unix time when this node noticed the failure. ``check_output`` is the output of the failed health
+    check.
     """
 
     run: str
@@ -54,7 +57,7 @@ class Failure:
 
 @dataclass(slots=True)
 class Tail:
-    """The last lines of an output that arrives in chunks. It holds about ``SIZE_BYTES_MAX`` at most."""
+    """A buffer for the last lines of a log that arrives in chunks. It holds at most ``SIZE_BYTES_MAX`` bytes."""
 
     _chunks: list[tuple[str, bytes]] = field(default_factory=list)
     _size_bytes: int = 0
@@ -85,7 +88,10 @@ class _Reading:
 
 
 class Failures:
-    """``stored``: the records of the table ``deployment``. ``evaluate`` is called when a reading has ended."""
+    """The store of container failures on this host.
+
+    ``stored``: the records of the table ``deployment``. ``evaluate`` is called once a container's logs have been read.
+    """
 
     def __init__(
         self,
@@ -109,26 +115,29 @@ class Failures:
         for (id, slot), fields in records.read_failures(stored).items():
             self._kept.setdefault(id, {})[slot] = Failure(*fields)
         self._noticed: dict[DeploymentId, dict[str, tuple[str, ContainerState]]] = {}
-        """The run and the state of each container that was failing at the last look, by its id."""
+        """The run and state of each container that was failing at the last check, by container id."""
         self._readings: dict[int, _Reading] = {}
         self._unwritten: dict[_Key, None] = {}
         self._is_writing = False
 
     def of(self, id: DeploymentId) -> list[tuple[Slot, Failure]]:
-        """The latest first."""
+        """Return the last failure of each replica of the deployment ``id`` on this host, newest first."""
         return sorted(self._kept.get(id, {}).items(), key=lambda item: (-item[1].at_s, item[0]))
 
     def being_read(self, id: DeploymentId) -> set[Slot]:
-        """The slots whose containers must be left as they are for now."""
+        """Return the replicas whose logs are being read. Their containers must not be removed or restarted yet."""
         return {reading.key[1] for reading in self._readings.values() if reading.key[0] == id}
 
     def observe(self, id: DeploymentId, failed: Sequence[tuple[Container, str]]) -> None:
-        """Record the failures that are new. ``failed``: all that have exited badly or are unhealthy, and the causes."""
+        """Record new failures. ``failed`` lists every container that exited with an error or is unhealthy, with the
+        cause.
+        """
         before = self._noticed.pop(id, {})
         for container, reason in failed:
             seen = self._noticed.setdefault(id, {})[container.id] = _run(container), container.state
             last = self._kept.get(id, {}).get(container.labels.slot)
-            # An engine that was away, or a new agent, shows an exit again. A health check may fail twice in one run.
+            # The same exit is seen again after an engine outage or agent restart. A health check may fail twice in one
+            # run.
             is_known = container.state is ContainerState.EXITED and last is not None and last.run == _run(container)
             if seen != before.get(container.id) and not (is_known and container.id not in before):
                 self._read(id, container, reason)
@@ -136,15 +145,15 @@ class Failures:
     def _read(self, id: DeploymentId, container: Container, reason: str) -> None:
         runtime, labels, number = self._engines.runtime_of(container.id), container.labels, self._next_number()
         assert runtime is not None
-        said = container.reason if container.state is ContainerState.RUNNING else ""
-        output = said.removeprefix(CHECK_FAILED).removeprefix(": ")[-CHECK_OUTPUT_LENGTH_MAX:]
+        check_reason = container.reason if container.state is ContainerState.RUNNING else ""
+        output = check_reason.removeprefix(CHECK_FAILED).removeprefix(": ")[-CHECK_OUTPUT_LENGTH_MAX:]
         failure = Failure(_run(container), labels.generation, labels.fingerprint, self._clock.wall_s(), reason, output)
         deadline = self._clock.after(READ_TIMEOUT_S, partial(self._time_out, number))
         self._readings[number] = _Reading((id, labels.slot), failure, deadline)
         self._emit([ReadLogs(number, runtime, container.id, False, LINES_MAX, container.started_at_s)])
 
     def logged(self, number: int, chunk: tuple[str, bytes] | None) -> None:
-        """A chunk of the output that ``ReadLogs`` with that number asked for; None: its end."""
+        """Store a chunk of the logs requested by the ``ReadLogs`` with this ``number``. None marks the end."""
         reading = self._readings.get(number)
         if reading is not None and chunk is not None:
             reading.tail.add(*chunk)
@@ -170,7 +179,7 @@ class Failures:
         self._evaluate(id)
 
     def keep_only(self, held: Collection[DeploymentId]) -> None:
-        """Forget the failures of all other deployments."""
+        """Delete the recorded failures of all deployments that are not in ``held``."""
         for number, reading in list(self._readings.items()):
             if reading.key[0] not in held:
                 self._clock.forget(self._readings.pop(number).deadline)
@@ -181,7 +190,7 @@ class Failures:
         self._write()
 
     def _write(self) -> None:
-        """One write at a time: while the disk refuses, a crash loop must not fill the queue."""
+        """Save changed failures, one write at a time, so that a crash loop cannot fill the queue of a failing disk."""
         if self._is_writing or not self._unwritten:
             return
         writes = []

@@ -1,7 +1,8 @@
-"""A node that starts on a full disk is silent until its new boot epoch is written (rule 3).
+"""Start the agent on a full or failing disk: it contacts no peers until the start is recorded on disk (rule 3).
 
-Meanwhile it runs what its disk says that it promised, and takes on nothing. Gossip has not started, so its peers hold
-it dead. Once the disk has taken the epoch, the node looks for them as after any restart.
+Until the new boot epoch is written, the node runs the containers that its stored promises list and accepts no new work.
+Gossip has not started, so peers consider the node dead. Once the write succeeds, the node contacts its peers as after
+any restart.
 """
 
 from __future__ import annotations
@@ -10,18 +11,21 @@ from gary.core.boot import Boot
 from gary.core.node import Node
 from gary.errors import CommandError, ErrorCode
 
-_ANSWERED = frozenset(
+_AVAILABLE_OPERATIONS = frozenset(
     {
         *("version", "doctor", "events", "trust", "invitations", "volumes", "remove_volume"),
         *("ps", "status", "promises", "endpoints", "holders", "network", "secret", "logs"),
     }
 )
-"""The operations that need neither the disk nor a peer."""
-_FIX = "make room or repair the disk; the agent goes on by itself"
+"""The operations that need neither the disk nor a peer, and so stay available."""
+_FIX = "free up space or repair the disk; the agent resumes automatically"
 
 
 class FullDiskStart:
-    """``reason``: why the disk has not taken this node's start; empty once it has."""
+    """The degraded mode of an agent that could not write to its disk at startup.
+
+    ``reason`` is the write error. It is empty once the write has succeeded.
+    """
 
     def __init__(self, here: Node, boot: Boot) -> None:
         self.reason = boot.failure
@@ -29,25 +33,28 @@ class FullDiskStart:
         self._boot = boot
 
     def begin(self) -> None:
-        """Give the disk once more what it has refused, ahead of all other writes."""
+        """Retry the startup writes that failed, ahead of all other writes."""
         self._here.events.tell("storage", f"{self._explanation}: {_FIX}")
         self._here.persist(self._boot.unwritten, self._end)
 
     def refusal(self, operation: str) -> CommandError | None:
-        """Why a local command is not carried out; None if it is."""
-        if not self.reason or operation in _ANSWERED:
+        """Return an error if ``operation`` is unavailable while the disk is not writable, otherwise None."""
+        if not self.reason or operation in _AVAILABLE_OPERATIONS:
             return None
         return CommandError(ErrorCode.UNAVAILABLE, self._explanation, _FIX)
 
     @property
     def _explanation(self) -> str:
-        return f"this node cannot write to its disk ({self.reason}), so it runs what it promised and talks to no peer"
+        return (
+            f"this node cannot write to its disk ({self.reason}), so it only runs its existing containers and "
+            "contacts no other nodes"
+        )
 
     def _end(self, now: float) -> None:
         here, peers = self._here, self._boot.peers
         self.reason = ""
-        here.events.tell("storage", "the disk can be written again: this node looks for its peers")
-        # Nobody was looked for until now, so nobody has been missing for long.
+        here.events.tell("storage", "the disk is writable again; reconnecting to the other nodes")
+        # No peer was contacted until now, so their downtime counts from this moment.
         here.cluster.start((peer.node for peer in peers), (), now)
         here.perform_swim(here.swim.start(now, peers))
         for deployment in here.deployments.values():

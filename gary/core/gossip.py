@@ -1,4 +1,4 @@
-"""What gossip tells this node of others, and what follows from it."""
+"""Handle events from the gossip membership protocol, such as peers that join, fail or change their advertisement."""
 
 from __future__ import annotations
 
@@ -32,36 +32,36 @@ from gossip import (
 )
 
 PEERS_S = 1.0
-"""Changes of peers that come within this time of each other are written down once."""
-REMIND_AGAIN_S = 60.0
+"""Changes to the peer list within this interval are written to disk together."""
+REMOVAL_NOTICE_INTERVAL_S = 60.0
 
 
 class Gossip:
-    """``have_peers_changed``: since they were last written down."""
+    """The handler for effects of ``gossip.Swim``. ``have_peers_changed``: the peer list on disk is out of date."""
 
     def __init__(self, here: Node) -> None:
         self.have_peers_changed = True
         self._here = here
         self._inbox = Inbox(here)
         self._are_peers_due = False
-        self._reminded = RateLimit(REMIND_AGAIN_S)
+        self._removal_notices = RateLimit(REMOVAL_NOTICE_INTERVAL_S)
 
     def remember_peers_soon(self) -> None:
-        """Write them down in a while, if they have changed."""
+        """Schedule writing the peer list to disk, if it has changed."""
         if self.have_peers_changed and not self._are_peers_due:
             self._are_peers_due = True
             self._here.emit([SetAlarm(Alarm("peers", "", 0), PEERS_S)])
 
     def remember_peers(self) -> None:
-        """The alarm of ``remember_peers_soon`` went off."""
+        """Write the peer list to disk. Called when the timer set by ``remember_peers_soon`` fires."""
         self._are_peers_due = self.have_peers_changed = False
         self._here.remember_peers()
 
     def take(self, effects: Sequence[Effect]) -> None:
-        """Do what ``gossip`` asks for, and what follows from its news, in the order in which they come."""
+        """Handle the effects of the membership protocol in order: pass on sends and timers, and react to its events."""
         here = self._here
         for effect in effects:
-            if isinstance(effect, (Send, SetTimer, CancelTimer)):  # which nearly all are
+            if isinstance(effect, (Send, SetTimer, CancelTimer)):  # The most common case.
                 here.emit_one(effect)
                 continue
             match effect:
@@ -76,8 +76,11 @@ class Gossip:
                 case JoinFailed(address, reason, detail):
                     here.commands.join_failed(address, reason, detail)
                 case IdentityConflict(node, address):
-                    words = f"node id {node} lives twice, here and at {address}: was a state directory copied?"
-                    here.events.tell("conflict", words)
+                    message = (
+                        f"duplicate node id {node}: the node at {address} uses it too; check whether a state "
+                        "directory was copied"
+                    )
+                    here.events.tell("conflict", message)
                 case EpochRaised(epoch):
                     here.raise_epoch(epoch)
                 case Heard(_, body):
@@ -94,8 +97,8 @@ class Gossip:
         if node == here.node:
             return
         self.have_peers_changed = True
-        self._recognise_former_self(node)
-        # Others may still believe that this host's former node is alive. It is not: this node runs in its place.
+        self._detect_previous_id(node)
+        # Peers may still believe that this host's previous node id is alive, but this node has replaced it.
         status = Status.DEAD if node in here.enrolment.former and member.status.live else member.status
         change = here.cluster.update(node, status, member.incarnation.epoch, here.clock.now)
         if node not in here.cluster.alive:
@@ -103,23 +106,31 @@ class Gossip:
             self._inbox.gone(node)
         here.cluster.tell_of(node, member.status, before)
         if change is NodeChange.CAME:
-            self._remind(node)
+            self._notify_of_removals(node)
         if status is Status.DEAD and before is not Status.DEAD:
             here.absentees.consider(node)
         if change is not NodeChange.NONE:
             here.members_changed(node, change)
 
-    def _recognise_former_self(self, node: NodeId) -> None:
-        """A node at this node's own address was this host before its disk was lost: its containers are here."""
+    def _detect_previous_id(self, node: NodeId) -> None:
+        """Take over the containers of ``node`` if it has this node's address.
+
+        Such a node is this same host, under the id that it had before its state directory was lost.
+        """
         here, member = self._here, self._here.swim.member(node)
         writes = here.enrolment.recognise(node) if member is not None and member.address == here.swim.address else []
         if writes:
             here.persist(writes)
-            here.events.tell("member", f"this host was node {node[:8]} before; its containers are looked after")
+            here.events.tell(
+                "member", f"this host previously had the node id {node[:8]}; taking over that node's containers"
+            )
             here.observe()
 
     def distinguish(self, node: NodeId) -> None:
-        """It speaks, so it is another host, which had this one's address before."""
+        """Stop treating ``node`` as a previous id of this host.
+
+        The node has sent a message, so it is a different host that once had this host's address.
+        """
         here, member = self._here, self._here.swim.member(node)
         here.persist(here.enrolment.distinguish(node))
         here.observe()
@@ -141,11 +152,13 @@ class Gossip:
                 self.have_peers_changed = True
             here.owner_tells(node, profile.keeps)
             here.settle(profile.settled)
-            self._remind(node)
+            self._notify_of_removals(node)
 
-    def _remind(self, node: NodeId) -> None:
-        """Tell ``node`` if it says that it holds what was removed, as far as is known here: its disk may be an older
-        copy, and all that it knows of may have forgotten. If it was deployed anew nothing comes of it.
+    def _notify_of_removals(self, node: NodeId) -> None:
+        """Notify ``node`` if it advertises a deployment that this node knows to be removed.
+
+        Its disk may have been restored from a backup, and the peers that it knows may have forgotten the removal. The
+        message has no effect if the application was deployed again.
         """
         here = self._here
         advertisement, epoch = here.swim.advertisement(node), here.cluster.alive.get(node)
@@ -153,7 +166,7 @@ class Gossip:
             return
         for id in advertisement.names:
             is_removed = id in here.tombstones and id not in here.deployments
-            if is_removed and self._reminded.allows((node, epoch, id), here.clock.now):
+            if is_removed and self._removal_notices.allows((node, epoch, id), here.clock.now):
                 here.tell_removed(node, id)
 
     def _joined(self) -> None:

@@ -1,6 +1,7 @@
-"""What a node never runs, by its own settings, and what a service would use of its host. Pure.
+"""Check services against a node's policy, which can forbid privileged mode, devices, bind mounts and more. No IO.
 
-A node publishes its policy, and members compare their services with it. So no path of a service has to travel (rule 2).
+Each node publishes its policy, and members check their services against it. A service's host paths therefore stay
+private to its members (rule 2).
 """
 
 from __future__ import annotations
@@ -14,15 +15,15 @@ from gary.core.capabilities import GPU_RUNTIMES
 from gary.spec import Mount, MountType, Service
 
 _HOST_CAPABILITIES = frozenset({"ALL", "SYS_ADMIN", "SYS_MODULE", "SYS_RAWIO", "DAC_READ_SEARCH"})
-"""With any of them a container can reach past its own files."""
-_NAMED_MAX = 120
-"""So many characters of paths go into a reason, which travels in messages and promises."""
+"""Linux capabilities that let a container escape its own file system."""
+_PATHS_LENGTH_MAX = 120
+"""The maximum length of paths in a reason, which is sent in messages and stored in promises."""
 _FOREIGN_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smb3", "ceph", "tmpfs")
 _HARMLESS_DEVICES = ("/dev/null", "/dev/zero", "/dev/random", "/dev/urandom")
 
 
 class Access(StrEnum):
-    """What a node may keep containers from."""
+    """The kinds of host access that a node can deny to containers."""
 
     PRIVILEGED = "privileged"
     DEVICES = "devices"
@@ -33,7 +34,10 @@ class Access(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class HostUse:
-    """``access``: each with the key of the Compose file that asks for it. ``paths``: of the host, normalised."""
+    """The host access that a service needs.
+
+    ``access``: each kind, with the Compose key that requests it. ``paths``: the normalised host paths that it mounts.
+    """
 
     access: tuple[tuple[Access, str], ...] = ()
     paths: tuple[str, ...] = ()
@@ -41,8 +45,10 @@ class HostUse:
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """``declines``: values of ``Access``, or words of a later Gary. ``bind_dirs``: within these, bind mounts are not
-    declined. ``sockets``: where the engine can be commanded, if that is declined.
+    """The kinds of host access that a node denies to containers.
+
+    ``declines``: values of ``Access``, or values from a newer Gary. ``bind_dirs``: directories in which bind mounts are
+    still allowed. ``sockets``: the paths of the engine's sockets, if access to them is denied.
     """
 
     declines: tuple[str, ...] = ()
@@ -50,26 +56,26 @@ class Policy:
     sockets: tuple[str, ...] = ()
 
     def objection(self, use: HostUse, *, is_process: bool = False) -> str | None:
-        """Why the node does not run that; None if it does."""
+        """Return why the policy forbids a service that needs the host access ``use``, or None if it is allowed."""
         if not self.declines:
             return None
         if is_process:
-            return f"the node declines {self.declines[0]} (a plain process has all of the host)"
+            return f"the node declines {self.declines[0]} (a service that runs as a plain process has full host access)"
         for access, cause in (*use.access, *self._access_by(use.paths)):
             if access in self.declines:
                 has_exceptions = access is Access.BIND_MOUNTS and self.bind_dirs
                 where = f" outside {', '.join(self.bind_dirs)}" if has_exceptions else ""
-                return f"the node declines {access}{where[:_NAMED_MAX]} ({cause[:_NAMED_MAX]})"
+                return f"the node declines {access}{where[:_PATHS_LENGTH_MAX]} ({cause[:_PATHS_LENGTH_MAX]})"
         return None
 
     def _access_by(self, paths: tuple[str, ...]) -> Iterator[tuple[Access, str]]:
         for path in paths:
             if any(_is_within(socket, path) for socket in self.sockets):
-                yield Access.ENGINE_SOCKET, f"it mounts {path}"
+                yield Access.ENGINE_SOCKET, f"the service mounts {path}"
             if path == "/" or (_is_within(path, "/dev") and path not in _HARMLESS_DEVICES):
-                yield Access.DEVICES, f"it mounts {path}"
+                yield Access.DEVICES, f"the service mounts {path}"
             if not any(_is_within(path, directory) for directory in self.bind_dirs):
-                yield Access.BIND_MOUNTS, f"it mounts {path}"
+                yield Access.BIND_MOUNTS, f"the service mounts {path}"
 
 
 def host_use(service: Service) -> HostUse:
@@ -77,12 +83,12 @@ def host_use(service: Service) -> HostUse:
 
 
 def host_paths(service: Service) -> list[str]:
-    """The paths of the host that it mounts, as they are written."""
+    """Return the host paths that ``service`` mounts, without normalising them."""
     return [path for mount in service.mounts if (path := _host_path(mount))]
 
 
 def normalised(path: str) -> str:
-    """Without ``.``, ``..`` and doubled slashes."""
+    """Return ``path`` as an absolute path without ``.``, ``..`` or repeated slashes."""
     return posixpath.normpath("/" + path.lstrip("/"))
 
 
@@ -91,16 +97,19 @@ def _is_within(path: str, directory: str) -> bool:
 
 
 def _host_path(mount: Mount) -> str:
-    """Empty: none. The engine's own driver gives a volume's options to mount(2), so a volume can be any path."""
+    """Return the host path that ``mount`` exposes, or an empty string if there is none.
+
+    Docker's local volume driver passes its options to mount(2), so a volume can expose any path.
+    """
     if mount.type is MountType.BIND:
-        return "" if mount.read_only and mount.payload else mount.source  # What goes along lies in Gary's directory.
+        return "" if mount.read_only and mount.payload else mount.source  # Uploaded files are in Gary's directory.
     options = dict(mount.options)
     if mount.driver not in ("", "local") or not options.keys() & {"type", "device", "o"}:
         return ""
     device = options.get("device", "")
     if {"bind", "rbind"} & set(options.get("o", "").split(",")):
         return device if device.startswith("/") else "/"
-    # A disk, an overlay or proc may hold anything of the host.
+    # A disk, an overlay or proc may expose any part of the host.
     return "" if options.get("type") in _FOREIGN_FILE_SYSTEMS else "/"
 
 
@@ -109,12 +118,12 @@ def _access(service: Service) -> Iterator[tuple[Access, str]]:
         yield Access.PRIVILEGED, "privileged: true"
         yield Access.DEVICES, "privileged: true"
     if any(hook.privileged for hook in (*service.post_start, *service.pre_stop)):
-        yield Access.PRIVILEGED, "a privileged post_start or pre_stop"
+        yield Access.PRIVILEGED, "a privileged post_start or pre_stop hook"
     for capability in service.cap_add:
         if capability.upper().removeprefix("CAP_") in _HOST_CAPABILITIES:
             yield Access.PRIVILEGED, f"cap_add: {capability}"
     for option in service.security_opt:
-        # Any other one replaces a profile of the engine, and may allow everything.
+        # Any other option replaces one of the engine's security profiles, and may allow everything.
         if not option.startswith("no-new-privileges"):
             yield Access.PRIVILEGED, "security_opt"
     if service.devices:
@@ -133,5 +142,5 @@ def _access(service: Service) -> Iterator[tuple[Access, str]]:
         ("userns_mode", service.userns_mode),
         ("cgroup", service.cgroup_mode),
     ):
-        if mode == "host" or mode.startswith("container:"):  # That container may be in the host's.
+        if mode == "host" or mode.startswith("container:"):  # That container may use the host's namespace.
             yield Access.HOST_NAMESPACES, f"{key}: {mode}"

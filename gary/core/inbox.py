@@ -1,4 +1,4 @@
-"""What other agents say: each message is decoded and given to the one who handles it here."""
+"""Decode messages from other agents and dispatch each one to its handler."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ from gary.identity import WITNESS, DeploymentId, NodeId
 
 
 class Inbox:
-    """Whatever the bytes are, they lead to a message that is handled or to one that is counted (rule 8)."""
+    """The dispatcher for messages from peers. Invalid messages are counted and never crash the agent (rule 8)."""
 
     def __init__(self, here: Node) -> None:
         self._here = here
@@ -60,7 +60,7 @@ class Inbox:
             self._here.counters["messages_malformed"] += 1
 
     def gone(self, node: NodeId) -> None:
-        """That node is no longer there, and nobody listens to what it is being told."""
+        """Cancel the responses that are being streamed to ``node``, because it is down."""
         for responder in self._serving.gone(node):
             self._here.commands.cancel_responder(responder)
 
@@ -106,7 +106,7 @@ class Inbox:
             self._received_for(deployment, sender, message)
 
     def _received_for(self, deployment: Deployment, sender: NodeId, message: Message) -> None:
-        """Give ``message`` to the deployment that it is about."""
+        """Dispatch ``message`` to the matching handler of ``deployment``."""
         id, now = deployment.id, self._here.clock.now
         match message:
             case Sync():
@@ -128,7 +128,7 @@ class Inbox:
                 deployment.received_acceptance(sender, message, now)
             case OrphanQuery():
                 if id in self._here.tombstones:
-                    # They may be of an earlier instance, of which the document knows nothing.
+                    # The containers may belong to an earlier instance that the document does not list.
                     self._here.tell_removed(sender, id)
                 deployment.received_orphans(sender, message, now)
             case Without():
@@ -137,7 +137,7 @@ class Inbox:
                 self._here.counters["messages_unexpected"] += 1
 
     def _received_without_document(self, sender: NodeId, id: DeploymentId, message: Message) -> None:
-        """``message`` is about a deployment whose document is not, or no longer, held here."""
+        """Handle a message about a deployment that this node does not have, or no longer has."""
         match message:
             case Sync() | Behind() | Snapshot() | OrphanQuery() if id in self._here.tombstones:
                 self._here.tell_removed(sender, id)
@@ -154,9 +154,9 @@ class Inbox:
         if held is not None:
             held.received_invitation(sender, invitation, now)
             return
-        unable = _why_unable(here)
-        if unable:
-            self._decline(sender, invitation, unable)
+        reason = _reason_to_decline(here)
+        if reason:
+            self._decline(sender, invitation, reason)
             return
         document = self._document_in(invitation, sender)
         if document is None:
@@ -172,7 +172,10 @@ class Inbox:
         deployment.received_invitation(sender, invitation, now)
 
     def _document_in(self, invitation: Invitation, sender: NodeId) -> Document | None:
-        """The document that came with ``invitation``; None if that cannot be it, or does not name both nodes."""
+        """Load the deployment document that was sent with ``invitation``.
+
+        Return None if it is corrupt, belongs to another deployment, or does not list both nodes as members.
+        """
         try:
             document = self._here.open_document(invitation.snapshot)
         except CorruptReplica:
@@ -181,7 +184,7 @@ class Inbox:
         return document if is_this and {sender, self._here.node} <= set(document.state.holders) else None
 
     def _decline(self, sender: NodeId, invitation: Invitation, reason: str) -> None:
-        # An answer that declines nothing would say that this node becomes a witness.
+        # A response with no declined slots would mean that this node agrees to be a witness.
         slots = invitation.slots or (f"{WITNESS}/1",)
         declined = tuple((slot, reason) for slot in slots)
         self._here.outbox.send(sender, Acceptance(invitation.id, invitation.deployment, (), declined))
@@ -195,10 +198,10 @@ class Inbox:
             self._here.commands.remote(sender, request.operation, arguments, responder)
 
 
-def _why_unable(here: Node) -> str:
-    """Why the node takes on nothing at all; empty if it does."""
+def _reason_to_decline(here: Node) -> str:
+    """Return the reason why this node accepts no new work, or an empty string if it does accept work."""
     if here.advertising.is_draining:
         return "the node is draining"
     if here.write_queue.failure:
-        return "the node cannot write"
-    return "the node was expelled" if here.is_expelled else ""
+        return "the node cannot write to its disk"
+    return "the node was expelled from the cluster" if here.is_expelled else ""

@@ -1,6 +1,6 @@
-"""Questions to the world: what each asks, what answers it, and who waits for that.
+"""IO requests that the core sends to its driver, their result types, and the callbacks that wait for the results.
 
-The core asks with one effect, ``RequestIo``, and hears the answer by one input, ``Agent.answered``.
+Every request is sent as the effect ``RequestIo``, and its result arrives through ``Agent.answered``.
 """
 
 from __future__ import annotations
@@ -18,23 +18,24 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class IoRequest(Generic[T_co]):
-    """One that is answered with a ``T_co``, or ``IoFailure``."""
+    """Base class of IO requests. The result is a ``T_co``, or an ``IoFailure``."""
 
     __slots__ = ()
 
 
 @dataclass(frozen=True, slots=True)
 class IoFailure:
-    """The world failed: what was asked for was not done, for that ``reason``."""
+    """The result of an IO request that failed, with the error in ``reason``."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class SendJoinRequest(IoRequest[bytes]):
-    """Say ``frame`` to whoever lives at ``address``, as ``guest`` with ``credentials``. What do they say?
+    """Request to send the join request ``frame`` to the node at ``address`` and return its response.
 
-    The answer begins with ``addressee``: other frames are for others who came with the same invitation.
+    The connection uses the temporary identity ``guest`` and its ``credentials``. The response is the frame that starts
+    with ``addressee``; other frames are for other nodes that use the same invitation.
     """
 
     address: str
@@ -46,21 +47,24 @@ class SendJoinRequest(IoRequest[bytes]):
 
 @dataclass(frozen=True, slots=True)
 class InstallCredentials(IoRequest[None]):
-    """Show these to peers from now on."""
+    """Request to use these TLS credentials for connections to peers from now on."""
 
     credentials: Credentials = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True)
 class Dial(IoRequest[Sequence[str]]):
-    """Connect to all ports of a node at ``address`` and hang up. Why did that fail, for each port where it did?"""
+    """Request to test a connection to each port of the node at ``address``. Returns the error for each failed port."""
 
     address: str
 
 
 @dataclass(frozen=True, slots=True)
 class ProbePort(IoRequest[str]):
-    """What keeps TCP from ``port`` of the host at ``address``? Empty: nothing, whether anybody listens there or not."""
+    """Request to test whether TCP reaches ``port`` on the host at ``address``.
+
+    Returns the error, or an empty string if the port is reachable, even if nothing listens on it.
+    """
 
     address: str
     port: int
@@ -68,8 +72,10 @@ class ProbePort(IoRequest[str]):
 
 @dataclass(frozen=True, slots=True)
 class DiskFacts:
-    """The state directory. ``free_files`` None: its file system has no limit of them. ``exposed``: the directory and
-    then its entries, if other users may use them. ``failure``: why it cannot be looked at.
+    """Free space and permissions of the state directory.
+
+    ``free_files`` is None if the file system has no inode limit. ``exposed`` lists the directory, then its entries, if
+    other users can access them. ``failure`` is the error if the directory cannot be inspected.
     """
 
     path: str
@@ -81,12 +87,12 @@ class DiskFacts:
 
 @dataclass(frozen=True, slots=True)
 class InspectDisk(IoRequest[DiskFacts]):
-    """What does the disk look like that has this node's state?"""
+    """Request to check the free space and permissions of this node's state directory."""
 
 
 @dataclass(frozen=True, slots=True)
 class VolumesSeen:
-    """``found``: the volumes of each runtime that has some; ``failures``: why others did not say."""
+    """The volumes on this host. ``found`` has the volumes by runtime, and ``failures`` the errors by runtime."""
 
     found: Mapping[str, Sequence[Volume]] = field(default_factory=dict)
     failures: Mapping[str, str] = field(default_factory=dict)
@@ -94,14 +100,14 @@ class VolumesSeen:
 
 @dataclass(frozen=True, slots=True)
 class ListVolumes(IoRequest[VolumesSeen]):
-    """Which volumes are on this host?"""
+    """Request to list the volumes on this host."""
 
     with_sizes: bool
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveVolume(IoRequest[None]):
-    """Have ``runtime`` delete it with all that is in it."""
+    """Request to delete the volume ``name`` and all its data."""
 
     runtime: str
     name: str
@@ -109,44 +115,44 @@ class RemoveVolume(IoRequest[None]):
 
 @dataclass(frozen=True, slots=True)
 class ApplyNetwork(IoRequest[None]):
-    """Make this host's private networks what they ought to be."""
+    """Request to configure this host's private networks to match ``wanted``."""
 
     wanted: Wanted
 
 
 @dataclass(frozen=True, slots=True)
 class AnswerNames(IoRequest[None]):
-    """Answer for the names of these networks, and leave the rest of them as it is."""
+    """Request to serve DNS for these networks, without changing the rest of their configuration."""
 
     networks: tuple[PrivateNetwork, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeTunnel(IoRequest[Mapping[bytes, int]]):
-    """How large a packet gets to each of these peers and back? By their keys; 0: none."""
+    """Request to measure the path MTU to each WireGuard peer. Returns sizes by peer key; 0 if no packet got through."""
 
     wanted: Wanted
 
 
 @dataclass(frozen=True, slots=True)
 class ListRoutes(IoRequest[Sequence[Taken]]):
-    """Which addresses mean something on this host?"""
+    """Request to list the IP ranges that this host already uses or has routes to."""
 
 
 @dataclass(frozen=True, slots=True)
 class RequestIo:
-    """Find the answer to ``question``, then call ``Agent.answered`` with it, or with ``IoFailure``."""
+    """Effect that performs the IO request ``question``, then calls ``Agent.answered`` with the result or failure."""
 
     number: int
     question: IoRequest[Any]
 
 
-def _never(reason: str) -> None:
-    raise AssertionError(f"this question always has an answer: {reason}")
+def _unexpected_failure(reason: str) -> None:
+    raise AssertionError(f"an IO request that should never fail has failed: {reason}")
 
 
 class IoRequests:
-    """Those that are open."""
+    """The pending IO requests, with the callbacks that wait for their results."""
 
     def __init__(self, next_number: Callable[[], int], emit: Callable[[Sequence[RequestIo]], None]) -> None:
         self._next_number = next_number
@@ -154,9 +160,9 @@ class IoRequests:
         self._open: dict[int, tuple[Callable[[Any], None], Callable[[str], None]]] = {}
 
     def ask(
-        self, question: IoRequest[T], answered: Callable[[T], None], failed: Callable[[str], None] = _never
+        self, question: IoRequest[T], answered: Callable[[T], None], failed: Callable[[str], None] = _unexpected_failure
     ) -> None:
-        """One of the two is called later; ``failed`` with the reason."""
+        """Send an IO request. Later, either ``answered`` is called with the result, or ``failed`` with the error."""
         number = self._next_number()
         self._open[number] = answered, failed
         self._emit([RequestIo(number, question)])

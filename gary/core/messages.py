@@ -1,8 +1,8 @@
-"""What nodes say to each other beyond membership: strict decoding of every message, in one place.
+"""The messages between agents, apart from the membership protocol, with their encoding and strict decoding.
 
-A message is msgpack: ``[kind, field, …]``. ``_KINDS``, at the end, has the number of each kind. Unknown kinds and
-extra fields are ignored, so that a later version can add some. Anything else that does not fit is ``MalformedMessage``;
-the caller counts it and goes on.
+A message is msgpack: ``[kind, field, …]``. ``_KINDS``, at the end, has the number of each kind. Unknown kinds and extra
+fields are ignored, so that later versions can add them. Any other invalid input raises ``MalformedMessage``, which the
+caller counts and otherwise ignores.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ LIST_LENGTH_MAX = 20_000
 
 
 class MalformedMessage(GaryError):
-    """The peer's mistake: bytes that are no message. State is as it was."""
+    """A peer sent bytes that are not a valid message. No state has changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sync:
-    """A message of a document's exchange, between two that hold it in the same ``epoch``."""
+    """Message that replicates changes to a deployment's document between two nodes in the same compaction ``epoch``."""
 
     deployment: DeploymentId
     epoch: int
@@ -38,7 +38,7 @@ class Sync:
 
 @dataclass(frozen=True, slots=True)
 class Behind:
-    """The sender heard of a later epoch than its own, ``epoch``, and asks for that document."""
+    """Message that requests a deployment's newer document, because the sender's ``epoch`` is out of date."""
 
     deployment: DeploymentId
     epoch: int
@@ -46,7 +46,7 @@ class Behind:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The document of ``epoch`` as a whole, for a fellow that is behind."""
+    """Message with a full copy of a deployment's document, for a member that missed the compaction to ``epoch``."""
 
     deployment: DeploymentId
     epoch: int
@@ -55,7 +55,10 @@ class Snapshot:
 
 @dataclass(frozen=True, slots=True)
 class Gone:
-    """The instances with these ``digests`` are removed. ``proofs`` show that the sender has seen their document."""
+    """Message that a deployment was removed.
+
+    ``digests`` are hashes of the removed instances. ``proofs`` show that the sender has seen their document.
+    """
 
     deployment: DeploymentId
     digests: tuple[str, ...]
@@ -64,7 +67,7 @@ class Gone:
 
 @dataclass(frozen=True, slots=True)
 class CallForVolunteers:
-    """Who can take replicas that need this? Names nothing but requirements."""
+    """Message that asks a node whether it can run replicas. It reveals only their resource requirements."""
 
     id: int
     deployment: DeploymentId
@@ -73,7 +76,7 @@ class CallForVolunteers:
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """What the answering node has room for."""
+    """Response to ``CallForVolunteers``, with the sender's free resources."""
 
     id: int
     deployment: DeploymentId
@@ -82,7 +85,10 @@ class Offer:
 
 @dataclass(frozen=True, slots=True)
 class Invitation:
-    """Take these slots (none: be a witness). ``snapshot``: the document; empty for a node that holds it."""
+    """Message that asks a node to run the replicas ``slots``, or, without slots, only to store the deployment's state.
+
+    ``snapshot`` is the deployment's document. It is empty if the receiver already has it.
+    """
 
     id: int
     deployment: DeploymentId
@@ -92,7 +98,10 @@ class Invitation:
 
 @dataclass(frozen=True, slots=True)
 class Acceptance:
-    """The invited node's answer; its promises follow in the document. ``declined``: (slot, reason)."""
+    """Response to an ``Invitation``, listing the replicas that the node accepts and declines.
+
+    ``declined`` has (slot, reason) pairs. The node's promises follow in the document.
+    """
 
     id: int
     deployment: DeploymentId
@@ -102,7 +111,7 @@ class Acceptance:
 
 @dataclass(frozen=True, slots=True)
 class ContactQuery:
-    """When did you last hear from this node yourself, and is it gone in your view?"""
+    """Message that asks a peer when it last had direct contact with ``node``, and whether it considers it down."""
 
     id: int
     node: NodeId
@@ -110,7 +119,10 @@ class ContactQuery:
 
 @dataclass(frozen=True, slots=True)
 class ContactAnswer:
-    """``age_s`` below zero: not since this node started. ``is_missed``: it is not alive in this node's view."""
+    """Response to ``ContactQuery``: how long ago the sender last had contact with ``node``.
+
+    ``age_s`` is negative if there was no contact since the sender started. ``is_missed``: the sender considers it down.
+    """
 
     id: int
     node: NodeId
@@ -120,10 +132,10 @@ class ContactAnswer:
 
 @dataclass(frozen=True, slots=True)
 class OrphanQuery:
-    """Containers of this deployment run here, on these slots, and there is no document to say why. Without slots: it is
-    a network that an application of the sender shares, and the sender asks to be let in.
+    """Message that asks whether containers that the sender runs without their deployment's document are still wanted.
 
-    ``proofs`` show that the sender knows the instances to which the containers belong; see ``deployments.proofs``.
+    Without ``slots``, it instead requests access to a shared network that one of the sender's applications uses.
+    ``proofs`` show that the sender knows the containers' instances; see ``deployments.membership_proofs``.
     """
 
     deployment: DeploymentId
@@ -133,8 +145,9 @@ class OrphanQuery:
 
 @dataclass(frozen=True, slots=True)
 class Without:
-    """The sender holds no such document, though the receiver takes it for a member: it has left, as far as it remembers
-    (``has_left``), or its disk does not know of it.
+    """Message that the sender does not have this deployment, although the receiver treats it as a member.
+
+    ``has_left`` is true if the sender remembers leaving. Otherwise its disk has no record of the deployment.
     """
 
     deployment: DeploymentId
@@ -143,7 +156,7 @@ class Without:
 
 @dataclass(frozen=True, slots=True)
 class Released:
-    """These slots are kept elsewhere or no longer wanted: positive knowledge for whoever still runs them."""
+    """Response to ``OrphanQuery``: these replicas run elsewhere or are unwanted, so the receiver may stop them."""
 
     deployment: DeploymentId
     slots: tuple[Slot, ...]
@@ -152,7 +165,7 @@ class Released:
 
 @dataclass(frozen=True, slots=True)
 class Acquaintance:
-    """The sender holds the document, as ``proofs`` show. ``asks``: the receiver is to prove the same."""
+    """Message that proves that the sender has a deployment's document. ``asks`` requests the same proof in return."""
 
     deployment: DeploymentId
     proofs: tuple[bytes, ...]
@@ -161,9 +174,10 @@ class Acquaintance:
 
 @dataclass(frozen=True, slots=True)
 class Dismissed:
-    """The receiver is no member any more: somebody stated so, or it did itself, in ``epoch`` with this ``counter``.
+    """Message that the receiver is no longer a member of the deployment.
 
-    ``proofs`` name the instances that the sender knows. Of another instance with the same name it says nothing.
+    The receiver or another member recorded this in ``epoch`` with ``counter``. ``proofs`` identify the instances that
+    the sender knows. The message does not apply to other instances with the same name.
     """
 
     deployment: DeploymentId
@@ -174,7 +188,7 @@ class Dismissed:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """An operator's command (or a member's question) carried to a node that can answer it. ``body``: msgpack."""
+    """Message with an operator's command or a member's query for another node to handle. ``body`` is msgpack."""
 
     id: int
     operation: str
@@ -183,7 +197,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """One item of an answer. ``sequence`` counts from 0; ``last`` ends it."""
+    """One item of the response to a ``Request``. ``sequence`` counts from 0, and ``last`` marks the final item."""
 
     id: int
     sequence: int
@@ -193,14 +207,14 @@ class Response:
 
 @dataclass(frozen=True, slots=True)
 class Cancel:
-    """Nobody listens to the answers to this request any more."""
+    """Message that cancels the request ``id``, because the sender no longer waits for its response."""
 
     id: int
 
 
 @dataclass(frozen=True, slots=True)
 class More:
-    """The asker has room for the items of the answer to this request whose ``sequence`` is below ``until``."""
+    """Flow control message: the requester can accept response items whose ``sequence`` is below ``until``."""
 
     id: int
     until: int
@@ -208,16 +222,16 @@ class More:
 
 @dataclass(frozen=True, slots=True)
 class CertificateExchange:
-    """A member's application for a certificate, or the answer to it; see ``gary.core.trust.join_request``."""
+    """Message with a node's request for a new certificate, or the response; see ``gary.core.trust.join_request``."""
 
     body: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class CompareLedger:
-    """The sender holds the statements with these ``ids``: the receiver sends it the others.
+    """Message that lists the ids in the sender's trust ledger, so that the receiver can send the missing statements.
 
-    If the receiver lacks some, it says so with a ``CompareLedger`` of its own, which ``is_answer``.
+    If the receiver lacks statements itself, it replies with its own ``CompareLedger``, with ``is_answer`` set.
     """
 
     ids: tuple[bytes, ...]
@@ -226,15 +240,16 @@ class CompareLedger:
 
 @dataclass(frozen=True, slots=True)
 class LedgerStatements:
-    """Statements of the cluster, as they travel."""
+    """Message with signed, serialized statements of the trust ledger, such as CA rotations and node expulsions."""
 
     statements: tuple[bytes, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Entrust:
-    """The sender is about to publish ``rotation``, a statement that names a new root. The receiver is to keep that
-    root's secret half as well. ``secret``: that half, sealed to the receiver.
+    """Message that asks the receiver to store a copy of a new CA key before the sender publishes the CA rotation.
+
+    ``rotation`` is the statement that will announce the new CA. ``secret`` is the key, encrypted for the receiver.
     """
 
     rotation: bytes
@@ -243,14 +258,14 @@ class Entrust:
 
 @dataclass(frozen=True, slots=True)
 class Entrusted:
-    """The sender has the secret half of the root with this public key on its disk."""
+    """Response to ``Entrust``: the sender has saved the private key of the CA whose public key is ``root``."""
 
     root: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class TooOld:
-    """The receiver's Gary cannot read this document, which takes one that reads ``format``."""
+    """Message that the receiver's Gary version is too old for this deployment, which uses data format ``format``."""
 
     deployment: DeploymentId
     format: int
@@ -299,11 +314,11 @@ def encode(message: Message) -> bytes:
 
 
 def decode(payload: bytes) -> Message | None:
-    """The message in ``payload``; None for a kind that this version does not know. Raises ``MalformedMessage``."""
+    """Decode a message, or return None if this version does not know its kind. Raises ``MalformedMessage``."""
     try:
         fields = msgpack.unpackb(payload, strict_map_key=True, use_list=True)
         if not isinstance(fields, list) or not fields or not isinstance(fields[0], int):
-            raise MalformedMessage("not a message")
+            raise MalformedMessage("invalid message: expected a list that starts with the message kind")
         number, *values = fields
         if number not in _KINDS:
             return None
@@ -337,7 +352,7 @@ def _requirement(fields: Any) -> Requirement:
 
 
 def room_fields(room: AvailableResources) -> list[Any]:
-    """A node's room as msgpack takes it; also the larger part of its advertisement."""
+    """Convert a node's free resources to a list for msgpack. Used in offers and advertisements."""
     return [
         room.node,
         room.name,
@@ -353,7 +368,7 @@ def room_fields(room: AvailableResources) -> list[Any]:
 
 
 def _later_room_fields(abilities: Capabilities, policy: Policy) -> list[Any]:
-    """Those that Gary 0.1 does not know, without the empty ones at their end."""
+    """Return the resource fields added after Gary 0.1, without trailing empty ones."""
     fields: list[Any] = [
         abilities.platform,
         list(abilities.runtimes),
@@ -374,7 +389,7 @@ def _capabilities(fields: list[Any]) -> Capabilities:
 def room_from(fields: Any) -> AvailableResources:
     node, name, labels, runtimes, cpus, memory, containers, ports, accepting = _list(fields)[:9]
     if not isinstance(labels, dict) or len(labels) > 1000:
-        raise TypeError("labels")
+        raise TypeError("invalid node labels: expected a map of at most 1000 entries")
     return AvailableResources(
         node=_id(node),
         name=_text(name),
@@ -392,68 +407,68 @@ def room_from(fields: Any) -> AvailableResources:
 
 def _id(value: Any) -> str:
     if not is_node_id(value):
-        raise ValueError("not an id")
+        raise ValueError("invalid message field: expected a node or deployment id")
     return str(value)
 
 
 def _text(value: Any) -> str:
     if not isinstance(value, str) or len(value) > 4096:
-        raise TypeError("not a text")
+        raise TypeError("invalid message field: expected a string of at most 4096 characters")
     return value
 
 
 def bytes_from(value: Any) -> bytes:
-    """``value`` if it is bytes; raises ``TypeError``."""
+    """Return ``value`` if it is bytes, otherwise raise ``TypeError``."""
     if not isinstance(value, bytes):
-        raise TypeError("not bytes")
+        raise TypeError("invalid message field: expected bytes")
     return value
 
 
 def _list(value: Any) -> list[Any]:
     if not isinstance(value, list) or len(value) > LIST_LENGTH_MAX:
-        raise TypeError("not a list")
+        raise TypeError(f"invalid message field: expected a list of at most {LIST_LENGTH_MAX} items")
     return value
 
 
 def _all_bytes(value: Any) -> tuple[bytes, ...]:
-    return tuple(bytes_from(one) for one in _list(value))
+    return tuple(bytes_from(item) for item in _list(value))
 
 
 def _texts(value: Any) -> tuple[str, ...]:
-    return tuple(_text(one) for one in _list(value))
+    return tuple(_text(item) for item in _list(value))
 
 
 def _signed(value: Any) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or abs(value) >= 2**63:
-        raise TypeError("not a number")
+        raise TypeError("invalid message field: expected a 64-bit integer")
     return value
 
 
 def _number(value: Any) -> int:
     if _signed(value) < 0:
-        raise TypeError("not a count")
+        raise TypeError("invalid message field: expected a non-negative integer")
     return int(value)
 
 
 def _flag(value: Any) -> bool:
     if not isinstance(value, bool):
-        raise TypeError("not true or false")
+        raise TypeError("invalid message field: expected a boolean")
     return value
 
 
 def _real(value: Any) -> float:
     if isinstance(value, bool) or not isinstance(value, int | float) or not -1e18 < value < 1e18:
-        raise TypeError("not a real number")
+        raise TypeError("invalid message field: expected a number between -1e18 and 1e18")
     return float(value)
 
 
 def _is_true(value: Any) -> bool:
-    """A flag for which anything but true means false."""
+    """Decode a boolean field leniently: any value other than true is false."""
     return value is True
 
 
 def _requirements(value: Any) -> tuple[Requirement, ...]:
-    return tuple(_requirement(one) for one in _list(value))
+    return tuple(_requirement(item) for item in _list(value))
 
 
 def _pairs(value: Any) -> tuple[tuple[str, str], ...]:
@@ -461,7 +476,7 @@ def _pairs(value: Any) -> tuple[tuple[str, str], ...]:
 
 
 _Reader = Callable[[Any], Any]
-"""Makes a field of what msgpack has read; raises for anything that does not fit."""
+"""A function that converts a decoded msgpack value to a message field, and raises if the value is invalid."""
 _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     1: (Sync, (_id, _number, bytes_from)),
     2: (Gone, (_id, _texts, _all_bytes)),
@@ -489,8 +504,8 @@ _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     24: (TooOld, (_id, _number)),
     25: (More, (_number, _number)),
 }
-"""Every kind by its number on the wire, with what reads its fields, in their order.
+"""Each message class by its number on the wire, with the readers of its fields in order.
 
-A field that an earlier version leaves out has a default in its class.
+A field that earlier versions do not send has a default in its class.
 """
 _NUMBERS = {kind: number for number, (kind, _) in _KINDS.items()}

@@ -1,7 +1,6 @@
-"""The private networks of the deployments here: what this host's network ought to be, asked for whenever that changes.
+"""Reconcile this host's private networks: compute the desired configuration, and apply it whenever it changes.
 
-The addresses stand in the documents (``deployments.networks``). From gossip come the hosts' own addresses, and who of
-them is there.
+Container addresses come from the deployments' documents. Host addresses and liveness come from gossip.
 """
 
 from __future__ import annotations
@@ -32,16 +31,18 @@ from gary.spec.networks import PRIVATE
 from gossip import Swim
 
 RETRY_S = 5.0
-WAKING_S = 10.0
-"""So long after its start an agent only answers for names, if others have yet to say who they are."""
+STARTUP_WAIT_S = 10.0
+"""For up to this long after startup, the agent only serves DNS while it waits for the profiles of its peers."""
 LOOK_AGAIN_S = 0.5
 REPAIR_S = 60.0
-"""How often it is made sure that all is as it was made. Somebody may have flushed the firewall."""
+"""How often the configuration is applied again, in case another program has changed it or flushed the firewall."""
 
 
 class Networking:
-    """``are_on``: this host can have private networks. ``failure``: why they are not as they ought to be; empty: they
-    are. ``space``: from where this node draws ranges. ``evaluate``: let a deployment look at its state anew.
+    """The reconciler for this host's private networks.
+
+    ``are_on``: this host supports private networks. ``failure``: the last error in applying them, or empty. ``space``:
+    the address pool for new networks. ``evaluate`` schedules a deployment to be reconciled.
     """
 
     def __init__(
@@ -72,53 +73,53 @@ class Networking:
         self._evaluate = evaluate
         self._is_watching = False
         self._taken: Sequence[Taken] = ()
-        """The private addresses that mean something on this host. Other hosts, and files, may choose any of them."""
+        """The private IP ranges in use on this host. Other hosts and Compose files may choose any private range."""
         self._inspect_error = ""
-        """Why that could not be seen last; empty: it could."""
-        self._made: Wanted | None = Wanted()
-        """What was asked for last; None: it is to be asked for again."""
-        self._named: tuple[PrivateNetwork, ...] = ()
-        """The networks whose names were to be answered for while it was too early for more."""
-        self._tenants: set[DeploymentId] = set()
-        """The deployments that may have something in this host's network."""
+        """The error from the last attempt to list this host's routes, or empty."""
+        self._applied: Wanted | None = Wanted()
+        """The configuration that was last applied, or None if it must be applied again."""
+        self._dns_networks: tuple[PrivateNetwork, ...] = ()
+        """The networks for which DNS was set up during startup, before the full configuration was known."""
+        self._deployments_with_networks: set[DeploymentId] = set()
+        """The deployments that may have network resources on this host."""
         self._connected: set[tuple[str, str]] = set()
-        """The network and the address of each container that the host's network was last set up for."""
+        """The network and address of each container in the last applied configuration."""
         self._unconnected: set[DeploymentId] = set()
-        """The deployments with a container that waits for that."""
-        self._looks = 0
-        """How often it was worked out what the host's network ought to be."""
-        self._applied_looks = 0
-        """How many of these the host has carried out, or found nothing to do for."""
-        self._is_awake = False
+        """The deployments with a container that waits for its network to be set up."""
+        self._revision = 0
+        """How many times the desired configuration has been computed."""
+        self._applied_revision = 0
+        """How many of those configurations have been applied, or needed no change."""
+        self._has_applied = False
         self._is_due = False
         self._is_busy = False
-        """Asking, or waiting until others have said who they are."""
+        """True while a request is in progress, or while waiting for the profiles of peers."""
 
     def occupied(self, deployment: DeploymentId) -> Collection[IPv4Network]:
         others = (other.network_state for id, other in self._deployments.items() if id != deployment)
-        ranges = [state.allocation.ranges[network] for state in others for network in self._here(state)]
+        ranges = [state.allocation.ranges[network] for state in others for network in self._local_networks(state)]
         own = {network_id(deployment, network) for network in self._deployments[deployment].network_state.networks}
         return [*ranges, *(taken.addresses for taken in self._taken if taken.network not in own)]
 
-    def _see_addresses(self, now: float) -> None:
-        self._questions.ask(ListRoutes(), self._saw_addresses, self._saw_no_addresses)
+    def _list_routes(self, now: float) -> None:
+        self._questions.ask(ListRoutes(), self._on_routes, self._on_routes_error)
 
-    def _saw_addresses(self, all_taken: Sequence[Taken]) -> None:
-        self._clock.after(REPAIR_S, self._see_addresses)
-        taken, self._inspect_error = [one for one in all_taken if any(map(one.addresses.overlaps, PRIVATE))], ""
+    def _on_routes(self, all_taken: Sequence[Taken]) -> None:
+        self._clock.after(REPAIR_S, self._list_routes)
+        taken, self._inspect_error = [route for route in all_taken if any(map(route.addresses.overlaps, PRIVATE))], ""
         if taken != self._taken:
             self._taken = taken
             for id in self._deployments:
                 self._evaluate(id)
 
-    def _saw_no_addresses(self, failure: str) -> None:
-        self._clock.after(REPAIR_S, self._see_addresses)
+    def _on_routes_error(self, failure: str) -> None:
+        self._clock.after(REPAIR_S, self._list_routes)
         if failure != self._inspect_error:
             self._inspect_error = failure
-            self._events.tell("network", f"cannot see which addresses this host has routes to: {failure}")
+            self._events.tell("network", f"cannot list this host's network routes: {failure}")
 
-    def _here(self, state: State) -> Iterable[str]:
-        """The networks of a deployment that are on this host."""
+    def _local_networks(self, state: State) -> Iterable[str]:
+        """Return the networks of a deployment that have a subnet on this host."""
         return [network for network in state.networks if self._swim.node in state.allocation.subnets(network)]
 
     def lacking(self, nodes: Iterable[NodeId]) -> Collection[NodeId]:
@@ -132,15 +133,15 @@ class Networking:
         return self._shared.guests(network)
 
     def _peers(self, state: State) -> Mapping[NodeId, Sequence[str]]:
-        """The nodes that have parts of a deployment's networks that are here, and those parts."""
+        """Return the subnets, by node, of those networks of a deployment that exist on this host."""
         found: dict[NodeId, list[str]] = {}
-        for network in self._here(state):
+        for network in self._local_networks(state):
             for node, parts in state.allocation.subnets(network).items():
                 found.setdefault(node, []).extend(parts)
         return found
 
     def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
-        is_ready = all((one.network, one.address) in self._connected for one in attachments)
+        is_ready = all((attachment.network, attachment.address) in self._connected for attachment in attachments)
         if not is_ready:
             self._unconnected.add(deployment)
         return is_ready
@@ -148,55 +149,65 @@ class Networking:
     def announce(self, state: State, until_s: float) -> Sequence[Wait]:
         if not self.are_on:
             return ()
-        looks = self._looks
-        waits: list[Wait] = [lambda: self._applied_looks > looks]
+        revision = self._revision
+        waits: list[Wait] = [lambda: self._applied_revision > revision]
         for network in self.shared(state).values():
             deployment = self._deployments[network.id]
-            deployment.evaluate(self._clock.now)  # It states which of the containers here are healthy.
+            deployment.evaluate(self._clock.now)  # This records which local containers are healthy.
             waits.append(deployment.when_heard(until_s))
         return waits
 
     def look_soon(self) -> None:
-        """Something may have changed of what they say, or of whom they are spread over."""
+        """Mark the network configuration to be computed again, because a deployment or a peer may have changed."""
         self._is_due = True
 
     def consider(self) -> None:
-        """Have the host's network changed if it ought to be another one."""
+        """Apply the desired network configuration to this host if it has changed."""
         if self.are_on and not self._is_watching:
             self._is_watching = True
-            self._see_addresses(self._clock.now)
+            self._list_routes(self._clock.now)
         if not self.are_on or self._is_busy:
             return
-        self._follow_tenants()
+        self._track_deployments()
         if not self._is_due:
             return
-        if self._is_waking():
-            self._answer_names()
+        if self._is_starting_up():
+            self._serve_dns()
             return
         self._is_due = False
-        self._looks += 1
+        self._revision += 1
         wanted = self._wanted()
-        if wanted == self._made:
-            self._applied_looks = self._looks
+        if wanted == self._applied:
+            self._applied_revision = self._revision
         else:
-            self._is_busy = self._is_awake = True
-            shaped, failed = partial(self._shaped, wanted), partial(self._settle, wanted, RETRY_S)
-            self._questions.ask(ApplyNetwork(wanted), shaped, failed)
+            self._is_busy = self._has_applied = True
+            applied, failed = partial(self._on_applied, wanted), partial(self._finish_apply, wanted, RETRY_S)
+            self._questions.ask(ApplyNetwork(wanted), applied, failed)
 
-    def _follow_tenants(self) -> None:
-        """An engine removes a network only after its last container, which may outlast the document."""
-        gone = {id for id in self._tenants if id not in self._deployments and not self._engines.containers(id)}
-        if gone and not self._engines.away():  # One that has not answered yet may still have such a container.
-            self._tenants -= gone
-            self._made, self._is_due = None, True
+    def _track_deployments(self) -> None:
+        """Track which deployments have networks on this host, and clean up after those that are gone.
+
+        An engine removes a network only after its last container, which may outlast the deployment's document.
+        """
+        gone = {
+            id
+            for id in self._deployments_with_networks
+            if id not in self._deployments and not self._engines.containers(id)
+        }
+        if gone and not self._engines.away():  # An unreachable engine may still have such a container.
+            self._deployments_with_networks -= gone
+            self._applied, self._is_due = None, True
         if self._is_due:
-            for id in self._deployments.keys() - self._tenants:
+            for id in self._deployments.keys() - self._deployments_with_networks:
                 if any(claim.node == self._swim.node for claim in self._deployments[id].state.subnets):
-                    self._tenants.add(id)
+                    self._deployments_with_networks.add(id)
 
-    def _is_waking(self) -> bool:
-        """Whether it is too early to know. Containers that were there before this agent would lose each other."""
-        if self._is_awake or not self._cluster.is_starting(self._clock.now, WAKING_S):
+    def _is_starting_up(self) -> bool:
+        """Whether the agent has just started and still lacks the peer data to configure networks.
+
+        Applying an incomplete configuration would disconnect running containers from each other.
+        """
+        if self._has_applied or not self._cluster.is_starting(self._clock.now, STARTUP_WAIT_S):
             return False
         held = self._deployments.values()
         return any(
@@ -205,20 +216,20 @@ class Networking:
             for deployment in held
         )
 
-    def _answer_names(self) -> None:
-        """Have names answered by what the documents say, and look again soon."""
+    def _serve_dns(self) -> None:
+        """Serve DNS from the stored deployment state during startup, and check again soon."""
         self._is_busy = True
-        networks = self._networks(self._hopeful_view)
-        if networks == self._named:
+        networks = self._networks(self._optimistic_view)
+        if networks == self._dns_networks:
             self._wait(None)
         else:
-            self._named, self._made = networks, None
-            self._questions.ask(AnswerNames(networks), self._wait, self._answers_no_names)
+            self._dns_networks, self._applied = networks, None
+            self._questions.ask(AnswerNames(networks), self._wait, self._on_dns_error)
 
-    def _hopeful_view(self, deployment: Deployment) -> ClusterView:
-        """The view in which all who have not been heard of yet still run what they promised.
+    def _optimistic_view(self, deployment: Deployment) -> ClusterView:
+        """Return a cluster view which assumes that peers not yet contacted since startup still run their replicas.
 
-        After a reboot of this host there is no such hope: the others may have lost power with it.
+        This is not assumed after a reboot of this host, because the peers may have lost power too.
         """
         state, view = deployment.network_state, deployment.view()
         if view.host_epoch(view.node) == view.alive[view.node]:
@@ -232,65 +243,65 @@ class Networking:
         return replace(view, awaited=view.awaited | unheard, eligible=everywhere)
 
     def _is_unheard(self, node: NodeId) -> bool:
-        """Whether it has not said who it is since this agent's start, and is not known to be gone either."""
+        """Whether ``node`` has not published its profile since this agent started, but is not known to be down."""
         cluster = self._cluster
         if cluster.profile(node) is not None or node in cluster.left or cluster.is_silent(node):
             return False
-        return cluster.is_starting(cluster.missing_since(node), WAKING_S)
+        return cluster.is_starting(cluster.missing_since(node), STARTUP_WAIT_S)
 
-    def _answers_no_names(self, failure: str) -> None:
-        self._events.tell("network", f"names are not answered yet: {failure}")
+    def _on_dns_error(self, failure: str) -> None:
+        self._events.tell("network", f"cannot serve DNS for containers yet: {failure}")
         self._wait(None)
 
     def _wait(self, _: None) -> None:
-        self._clock.after(LOOK_AGAIN_S, self._woken)
+        self._clock.after(LOOK_AGAIN_S, self._end_wait)
 
-    def _woken(self, now: float) -> None:
+    def _end_wait(self, now: float) -> None:
         self._is_busy = False
 
-    def _shaped(self, wanted: Wanted, _: None) -> None:
-        self._settle(wanted, REPAIR_S, "")
+    def _on_applied(self, wanted: Wanted, _: None) -> None:
+        self._finish_apply(wanted, REPAIR_S, "")
 
-    def _settle(self, wanted: Wanted, again_s: float, failure: str) -> None:
-        """All was done that could be, and is looked at again later."""
-        self._is_busy, self._made = False, wanted
+    def _finish_apply(self, wanted: Wanted, again_s: float, failure: str) -> None:
+        """Record the outcome of applying the network configuration, and schedule applying it again in ``again_s``."""
+        self._is_busy, self._applied = False, wanted
         self._connected = {(network.id, client.address) for network in wanted.networks for client in network.clients}
         waiting, self._unconnected = self._unconnected, set()
         for id in sorted(waiting & self._deployments.keys()):
             self._evaluate(id)
-        self._applied_looks = self._looks
+        self._applied_revision = self._revision
         if failure != self.failure:
             self.failure = failure
-            self._events.tell("network", failure or "the private networks are as they ought to be again")
+            self._events.tell("network", failure or "the private networks are configured correctly again")
         if wanted.networks or failure:
-            self._clock.after(again_s, partial(self._look_again, wanted))
+            self._clock.after(again_s, partial(self._reapply, wanted))
 
-    def _look_again(self, made: Wanted, now: float) -> None:
-        if made is self._made:
-            self._made, self._is_due = None, True
+    def _reapply(self, applied: Wanted, now: float) -> None:
+        if applied is self._applied:
+            self._applied, self._is_due = None, True
 
     def _wanted(self) -> Wanted:
         unheard = (part for node, parts in self._subnets().items() if self._is_unheard(node) for part in parts)
         return Wanted(self.networks(), tuple(self.peers().values()), tuple(unheard))
 
     def networks(self) -> tuple[PrivateNetwork, ...]:
-        """Those that this host ought to have."""
+        """Return the private networks that this host should have."""
         return self._networks(lambda deployment: deployment.view())
 
     def _networks(self, view_of: Callable[[Deployment], ClusterView]) -> tuple[PrivateNetwork, ...]:
         held = [
             (id, deployment.network_state, view_of(deployment)) for id, deployment in sorted(self._deployments.items())
         ]
-        told_more = [one for id, state, view in held for one in clients(id, state, view, self.shared(state))]
-        return tuple(one for id, state, view in held for one in private_networks(state, view, id, told_more))
+        all_clients = [client for id, state, view in held for client in clients(id, state, view, self.shared(state))]
+        return tuple(network for id, state, view in held for network in private_networks(state, view, id, all_clients))
 
     def peers(self) -> Mapping[NodeId, Peer]:
-        """The other nodes in these networks, in order."""
+        """Return the WireGuard peers: the other nodes that share a private network with this host, sorted by id."""
         peers = {node: self._peer(node, parts) for node, parts in self._subnets().items()}
         return {node: peer for node, peer in peers.items() if peer is not None}
 
     def _subnets(self) -> Mapping[NodeId, Sequence[str]]:
-        """What each node has of these networks, in order."""
+        """Return each node's subnets in the private networks on this host, sorted by node id."""
         subnets: dict[NodeId, list[str]] = {}
         for _, deployment in sorted(self._deployments.items()):
             for node, parts in self._peers(deployment.network_state).items():
@@ -298,7 +309,7 @@ class Networking:
         return dict(sorted(subnets.items()))
 
     def _peer(self, node: NodeId, subnets: Collection[str]) -> Peer | None:
-        """None: it is this node, or it has not said yet where its tunnel ends."""
+        """Return the WireGuard peer for ``node``, or None if it is this node or its tunnel endpoint is unknown."""
         member, profile = self._swim.member(node), self._cluster.profile(node)
         if node == self._swim.node or member is None or profile is None or not profile.tunnel_port:
             return None

@@ -1,6 +1,7 @@
-"""This node: what it is, what it holds, and how its parts act. Deployments see it as ``deployments.node.MemberNode``.
+"""The state of the local node: its identity, its deployments, and the components that act on them.
 
-Deployments, commands and the messages of other agents act through it; what it does comes out as effects.
+Deployments, commands and message handlers all act through ``Node``, which collects the resulting effects. Deployments
+see it as ``deployments.node.MemberNode``.
 """
 
 from __future__ import annotations
@@ -59,15 +60,17 @@ from gossip import Effect as SwimEffect
 
 ABANDONED_GRACE_S = 10.0
 PARTED_MAX = 1024
-"""So many deployments that this node has left are remembered."""
+"""How many deployments this node remembers having left."""
 TOO_OLD_AGAIN_S = 600.0
 GOODBYE_S = 0.5
-"""How long a node that has left its cluster goes on, so that the others hear of it."""
+"""How long the agent keeps running after it leaves the cluster, so that peers learn of it."""
 
 
 class Node:
-    """``deployments``: those whose documents are held here,
-    ``parted``: those that were, until this node left them.
+    """The local node. It creates the core's components and connects them.
+
+    ``deployments``: the deployments that this node is a member of. ``parted``: the ones that it has left.
+    ``perform_swim`` handles the effects that the membership protocol (``gossip.Swim``) returns.
     """
 
     def __init__(
@@ -96,7 +99,7 @@ class Node:
         self.perform_swim = perform_swim
         self._entropy = entropy
         self._effects: list[Effect] = []
-        # Others remember what this node has asked, and would take the numbers of an earlier life for repeats.
+        # Peers remember request ids and would treat those from before a restart as duplicates.
         self._number = boot.epoch % 2**24 << 32
         self._touched: dict[DeploymentId, None] = {}
         self.clock = Clock(self.emit, self.next_number)
@@ -204,11 +207,12 @@ class Node:
         self._effects.append(effect)
 
     def take_effects(self) -> list[Effect]:
-        """All that was emitted since the last time, in order."""
+        """Return the effects emitted since the last call, in order."""
         effects, self._effects = self._effects, []
         return effects
 
     def next_number(self) -> int:
+        """Return a new id for a request, timer or write. Ids are unique across restarts."""
         self._number += 1
         return self._number
 
@@ -219,13 +223,16 @@ class Node:
         return self._entropy(size_bytes).hex()
 
     def persist(self, writes: Sequence[Write], after: After = lambda at: None) -> None:
-        """Write what belongs to the node rather than to one deployment."""
+        """Queue disk writes that belong to the node, not to one deployment. Call ``after`` once they are durable."""
         self.write_queue.add(writes, after)
 
-    # Who belongs to the cluster
+    # Cluster membership
 
     def raise_epoch(self, epoch: int) -> None:
-        """Others have seen this node in a later life than its disk remembers. What it promised it states anew."""
+        """Raise the boot epoch (the count of agent starts), because peers have seen a higher one than the disk has.
+
+        This happens when the disk is restored from a backup. The node then states its promises again.
+        """
         if epoch > EPOCH_RAISED_MAX:
             self.counters["epochs_refused"] += 1
             return
@@ -235,9 +242,8 @@ class Node:
         self.boot_epoch = epoch
         self.cluster.live_in(epoch)
         self.persist([put_epoch(epoch)])
-        self.events.tell(
-            "storage", f"the disk is an older copy: others knew this node in a later life, it goes on as {epoch}"
-        )
+        message = f"the state directory is an older copy: peers saw a later agent start; continuing as start {epoch}"
+        self.events.tell("storage", message)
         self.evaluate_all()
 
     def take_over(
@@ -248,8 +254,9 @@ class Node:
         entered: Callable[[], None],
         refused: Callable[[str], None],
     ) -> None:
+        """Join the cluster that approved this node's join request, or call ``refused`` if that is now impossible."""
         obstacle = None if approval.cluster == self.standing.ledger.cluster else self.why_not_join()
-        if obstacle is not None:  # Since it asked to be let in, it was given something to run, or company.
+        if obstacle is not None:  # The node gained a deployment or a peer after it sent the join request.
             refused(str(obstacle))
             return
         is_another = approval.cluster != self.standing.ledger.cluster
@@ -259,63 +266,69 @@ class Node:
             self.write_upgrade()
 
     def why_not_join(self) -> CommandError | None:
-        """Why this node cannot go into another cluster; None if it can."""
+        """Return the error that prevents this node from joining another cluster, or None if it can join."""
         others = sum(m.node != self.node and m.status is not Status.LEFT for m in self.swim.members())
         if others:
-            message = f"this node is in a cluster already, with {others} other {'node' if others == 1 else 'nodes'}"
-            return CommandError(ErrorCode.REFUSED, message, "'gary leave' first, to move it to another cluster")
-        # What is of a cluster that this host's disk has forgotten is no tie: whoever joins that again keeps it.
+            message = f"this node is already in a cluster with {others} other {'node' if others == 1 else 'nodes'}"
+            return CommandError(ErrorCode.REFUSED, message, "to move it to another cluster, run 'gary leave' first")
+        # Deployments of a cluster that the disk has no record of do not count: rejoining that cluster keeps them.
         own = sorted(d.name for id, d in self.deployments.items() if self.enrolment.id_of(d.name) == id)
         if not own:
             return None
-        message = f"this node is a cluster of its own and runs deployments ({', '.join(own)})"
-        hint = "let the other node join this one; or remove them first, which stops them, and deploy them again"
+        message = f"cannot join another cluster: this node runs its own deployments ({', '.join(own)})"
+        hint = (
+            "let the other node join this one instead; or remove the deployments (this stops them), join, and "
+            "deploy them again"
+        )
         return CommandError(ErrorCode.REFUSED, message, hint)
 
-    # What the nodes of the cluster can read
+    # Upgrades of the data format
 
     def settle(self, format: int) -> None:
-        """Somebody has ended the cluster's upgrade to ``format``."""
+        """Record that an operator has finished the cluster's upgrade to the data format ``format``."""
         if self.upgrade.hear(format):
             settled = self.upgrade.settled
             older = formats.last_version_without(settled)
-            self.events.tell(
-                "upgrade", f"the upgrade to format {settled} has ended: no node can go back to Gary {older}"
-            )
+            message = f"the upgrade to data format {settled} is finished: nodes cannot be downgraded to Gary {older}"
+            self.events.tell("upgrade", message)
             self.write_upgrade()
             self.advertising.publish()
             self.evaluate_all()
 
     def write_upgrade(self) -> None:
-        """Tell the disk how far the upgrade has come, if it does not know."""
+        """Write the progress of the cluster's upgrade to disk, if it has changed."""
         held = max((deployment.state.format for deployment in self.deployments.values()), default=formats.FIRST)
         writes = self.upgrade.writes(held)
         if writes:
             self.persist(writes)
 
     def heard_too_old(self, deployment: DeploymentId, format: int) -> None:
-        """This node would have that document, and cannot read it."""
+        """Log a rate-limited event that this Gary version is too old to read a deployment's data format."""
         if format > formats.READS and self._told_too_old.allows(deployment, self.clock.now):
             held = self.deployments.get(deployment)
-            what = f"deployment {deployment[:8]}" if held is None else held.name
-            words = (
-                f"{what} is written in format {format}, and this Gary reads up to {formats.READS}: upgrade this node"
+            name = f"deployment {deployment[:8]}" if held is None else held.name
+            message = (
+                f"cannot read {name}: it uses data format {format}, but this version reads only up to "
+                f"{formats.READS}; upgrade Gary on this node"
             )
-            self.events.tell("upgrade", words)
+            self.events.tell("upgrade", message)
 
     def cast_out(self, node: NodeId) -> None:
+        """Remove an expelled node from the membership list and from all deployments."""
         self.cluster.expel(node)
         self.perform_swim(self.swim.expel(node, self.clock.now))
         self.requests.gone(node)
         self.members_changed(node, NodeChange.WENT)
 
     def cut(self, node: NodeId) -> None:
+        """Close the connections to an expelled node, and refuse new ones."""
         self.emit([Expel(node)])
 
     def known_members(self) -> Collection[NodeId]:
         return [member.node for member in self.swim.members()]
 
     def standing_changed(self) -> None:
+        """Announce to peers that this node's certificates, CA keys or trust ledger have changed."""
         self.swim.show(self.standing.ledger.digest)
         self.advertising.publish()
 
@@ -326,18 +339,20 @@ class Node:
     # Containers
 
     def observe(self) -> None:
+        """Ask the container engines for a new list of this host's containers."""
         self.emit([Observe(self.enrolment.nodes)])
 
     # The cluster
 
     def data_are_told(self, deployment: DeploymentId) -> None:
+        """Delete the local record of a deployment's leftover volumes, because its document now lists them."""
         writes = self.retained_data.forget(deployment)
         if writes:
             self.persist(writes)
             self.advertising.publish_soon()
 
     def owner_tells(self, node: NodeId, deployments: Sequence[DeploymentId]) -> None:
-        """``node`` says itself of which deployments it has data; of none if gossip has forgotten it."""
+        """Record the deployments for which peer ``node`` reports leftover volumes (none, if the peer was forgotten)."""
         before = self.retained_data.deployments
         writes = self.retained_data.owner_tells(node, deployments, is_forgotten=not self.cluster.knows(node))
         if writes:
@@ -346,6 +361,7 @@ class Node:
             self.advertising.publish_soon()
 
     def volume_is_gone(self, deployment: DeploymentId, application: str, name: str) -> None:
+        """Remove the deleted volume ``name`` from the record of a deployment's leftover volumes."""
         writes = self.retained_data.lose(deployment, (name, name.removeprefix(f"{application}_")))
         if writes:
             self.persist(writes)
@@ -358,29 +374,32 @@ class Node:
         self.perform_swim(self.swim.join(address, self.clock.now))
 
     def drain(self, *, is_draining: bool) -> None:
-        """Hand over everything that this node keeps, or stop doing so."""
+        """Start or stop draining: moving all replicas from this node to other nodes."""
         self.advertising.is_draining = is_draining
         self.advertising.publish()
         self.evaluate_all()
 
     def abandon(self) -> None:
-        """Drop every deployment, and stop what runs of it."""
+        """Leave every deployment and stop its containers on this host."""
         for id in list(self.deployments):
             for container in self.engines.containers(id):
                 self.engines.stop_container(id, container.labels.slot, container, ABANDONED_GRACE_S)
             self.part_with(id)
 
     def leave_cluster(self, left: Callable[[], None]) -> None:
-        """Say goodbye and forget the cluster: the next start is a cluster of one. ``left`` once that is durable."""
+        """Leave the cluster and exit, so that the next start creates a single-node cluster.
 
-        def goodbye(at: float) -> None:
+        ``left`` is called once the change is on disk.
+        """
+
+        def exit_soon(at: float) -> None:
             left()
             self.clock.after(GOODBYE_S, lambda at: self.emit([Exit()]))
 
         self.supply.leave()
         self.perform_swim(self.swim.leave(self.clock.now))
         writes = self.enrolment.left(is_expelled=self.is_expelled)
-        self.persist([*writes, *self.standing.leave(), *self.invitations.forget_all()], goodbye)
+        self.persist([*writes, *self.standing.leave(), *self.invitations.forget_all()], exit_soon)
 
     def remember_peers(self) -> None:
         writes = self.enrolment.remember(self.swim.peers(), self.cluster.left)
@@ -389,7 +408,7 @@ class Node:
         if writes:
             self.persist(writes)
 
-    # The deployments that are held here
+    # Deployments on this node
 
     def blank_document(self) -> Document:
         return Document(Replica(self._actor(), MAPS), self.node)
@@ -404,18 +423,22 @@ class Node:
     def restore(
         self, id: DeploymentId, stored: StoredDocument, pending_deploy: PendingDeploy | None, disk_error: str
     ) -> None:
-        """Take up a document from the disk, or what can be read of it, and the deploy that was pending there."""
+        """Load a deployment from disk at startup, with its pending deploy. Salvage its document if that is corrupt.
+
+        If ``disk_error`` is set, the disk is not writable, and the deployment's replication is held back.
+        """
         is_damaged = False
         try:
             replica = Replica.load(self._actor(), MAPS, stored.snapshot, stored.changes)
         except CorruptReplica as error:
-            is_damaged, replica = True, self._rest_of(stored)
+            is_damaged, replica = True, self._salvage(stored)
             self.events.tell(
-                "storage", f"the document of deployment {id[:8]} is damaged ({error}); asking its other members"
+                "storage",
+                f"the stored state of deployment {id[:8]} is corrupt ({error}); requesting it from other nodes",
             )
         document = Document(replica, self.node)
         if is_damaged and not document.state.name:
-            # One poisonous document stops one deployment, never an agent (rule 8); its containers run on (rule 5).
+            # A corrupt document must not stop the agent (rule 8). The deployment's containers keep running (rule 5).
             self.persist([DropDocument(id)])
             return
         deployment = self.deployments[id] = Deployment(
@@ -427,8 +450,8 @@ class Node:
             deployment.replication.save(self.clock.now)
         self.evaluate(id)
 
-    def _rest_of(self, stored: StoredDocument) -> Replica:
-        """A damaged document as it was before what is damaged."""
+    def _salvage(self, stored: StoredDocument) -> Replica:
+        """Return the part of a corrupt stored document that can still be read. It may be empty."""
         try:
             replica = Replica.load(self._actor(), MAPS, stored.snapshot)
         except CorruptReplica:
@@ -437,9 +460,9 @@ class Node:
         return replica
 
     def adopt(self, id: DeploymentId, document: Document) -> Deployment:
-        """Take up a deployment whose document is in memory; the caller makes it durable."""
+        """Add a deployment to this node from a document in memory. The caller must write the document to disk."""
         self.parted.pop(id, None)
-        # A disk that has not dropped the one before yet would drop this one.
+        # A queued deletion of an earlier copy would delete this document.
         self.write_queue.cancel(DropDocument(id))
         deployment = self.deployments[id] = Deployment(id, document, self, self.clock.now, is_restored=False)
         for node in document.state.holders:
@@ -449,33 +472,40 @@ class Node:
         return deployment
 
     def bury(self, deployment: DeploymentId, instances: Sequence[str]) -> None:
+        """Drop a removed deployment from this node, and store a tombstone for its ``instances``."""
         name = self.deployments[deployment].name
         self._drop(deployment, self.tombstones.add(deployment, instances))
-        self.events.tell("removed", "the deployment was removed, and nothing of it runs here any more", deployment=name)
+        self.events.tell(
+            "removed", "the deployment was removed, and its containers on this node are gone", deployment=name
+        )
 
     def tell_removed(self, node: NodeId, deployment: DeploymentId) -> None:
-        """Which instances of ``deployment`` are dead for ever."""
+        """Notify ``node`` of the instances of ``deployment`` that were permanently removed."""
         instances = self.tombstones.instances(deployment)
         proofs = tuple(proof_of_instance(instance, self.node, node) for instance in instances)
         self.outbox.send(node, Gone(deployment, tuple(map(digest, instances)), proofs))
 
     def part_with(self, deployment: DeploymentId) -> None:
+        """Leave a deployment that continues on other nodes, and delete its document here."""
         name, pending_deploy = self.deployments[deployment].name, self.deployments[deployment].pending_deploy
         self._drop(deployment)
         if pending_deploy is not None:
-            words = "what waited here for nodes to be upgraded is lost with it: deploy it through another node"
-            self.events.tell("deploy", words, deployment=name)
+            message = (
+                "discarded a deploy that was waiting on this node for other nodes to be upgraded; deploy again "
+                "from another node"
+            )
+            self.events.tell("deploy", message, deployment=name)
         self.parted[deployment] = None
         if len(self.parted) > PARTED_MAX:
             del self.parted[next(iter(self.parted))]
-        self.events.tell("left", "this node is no member of the deployment any more", deployment=name)
+        self.events.tell("left", "this node no longer takes part in the deployment", deployment=name)
 
     def _drop(self, deployment: DeploymentId, *writes: Write) -> None:
         dropped = self.deployments.pop(deployment)
         self.failures.keep_only(self.deployments)
         self.supply.drop(deployment)
         self.secrets.look_soon()
-        self.evaluate(deployment)  # Its shared networks hear that its containers are gone.
+        self.evaluate(deployment)  # Update its shared networks, since its containers are gone.
         waiting = [] if dropped.pending_deploy is None else [records.drop_waiting(deployment)]
         data = self.retained_data.remember(deployment, self._homes_to_remember(dropped.state))
         self.persist([DropDocument(deployment), *waiting, *data, *writes])
@@ -484,29 +514,31 @@ class Node:
         self.orphans.look_soon()
 
     def _homes_to_remember(self, state: State) -> list[Home]:
-        """What is here, and after a removal what is elsewhere: others may be away when that is asked for.
+        """Return the volume locations to remember when this node drops a deployment's document.
 
-        Of some homes only an operator has said where they are, or who remembered them from an earlier deployment.
+        These are the volumes on this host and, after a removal, those on other nodes, which may be down at the next
+        deploy. Some locations are known only from an operator's command or from an earlier deployment.
         """
-        told_of = [
+        moved = [
             Home(move.to, slot, move.turn, 0, (), self.cluster.display_name(move.to))
             for slot, move in state.turns.items()
             if move.to and slot not in state.at_home
         ]
         stated = [home for home in state.at_home.values() if home.node != self.node]
-        others = [home for home in (*stated, *told_of) if state.is_removed and home.node not in self.cluster.expelled]
+        others = [home for home in (*stated, *moved) if state.is_removed and home.node not in self.cluster.expelled]
         elsewhere = {home.slot for home in others}
         own = [replace(home, node="") for home in state.data_at(self.node).values() if home.slot not in elsewhere]
         return [*own, *others]
 
     def evaluate(self, deployment: DeploymentId) -> None:
-        """Let that deployment look at its state anew before the present input ends."""
+        """Schedule the deployment to be reconciled before the agent finishes handling the current input."""
         self._touched[deployment] = None
 
     def evaluate_all(self) -> None:
         self._touched.update(dict.fromkeys(self.deployments))
 
     def evaluate_touched(self) -> None:
+        """Reconcile the deployments scheduled by ``evaluate``, then shared networks, secrets, images and networking."""
         if not self._touched:
             self.secrets.consider()
             self.supply.consider()
@@ -523,7 +555,7 @@ class Node:
         self.networks.consider()
 
     def members_changed(self, node: NodeId, change: NodeChange) -> None:
-        """What that means is for each deployment to say: in a large cluster most is nothing to most."""
+        """Notify each deployment that a peer has changed, and reconcile only the deployments that are affected."""
         for id, deployment in list(self.deployments.items()):
             if deployment.members_changed(node, change, self.clock.now):
                 self.evaluate(id)

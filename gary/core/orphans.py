@@ -1,4 +1,7 @@
-"""Containers without a document: they run on until somebody who knows says that they are not this node's to keep."""
+"""Handle orphans: containers whose deployment this node has no record of.
+
+They keep running until the deployment is known to be removed, or one of its members confirms that they are unwanted.
+"""
 
 from __future__ import annotations
 
@@ -19,11 +22,11 @@ from gary.runtime.base import Container
 ASKED_MAX = 3
 GRACE_S = 10.0
 LOOK_S = 5.0
-"""So long after something changed, and again and again while there are some."""
+"""The delay between a change and the check for orphans, and the interval between checks while orphans exist."""
 
 
 class Orphans:
-    """``held``: the deployments whose documents this node holds, as they change."""
+    """The cleanup of containers whose deployment is unknown here. ``held`` is a live view of the known deployments."""
 
     def __init__(
         self,
@@ -46,53 +49,61 @@ class Orphans:
         self._cluster = cluster
         self._tombstones = tombstones
         self._held = held
-        self._looks = 0
+        self._round = 0
         self._is_due = False
 
     def look_soon(self) -> None:
-        """Containers or deployments have changed, so there may be some."""
+        """Schedule a check for orphaned containers, because containers or deployments have changed."""
         if not self._is_due:
             self._is_due = True
             self._emit([SetAlarm(Alarm("orphans", "", 0), LOOK_S)])
 
     def due(self) -> None:
-        """The alarm of ``look_soon`` went off: stop what is known to be removed; ask the responsible nodes about the
-        rest.
+        """Stop the orphaned containers of removed deployments, and ask other nodes about the remaining orphans.
+
+        Called when the timer set by ``look_soon`` fires.
         """
         self._is_due = False
-        found = self._found()
+        found = self._find_orphans()
         if found:
             self.look_soon()
         for id, containers in sorted(found.items()):
             removed = self._tombstones.instances(id)
             if removed:
                 self.gone(id, frozenset(map(digest, removed)))
-            # Others may be of an application that was deployed under that name since.
+            # The other containers may belong to an application that was later deployed under the same name.
             asked_about = [container for container in containers if _instance(container) not in removed]
             if not asked_about:
                 continue
             slots = tuple(sorted({container.labels.slot for container in asked_about}))
             instances = sorted({_instance(container) for container in asked_about})
-            for node in self._asked(id):
+            for node in self._peers_to_ask(id):
                 proofs = tuple(proof_of_instance(instance, self._node, node) for instance in instances)
                 self._outbox.send(node, OrphanQuery(id, slots, proofs))
 
-    def _asked(self, id: DeploymentId) -> Sequence[NodeId]:
-        """Some that are responsible, others each time; if nobody is, some of all: they may know that it was removed."""
+    def _peers_to_ask(self, id: DeploymentId) -> Sequence[NodeId]:
+        """Choose a few peers to ask about a deployment's orphaned containers, rotating with each call.
+
+        Members of the deployment are preferred. If there are none, any peer may know that it was removed.
+        """
         others = sorted(node for node in self._cluster.alive if node != self._node)
         responsible = frozenset(self._cluster.responsible(id))
         chosen = [node for node in others if node in responsible] or others
-        self._looks += 1
-        first = self._looks * ASKED_MAX % max(1, len(chosen))
+        self._round += 1
+        first = self._round * ASKED_MAX % max(1, len(chosen))
         return (chosen[first:] + chosen[:first])[:ASKED_MAX]
 
     def gone(self, id: DeploymentId, digests: frozenset[str]) -> None:
-        """These instances were removed: who knows their digests knows them."""
-        self._stop([container for container in self._found().get(id, ()) if digest(_instance(container)) in digests])
+        """Stop the orphaned containers of a removed deployment, if their instance id hashes to one of ``digests``."""
+        self._stop(
+            [container for container in self._find_orphans().get(id, ()) if digest(_instance(container)) in digests]
+        )
 
     def released(self, sender: NodeId, answer: Released) -> None:
-        """Somebody says that the containers on some slots are not to be kept here, and shows that it may know."""
-        containers = self._found().get(answer.deployment, ())
+        """Stop the orphaned containers that ``sender`` reports as unwanted, if it proves that it knows their
+        deployment.
+        """
+        containers = self._find_orphans().get(answer.deployment, ())
         known = [c for c in containers if proof_of_instance(_instance(c), sender, self._node) in answer.proofs]
         if not known:
             self._counters["strangers_refused"] += 1
@@ -102,10 +113,14 @@ class Orphans:
         for container in containers:
             if not self._engines.is_being_stopped(container):
                 labels = container.labels
-                self._events.tell("container", "stopped: it is kept elsewhere or no longer wanted", slot=labels.slot)
+                self._events.tell(
+                    "container",
+                    "stopping an orphaned container: its replica runs on another node or is no longer wanted",
+                    slot=labels.slot,
+                )
                 self._engines.stop_container(labels.deployment, labels.slot, container, GRACE_S)
 
-    def _found(self) -> dict[DeploymentId, list[Container]]:
+    def _find_orphans(self) -> dict[DeploymentId, list[Container]]:
         found: dict[DeploymentId, list[Container]] = {}
         for container in self._engines.containers():
             if container.labels.deployment not in self._held:
@@ -114,5 +129,5 @@ class Orphans:
 
 
 def _instance(container: Container) -> str:
-    """Which life of its deployment the container was started in."""
+    """Return the container's instance id, which changes when a deployment is removed and deployed again."""
     return container.labels.generation.partition(".")[0]

@@ -1,4 +1,4 @@
-"""What this node says to others: one message to one node, or news that membership brings to all."""
+"""Send a message to one node, or broadcast to all nodes through gossip."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gossip import Effect, Lane, Swim
 
 
 class Outbox:
-    """``perform`` does what ``gossip`` asks for."""
+    """The sender of messages to other nodes. ``perform`` handles the effects that the gossip layer returns."""
 
     def __init__(self, swim: Swim, clock: Clock, perform: Callable[[Sequence[Effect]], None]) -> None:
         self._swim = swim
@@ -19,9 +19,9 @@ class Outbox:
         self._perform = perform
 
     def send(self, node: NodeId, message: Message) -> None:
-        """It may be lost: whoever needs an answer asks again."""
+        """Send ``message`` to ``node``. It may be lost, so a caller that needs a response must retry."""
         self._perform(self._swim.send(node, encode(message), Lane.BULK))
 
     def broadcast(self, key: str, body: bytes) -> None:
-        """Let everybody in the cluster hear it."""
+        """Broadcast ``body`` to every node in the cluster through gossip."""
         self._perform(self._swim.broadcast(key, body, self._clock.now))

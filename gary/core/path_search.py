@@ -1,7 +1,7 @@
-"""Looking for a path on a host that may not be told it (rule 2).
+"""Search for a path on another host without revealing the path to that host (rule 2).
 
-The host gets a *trail*: a salted hash for each directory on the way, and for the path. It learns how deep the path is,
-and the part of it that it has itself. It can also confirm a guess.
+The host receives a *trail*: a salted hash of the path and of each parent directory. It learns only the depth of the
+path and the part of it that exists on the host. It can also confirm a guess.
 """
 
 from __future__ import annotations
@@ -14,12 +14,15 @@ from gary.core.host_policy import Policy
 from gary.core.io_requests import IoRequest
 
 HIDDEN = "hidden"
-"""In place of an imprint: the host cannot tell whether something is there."""
+"""Returned instead of a content hash if the host cannot tell whether the path exists."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sought:
-    """``size_bytes_max``: what is larger is no copy of the user's, and is not read."""
+    """A path to search for, given as salted hashes.
+
+    Content larger than ``size_bytes_max`` cannot be a copy of the user's files, and is not read.
+    """
 
     trail: tuple[str, ...]
     size_bytes_max: int
@@ -27,9 +30,9 @@ class Sought:
 
 @dataclass(frozen=True, slots=True)
 class Search(IoRequest[tuple[str, ...]]):
-    """The imprint of what lies at each of ``sought``, or ``HIDDEN``.
+    """Request to compute the content hash of each path in ``sought`` on this host.
 
-    No text: nothing does, or ``policy`` lets nobody mount it.
+    A result is ``HIDDEN`` if the host cannot tell, and empty if the path is missing or ``policy`` forbids mounting it.
     """
 
     salt: str
@@ -42,5 +45,5 @@ def veiled(salt: str, text: str) -> str:
 
 
 def trail(salt: str, path: str) -> tuple[str, ...]:
-    """That of an absolute, normalised ``path``."""
-    return tuple(veiled(salt, way) for way in accumulate(f"/{name}" for name in path.split("/") if name))
+    """Return a salted hash for each parent directory of the absolute, normalised ``path``, and for the path itself."""
+    return tuple(veiled(salt, prefix) for prefix in accumulate(f"/{name}" for name in path.split("/") if name))

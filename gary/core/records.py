@@ -1,33 +1,34 @@
-"""The small records in a node's storage, as bytes: what each is called, what it says, and how it may change.
+"""Encode and decode the small records in a node's storage: its identity, peers, certificates and more.
 
-    node         seed               the node's key, 32 bytes
-                 epoch              how often the node has started
-                 cluster, secret    the cluster's id, and what makes names into ids there
-                 ids                all ids that this host has had, the present one first, with spaces between them
-                 settled            the format that the cluster is settled on (``upgrade``)
-                 peer_names         [[node, name], ...]: what the peers were called when they were last seen
-                 host_boot          [boot id, host epoch, epoch]: the kernel's boot in which the node last started
-    peer         <node>             the address where it was last seen
-    tombstone    <deployment>       [instance, ...]: those that are removed for ever
-    trust        root               [public key, certificate] of the cluster's founding root
-                 tls                [key, certificate, issuer, made_s]: what peers are shown
-                 secret/<root>      the secret half of a root, as it travels (``trust.standing.RootSecret``)
-                 statement/<id>     a statement of the ledger, as it travels (``trust.statements``)
+The records, by table and name:
+
+    node         seed               the node's private key, 32 bytes
+                 epoch              the number of times that the agent has started
+                 cluster, secret    the cluster's id, and the secret that turns deployment names into ids
+                 ids                all node ids of this host, separated by spaces, the current one first
+                 settled            the data format to which the cluster has finished upgrading (``upgrade``)
+                 peer_names         [[node, name], ...]: the last known names of the peers
+                 host_boot          [boot id, host epoch, epoch]: the kernel boot in which the agent last started
+    peer         <node>             the peer's last known address
+    tombstone    <deployment>       [instance, ...]: the permanently removed instances
+    trust        root               [public key, certificate] of the cluster's first root CA
+                 tls                [key, certificate, issuer, made_s]: the node's TLS credentials
+                 secret/<root>      the encoded private key of a root CA (``trust.state.RootSecret``)
+                 statement/<id>     an encoded statement of the trust ledger (``trust.statements``)
                  invitation/<id>    [uses_max, expires_s, vouches, [node, ...], is_revoked]
-    deployment   <deployment>       [generation, spec]: what was deployed here and waits (``pending_deploy``)
-                 homes/<deployment> [[node, slot, turn, since, [source, ...], host], ...]: data that are here of what is
-                                    held no more (``retained_data``)
+    deployment   <deployment>       [generation, spec]: a deploy that is pending on this node (``pending_deploy``)
+                 homes/<deployment> [[node, slot, turn, since, [source, ...], host], ...]: leftover volumes of a
+                                    deployment that this node no longer holds (``retained_data``)
                  failure/<deployment>/<slot>
                                     [run, generation, fingerprint, at_s, reason, check_output, [[stream, line], ...]]:
-                                    the slot's last failure on this host (``failures``)
+                                    the slot's last failure on this host (``failure_logs``)
 
-The epoch, the format and what stands in brackets is msgpack.
+The epoch, the format and the values in brackets are msgpack.
 
-How a record may change: readers take every form that any Gary has written, ignore further fields, and pass over names
-that they do not know. So what must not be ignored is written only when the storage needs a Gary that reads it
-(``storage.Need``). As long as 0.1 may come back, no list gets a further field at all, for 0.1 takes only those that are
-exactly as above: with one more in ``tls`` it would not start. What is new has a record of its own then, under a new
-name.
+Compatibility: readers accept every form that any Gary version has written, and ignore extra fields and unknown names.
+Data that must not be ignored is written only once the storage requires a version that reads it (``storage.Need``).
+While a downgrade to 0.1 is possible, no list may get an extra field, because 0.1 accepts only the exact forms above:
+with an extra field in ``tls`` it would not start. New data then goes into a new record with a new name.
 """
 
 from __future__ import annotations
@@ -46,15 +47,15 @@ _HOMES, _FAILURE = "homes/", "failure/"
 _ROOT, _TLS, _ROOT_SECRET, _STATEMENT, _INVITATION = "root", "tls", "secret/", "statement/", "invitation/"
 
 Records = Mapping[str, bytes]
-"""Those of one table, by name."""
+"""The records of one table, by name."""
 
 
 def unpack(data: bytes) -> object:
-    """The value that ``data`` is as msgpack; raises ``ValueError``."""
+    """Decode msgpack ``data``. Raises ``ValueError`` if it is invalid."""
     try:
         return msgpack.unpackb(data)
     except (TypeError, RecursionError, msgpack.UnpackException) as error:
-        raise ValueError("not msgpack") from error
+        raise ValueError("invalid stored record: expected msgpack") from error
 
 
 def _put(table: Table, name: str, value: object) -> PutRecord:
@@ -66,7 +67,7 @@ def _put(table: Table, name: str, value: object) -> PutRecord:
 
 @dataclass(frozen=True, slots=True)
 class NodeRecords:
-    """The table ``node``. What is not there or cannot be read is empty."""
+    """The node's identity as stored in the table ``node``. Missing or unreadable fields are empty."""
 
     seed: bytes = field(repr=False)
     epoch: int
@@ -104,7 +105,7 @@ def put_epoch(epoch: int) -> Write:
 
 
 def read_host_boot(records: Records) -> tuple[str, int, int] | None:
-    """From the table ``node``: the boot id, the host epoch, and the epoch that wrote them."""
+    """Return the kernel boot id at the last agent start, the host epoch (see ``Boot``), and that start's epoch."""
     try:
         value = unpack(records.get(_HOST_BOOT, b""))
     except ValueError:
@@ -139,7 +140,7 @@ def put_settled(format: int) -> Write:
 
 
 def read_peers(records: Records) -> dict[NodeId, str]:
-    """Their addresses."""
+    """Return the stored address of each peer, by node id."""
     return {id: raw.decode(errors="replace") for id, raw in sorted(records.items()) if is_node_id(id)}
 
 
@@ -152,7 +153,7 @@ def drop_peer(node: NodeId) -> Write:
 
 
 def read_peer_names(records: Records) -> dict[NodeId, str]:
-    """From the table ``node``; none if that cannot be read."""
+    """Return the stored name of each peer, by node id. The result is empty if the record is unreadable."""
     try:
         value = unpack(records.get(_PEER_NAMES, b""))
     except ValueError:
@@ -170,12 +171,12 @@ def put_peer_names(names: Mapping[NodeId, str]) -> Write:
 
 
 def read_tombstone(raw: bytes) -> tuple[str, ...]:
-    """The instances that are removed; none if that cannot be read."""
+    """Decode the ids of a deployment's removed instances. The result is empty if the record is unreadable."""
     try:
         value = unpack(raw)
     except ValueError:
         return ()
-    return tuple(one for one in value if isinstance(one, str)) if isinstance(value, list) else ()
+    return tuple(item for item in value if isinstance(item, str)) if isinstance(value, list) else ()
 
 
 def put_tombstone(deployment: DeploymentId, instances: Iterable[str]) -> PutRecord:
@@ -183,7 +184,7 @@ def put_tombstone(deployment: DeploymentId, instances: Iterable[str]) -> PutReco
 
 
 def read_waiting(raw: bytes) -> tuple[str, bytes] | None:
-    """The generation and the spec that wait; None if nothing does."""
+    """Decode the generation and spec of a pending deploy, or return None if there is none."""
     try:
         value = unpack(raw)
     except ValueError:
@@ -203,7 +204,7 @@ def drop_waiting(deployment: DeploymentId) -> Write:
 
 
 def read_homes(records: Records) -> dict[DeploymentId, list[tuple[NodeId, Slot, int, int, tuple[str, ...], str]]]:
-    """By deployment, each as the fields of a ``Home``."""
+    """Return the stored volume locations by deployment, each as the fields of a ``Home``."""
     found: dict[DeploymentId, list[tuple[NodeId, Slot, int, int, tuple[str, ...], str]]] = {}
     for deployment, raw in _under(_HOMES, records):
         try:
@@ -213,8 +214,8 @@ def read_homes(records: Records) -> dict[DeploymentId, list[tuple[NodeId, Slot, 
         for home in homes if isinstance(homes, list) else ():
             match home:
                 case [str(node), str(slot), int(turn), int(since), list(sources), str(host), *_]:
-                    said = (node, slot, turn, since, tuple(map(str, sources)), host)
-                    found.setdefault(deployment, []).append(said)
+                    fields = (node, slot, turn, since, tuple(map(str, sources)), host)
+                    found.setdefault(deployment, []).append(fields)
     return found
 
 
@@ -230,7 +231,7 @@ FailureFields = tuple[str, str, str, float, str, str, tuple[tuple[str, str], ...
 
 
 def read_failures(records: Records) -> dict[tuple[DeploymentId, Slot], FailureFields]:
-    """Each as the fields of a ``Failure``."""
+    """Return the stored container failures by deployment and replica, each as the fields of a ``Failure``."""
     found: dict[tuple[DeploymentId, Slot], FailureFields] = {}
     for name, raw in _under(_FAILURE, records):
         try:
@@ -240,7 +241,9 @@ def read_failures(records: Records) -> dict[tuple[DeploymentId, Slot], FailureFi
         match fields:
             case [str(run), str(generation), str(fingerprint), float(at_s), str(reason), str(check), list(lines), *_]:
                 deployment, _, slot = name.partition("/")
-                pairs = tuple((str(one[0]), str(one[1])) for one in lines if isinstance(one, list) and len(one) > 1)
+                pairs = tuple(
+                    (str(line[0]), str(line[1])) for line in lines if isinstance(line, list) and len(line) > 1
+                )
                 found[deployment, slot] = run, generation, fingerprint, at_s, reason, check, pairs
     return found
 
@@ -257,7 +260,7 @@ def drop_failure(deployment: DeploymentId, slot: Slot) -> Write:
 
 
 def has_standing(records: Records) -> bool:
-    """Whether the node belongs to a cluster, be it one of its own."""
+    """Whether the node has a stored CA and certificate, and so belongs to a cluster, even a single-node one."""
     return {_ROOT, _TLS} <= records.keys()
 
 
@@ -266,11 +269,11 @@ def drop_standing() -> list[Write]:
 
 
 def read_root(records: Records) -> tuple[bytes, str]:
-    """The founding root's public key, and its certificate. Raises ``ValueError``."""
+    """Return the public key and certificate of the cluster's first root CA. Raises ``ValueError``."""
     match unpack(records.get(_ROOT, b"")):
         case [bytes(public), str(certificate), *_]:
             return public, certificate
-    raise ValueError("not a root")
+    raise ValueError("invalid root CA record: expected a public key and a certificate")
 
 
 def put_root(public: bytes, certificate: str) -> Write:
@@ -278,11 +281,11 @@ def put_root(public: bytes, certificate: str) -> Write:
 
 
 def read_tls(records: Records) -> tuple[str, str, bytes, int]:
-    """Key, certificate, issuer, and when it was made. Raises ``ValueError``."""
+    """Return the node's TLS key, certificate, issuing CA and creation time. Raises ``ValueError``."""
     match unpack(records.get(_TLS, b"")):
         case [str(key), str(certificate), bytes(issuer), int(made_s), *_]:
             return key, certificate, issuer, made_s
-    raise ValueError("not a certificate with its key")
+    raise ValueError("invalid TLS record: expected a key, a certificate, an issuer and a time")
 
 
 def put_tls(key: str, certificate: str, issuer: bytes, made_s: int) -> Write:
@@ -290,7 +293,7 @@ def put_tls(key: str, certificate: str, issuer: bytes, made_s: int) -> Write:
 
 
 def read_root_secrets(records: Records) -> Iterator[tuple[bytes, bytes]]:
-    """Each with the root's public key before it."""
+    """Yield the public key and the encoded private key of each root CA whose key this node stores."""
     return _by_id(_ROOT_SECRET, records)
 
 
@@ -303,7 +306,7 @@ def drop_root_secret(root: bytes) -> Write:
 
 
 def read_statements(records: Records) -> Iterator[tuple[bytes, bytes]]:
-    """Each with its id before it."""
+    """Yield the id and the bytes of each stored statement of the trust ledger."""
     return _by_id(_STATEMENT, records)
 
 
@@ -316,7 +319,11 @@ def drop_statement(id: bytes) -> Write:
 
 
 def read_invitations(records: Records) -> Iterator[tuple[str, int, int, bool, tuple[NodeId, ...], bool]]:
-    """Each as id, uses, end, whether it makes vouchers, who has come, and whether it is revoked."""
+    """Yield each stored invitation to join the cluster.
+
+    The fields are: id, maximum uses, expiry time, whether it grants the CA key, the nodes that used it, and whether it
+    is revoked.
+    """
     for id, raw in _under(_INVITATION, records):
         try:
             fields = unpack(raw)

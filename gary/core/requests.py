@@ -1,11 +1,11 @@
-"""Requests from node to node over a transport that may lose any frame.
+"""Request and response between nodes (RPC), with retries, timeouts and flow control over a lossy transport.
 
-The asking side repeats a request until something comes back or its time is up; the answering side knows a repeated
-request by its sender and id and does not act twice. Items of an answer carry a sequence number, so that a gap is known.
-An answering node forwards what it was asked and keeps nothing of it.
+The client repeats a request until a response arrives or it times out. The server recognises duplicates by sender and
+id, and does not act twice. Response items have sequence numbers, so gaps are detected. A node that forwards a request
+stores none of its content.
 
-A long answer can be *paced*: the asking side says with ``More`` how far it has room, and whoever feeds the answer waits
-while it ``is_full``. Gary 0.1 passes over both the argument ``PACED`` and that message.
+A long response can be *paced*: the client sends ``More`` to say how many items it can accept, and the producer waits
+while the responder ``is_full``. Gary 0.1 ignores both the argument ``PACED`` and that message.
 """
 
 from __future__ import annotations
@@ -25,45 +25,45 @@ REPEAT_S = 1.0
 PAUSE_S_MIN = 0.01
 ANSWERS_REMEMBERED_MAX = 256
 OF_ONE_REMEMBERED_MAX = 128
-"""Of one node's requests; so that nobody has the others' forgotten."""
+"""The limit per requesting node, so that one node cannot evict the cached responses of others."""
 ANSWER_SIZE_BYTES_REMEMBERED_MAX = 64 * 1024
 OPEN_MAX = 1024
 PACED = "paced"
 FIRST_WINDOW = 2
-"""So many items of a paced answer are sent before the asking side has said anything of its room."""
+"""The number of items of a paced response that are sent before the client grants more."""
 WINDOW = 16
-"""So many may be on their way to one reader."""
+"""The maximum number of items in flight to one client."""
 
 
 class Responder(Protocol):
-    """Where the answer to one command goes: to this node's own API, or back to the node that asked.
+    """The destination of one command's response: this node's own API, or the node that sent the request.
 
-    An empty item says to another node that its request has arrived and that answers may take their time.
+    An empty item tells the other node that its request has arrived, and that the response may take a while.
     """
 
     is_cancelled: bool
-    """Nobody listens any more."""
+    """True once the client no longer waits for the response."""
 
     @property
     def is_full(self) -> bool:
-        """Its reader lags. Items are still taken, and a source that can wait does."""
+        """Whether the client is falling behind. Items are still accepted, but the producer should pause if it can."""
 
     def item(self, item: Mapping[str, Any]) -> None:
-        """One item of a stream; more follow."""
+        """Send one item of a streamed response. More items follow."""
 
     def end(self, item: Mapping[str, Any]) -> None:
-        """The answer, or the last item of a stream."""
+        """Send the response, or the last item of a streamed response."""
 
     def fail(self, error: CommandError) -> None: ...
 
 
 ItemHandler = Callable[[Mapping[str, Any], bool], None]
-"""Called with each item of an answer, and whether it is the last one."""
+"""Called with each item of a response, and whether it is the last one."""
 Failed = Callable[[CommandError], None]
 
 
 @dataclass(slots=True)
-class _Asked:
+class _PendingRequest:
     node: NodeId
     request: Request
     heard: ItemHandler
@@ -76,7 +76,7 @@ class _Asked:
 
 
 class Requests:
-    """The asking side. ``after(delay_s, due)`` calls ``due(now)`` later."""
+    """The client side of requests to other nodes. ``after(delay_s, due)`` must call ``due(now)`` after the delay."""
 
     def __init__(
         self,
@@ -87,7 +87,7 @@ class Requests:
         self._send = send
         self._next_id = next_id
         self._after = after
-        self._open: dict[int, _Asked] = {}
+        self._open: dict[int, _PendingRequest] = {}
 
     def ask(
         self,
@@ -101,88 +101,95 @@ class Requests:
         failed: Failed,
         room: Callable[[], int] | None = None,
     ) -> int:
-        """Ask ``node``; ``heard`` or ``failed`` is called later, never from within. Returns an id to cancel it with.
+        """Send a request to ``node``, and return an id for cancelling it.
 
-        ``room`` makes the answer a paced one. It says how many more items may come now.
+        ``heard`` gets the response items and ``failed`` gets the error. Neither is called before this method returns.
+        ``room`` enables flow control: it returns how many more items the caller can accept now.
         """
         if len(self._open) >= OPEN_MAX:
-            raise CommandError(ErrorCode.UNAVAILABLE, "this agent has too many requests open", "try again in a moment")
+            raise CommandError(
+                ErrorCode.UNAVAILABLE,
+                "this agent has too many pending requests to other nodes",
+                "try again in a moment",
+            )
         body: bytes = msgpack.packb(dict(arguments) if room is None else {**arguments, PACED: True})
         request = Request(self._next_id(), operation, body)
-        asked = self._open[request.id] = _Asked(node, request, heard, failed, now + timeout_s, room)
-        self._ask(asked, now)
+        pending = self._open[request.id] = _PendingRequest(node, request, heard, failed, now + timeout_s, room)
+        self._transmit(pending, now)
         return request.id
 
     def response(self, sender: NodeId, response: Response) -> None:
-        asked = self._open.get(response.id)
-        if asked is None and not response.last:
-            self._send(sender, Cancel(response.id))  # That was lost, or it was asked before a restart.
-        if asked is None or asked.node != sender or response.sequence < asked.next_sequence:
+        pending = self._open.get(response.id)
+        if pending is None and not response.last:
+            self._send(sender, Cancel(response.id))  # An earlier Cancel was lost, or the request predates a restart.
+        if pending is None or pending.node != sender or response.sequence < pending.next_sequence:
             return
         try:
             item = msgpack.unpackb(response.body, strict_map_key=False)
         except (ValueError, TypeError, RecursionError, msgpack.UnpackException) as error:
-            raise MalformedMessage("an answer that is no msgpack") from error
+            raise MalformedMessage("invalid response from a peer: expected msgpack") from error
         if not isinstance(item, dict):
-            raise MalformedMessage("an answer that is no map")
-        lost = response.sequence - asked.next_sequence
-        asked.next_sequence = response.sequence + 1
-        asked.streaming = not response.last
+            raise MalformedMessage("invalid response from a peer: expected a map")
+        lost = response.sequence - pending.next_sequence
+        pending.next_sequence = response.sequence + 1
+        pending.streaming = not response.last
         if response.last:
             del self._open[response.id]
         if lost:
-            asked.heard({"lost": lost}, False)
+            pending.heard({"lost": lost}, False)
         failure = error_in(item)
         if failure is not None:
-            # Details are for programs that know the agent that they ask; from another node they may be anything.
-            asked.failed(CommandError(failure.code, failure.message, failure.hint))
+            # Drop the details: clients trust those of their own agent, but another node could send anything.
+            pending.failed(CommandError(failure.code, failure.message, failure.hint))
         else:
-            asked.heard(item, response.last)
-            self._grant(asked)
+            pending.heard(item, response.last)
+            self._grant(pending)
 
     def ask_for_more(self) -> None:
-        """A reader has caught up, so paced answers may have room again."""
-        for asked in list(self._open.values()):
-            self._grant(asked)
+        """Request more items for flow-controlled responses, now that a slow client has caught up."""
+        for pending in list(self._open.values()):
+            self._grant(pending)
 
-    def _grant(self, asked: _Asked, *, is_repeated: bool = False) -> None:
-        """Tell of the room that there is, once half of it is news."""
-        room = asked.room() if asked.streaming and asked.room is not None else 0
-        if room and (is_repeated or asked.granted - asked.next_sequence <= room // 2):
-            asked.granted = asked.next_sequence + room
-            self._send(asked.node, More(asked.request.id, asked.granted))
+    def _grant(self, pending: _PendingRequest, *, is_repeated: bool = False) -> None:
+        """Allow the responding node to send more items, once half of the flow control window is used."""
+        room = pending.room() if pending.streaming and pending.room is not None else 0
+        if room and (is_repeated or pending.granted - pending.next_sequence <= room // 2):
+            pending.granted = pending.next_sequence + room
+            self._send(pending.node, More(pending.request.id, pending.granted))
 
     def cancel(self, id: int) -> None:
-        asked = self._open.pop(id, None)
-        if asked is not None:
-            self._send(asked.node, Cancel(id))
+        pending = self._open.pop(id, None)
+        if pending is not None:
+            self._send(pending.node, Cancel(id))
 
     def gone(self, node: NodeId) -> None:
-        """That node is no longer there: whatever was asked of it fails."""
-        for id in [id for id, asked in self._open.items() if asked.node == node]:
-            asked = self._open.pop(id, None)  # what one failure led to may have cancelled another
-            if asked is not None:
-                asked.failed(CommandError(ErrorCode.UNAVAILABLE, f"node {node} went away before it answered"))
+        """Fail all pending requests to ``node``, because it is down."""
+        for id in [id for id, pending in self._open.items() if pending.node == node]:
+            pending = self._open.pop(id, None)  # The callback of one failure may have cancelled another request.
+            if pending is not None:
+                pending.failed(
+                    CommandError(ErrorCode.UNAVAILABLE, f"node {node} became unreachable before it responded")
+                )
 
-    def _ask(self, asked: _Asked, now: float) -> None:
-        self._send(asked.node, asked.request)
-        pause_s = min(REPEAT_S, max(PAUSE_S_MIN, asked.until - now))
-        self._after(pause_s, lambda at: self._ask_again(asked, at))
+    def _transmit(self, pending: _PendingRequest, now: float) -> None:
+        self._send(pending.node, pending.request)
+        pause_s = min(REPEAT_S, max(PAUSE_S_MIN, pending.until - now))
+        self._after(pause_s, lambda at: self._retry(pending, at))
 
-    def _ask_again(self, asked: _Asked, now: float) -> None:
-        """Unless it was answered, or its time is up, and then it has failed."""
-        if asked.request.id not in self._open:
+    def _retry(self, pending: _PendingRequest, now: float) -> None:
+        """Resend a request that has no response yet, or fail it if it has timed out."""
+        if pending.request.id not in self._open:
             return
-        if asked.streaming:
-            if asked.room is not None:
-                self._grant(asked, is_repeated=True)
-                self._after(REPEAT_S, lambda at: self._ask_again(asked, at))
+        if pending.streaming:
+            if pending.room is not None:
+                self._grant(pending, is_repeated=True)
+                self._after(REPEAT_S, lambda at: self._retry(pending, at))
             return
-        if now < asked.until:
-            self._ask(asked, now)
+        if now < pending.until:
+            self._transmit(pending, now)
             return
-        del self._open[asked.request.id]
-        asked.failed(CommandError(ErrorCode.TIMEOUT, f"node {asked.node} did not answer in time", "try again"))
+        del self._open[pending.request.id]
+        pending.failed(CommandError(ErrorCode.TIMEOUT, f"the request to node {pending.node} timed out", "try again"))
 
 
 Seal = Callable[[Mapping[str, Any], bool], Mapping[str, Any]]
@@ -193,7 +200,7 @@ def _plain(item: Mapping[str, Any], last: bool) -> Mapping[str, Any]:
 
 
 class RemoteResponder:
-    """Sends an answer back to the node that asked."""
+    """A ``Responder`` that sends the response to the node that made the request."""
 
     def __init__(self, send: Callable[[Response], None], id: int) -> None:
         self._send = send
@@ -206,7 +213,7 @@ class RemoteResponder:
         self.is_ended = False
         self.answer: Response | None = None
         self.seal: Seal = _plain
-        """What becomes of each item, of which is said whether it is the last, before it is sent."""
+        """Transforms each item before it is sent, to encrypt it. The second argument says whether it is the last."""
 
     def item(self, item: Mapping[str, Any]) -> None:
         self._respond(item, last=False)
@@ -219,7 +226,7 @@ class RemoteResponder:
 
     @property
     def is_under_way(self) -> bool:
-        """It has begun to answer, and more follows."""
+        """Whether the response has started and more items will follow."""
         return self._sequence > 0 and not self.is_ended and not self.is_cancelled
 
     @property
@@ -227,7 +234,10 @@ class RemoteResponder:
         return self.is_paced and self.is_under_way and self._sequence >= self._until
 
     def more(self, until: int) -> None:
-        """If the asking side repeats itself, what was sent last may be lost. Anything that arrives shows it the gap."""
+        """Extend the flow control window to the sequence number ``until``.
+
+        A repeated value means that the last items may be lost, so something is sent to reveal the gap to the client.
+        """
         is_repeated, self._until = until == self._until, until
         if is_repeated and self._last is not None:
             self._send(self._last)
@@ -248,13 +258,13 @@ class RemoteResponder:
 
 
 class Serving:
-    """The answering side: which requests are under way or were answered lately."""
+    """The server side of requests from other nodes. It tracks active and recent requests to detect duplicates."""
 
     def __init__(self) -> None:
         self._known: OrderedDict[tuple[NodeId, int], RemoteResponder] = OrderedDict()
 
     def accept(self, sender: NodeId, request: Request, send: Callable[[Response], None]) -> RemoteResponder | None:
-        """A responder for a new request; None for a repeated one, which is answered again if its answer is known."""
+        """Return a responder for a new request. For a duplicate, resend any cached response and return None."""
         key = (sender, request.id)
         known = self._known.get(key)
         if known is not None:
@@ -265,22 +275,22 @@ class Serving:
         self._known[key] = responder
         own = [key for key in self._known if key[0] == sender]
         if len(own) > OF_ONE_REMEMBERED_MAX:
-            self._forget_one_of(own)
+            self._evict(own)
         if len(self._known) > ANSWERS_REMEMBERED_MAX:
-            self._forget_one_of(list(self._known))
+            self._evict(list(self._known))
         return responder
 
-    def _forget_one_of(self, keys: list[tuple[NodeId, int]]) -> None:
-        """The oldest that is over; if all go on, the oldest."""
+    def _evict(self, keys: list[tuple[NodeId, int]]) -> None:
+        """Evict the oldest finished request among ``keys``, or the oldest of all if none has finished."""
         over = (key for key in keys if self._known[key].is_ended or self._known[key].is_cancelled)
         self._known.pop(next(over, keys[0])).is_cancelled = True
 
     def gone(self, sender: NodeId) -> list[RemoteResponder]:
-        """That node is no longer there: the answers to it that still go on."""
+        """Return the responses that are still being streamed to ``sender``, which is down."""
         return [known for (node, _), known in self._known.items() if node == sender and known.is_under_way]
 
     def __len__(self) -> int:
-        """How many requests are remembered."""
+        """Return the number of tracked requests."""
         return len(self._known)
 
     def more(self, sender: NodeId, more: More) -> None:
@@ -296,11 +306,11 @@ class Serving:
 
 
 def arguments_of(request: Request) -> dict[str, Any]:
-    """The request's arguments; raises ``MalformedMessage`` for anything but a map with string keys."""
+    """Decode the request's arguments. Raises ``MalformedMessage`` unless they are a map with string keys."""
     try:
         value = msgpack.unpackb(request.body, strict_map_key=False)
     except (ValueError, TypeError, RecursionError, msgpack.UnpackException) as error:
-        raise MalformedMessage("arguments that are no msgpack") from error
+        raise MalformedMessage("invalid request arguments: expected msgpack") from error
     if not isinstance(value, dict) or not all(isinstance(key, str) for key in value):
-        raise MalformedMessage("arguments that are no map")
+        raise MalformedMessage("invalid request arguments: expected a map with string keys")
     return value

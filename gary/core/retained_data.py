@@ -1,11 +1,11 @@
-"""What this host keeps of deployments whose documents it does not hold: the data of their slots.
+"""Remember the leftover volumes of deployments that this node no longer takes part in.
 
-A document is dropped when its deployment is removed, or when this node is no member any more. The volumes stay. Whoever
-deploys the same name again finds them: this node says that it has something of that opaque id, is invited, and states
-in the new document what it has.
+A node drops a deployment's document when the deployment is removed or the node leaves it, but the volumes stay. A later
+deploy under the same name finds them: this node advertises the opaque deployment id, is invited, and lists its volumes
+in the new document.
 
-After a removal it remembers where others have data, too. It says so while they do not: they have not heard of the
-removal yet, or were away for so long that gossip has forgotten them.
+After a removal, the node also remembers where other nodes have volumes. It advertises those as long as their owners do
+not, because the owners have not learned of the removal yet or were down so long that gossip has forgotten them.
 """
 
 from __future__ import annotations
@@ -20,39 +20,40 @@ from gary.storage.base import Write
 
 
 class RetainedData:
-    """``records``: those of the table ``deployment`` that were durable when the agent started.
+    """The known locations of volumes that deployments have left behind.
 
-    ``deployments``: those of which this node has data, or is to say who has.
+    ``records``: the table ``deployment`` as it was on disk when the agent started. ``deployments``: the ids to
+    advertise, because this node has their volumes or reports them for another node.
     """
 
     def __init__(self, records: Mapping[str, bytes]) -> None:
         self._homes = {id: tuple(Home(*fields) for fields in homes) for id, homes in read_homes(records).items()}
-        self._telling: dict[NodeId, frozenset[DeploymentId]] = {}
-        """Of which deployments others say themselves that they have data."""
-        self._work_out()
+        self._advertised_by: dict[NodeId, frozenset[DeploymentId]] = {}
+        """The deployments for which each peer advertises leftover volumes itself."""
+        self._update_deployments()
 
-    def _work_out(self) -> None:
-        found = (id for id, homes in self._homes.items() if any(self._is_to_say(id, home) for home in homes))
+    def _update_deployments(self) -> None:
+        found = (id for id, homes in self._homes.items() if any(self._should_advertise(id, home) for home in homes))
         self.deployments = tuple(sorted(found))
 
-    def _is_to_say(self, deployment: DeploymentId, home: Home) -> bool:
-        return home.node == "" or deployment not in self._telling.get(home.node, ())
+    def _should_advertise(self, deployment: DeploymentId, home: Home) -> bool:
+        return home.node == "" or deployment not in self._advertised_by.get(home.node, ())
 
     def of(self, deployment: DeploymentId) -> tuple[Home, ...]:
         return self._homes.get(deployment, ())
 
     def remember(self, deployment: DeploymentId, homes: Iterable[Home]) -> list[Write]:
-        """This node parts with the document that says so. Returns what makes it durable."""
+        """Store a deployment's volume locations before its document is dropped. Return the disk writes."""
         kept = tuple(homes)
         if not kept:
             return []
         self._homes[deployment] = kept
-        self._work_out()
-        said = [(home.node, home.slot, home.turn, home.since, home.sources, home.host) for home in kept]
-        return [put_homes(deployment, said)]
+        self._update_deployments()
+        fields = [(home.node, home.slot, home.turn, home.since, home.sources, home.host) for home in kept]
+        return [put_homes(deployment, fields)]
 
     def lose(self, deployment: DeploymentId, volumes: Collection[str]) -> list[Write]:
-        """``volumes``, sources of mounts, are gone from this host."""
+        """Record that ``volumes`` (mount sources) were deleted from this host. Return the disk writes."""
         left = [
             home if home.node else replace(home, sources=tuple(set(home.sources) - set(volumes)))
             for home in self.of(deployment)
@@ -61,15 +62,16 @@ class RetainedData:
         return self.remember(deployment, kept) or self.forget(deployment)
 
     def owner_tells(self, node: NodeId, deployments: Collection[DeploymentId], *, is_forgotten: bool) -> list[Write]:
-        """``node`` says itself of which ``deployments`` it has data. What it says no longer it has no longer, unless it
-        says nothing any more because gossip has forgotten it.
+        """Record the ``deployments`` for which peer ``node`` advertises leftover volumes. Return the disk writes.
+
+        Volumes that the peer stops advertising count as deleted, unless gossip has merely forgotten the peer.
         """
-        before, now = self._telling.pop(node, frozenset()), frozenset(deployments)
+        before, now = self._advertised_by.pop(node, frozenset()), frozenset(deployments)
         if now:
-            self._telling[node] = now
+            self._advertised_by[node] = now
         if (before ^ now).isdisjoint(self._homes):
             return []
-        self._work_out()
+        self._update_deployments()
         ended = () if is_forgotten else sorted((before - now) & self._homes.keys())
         return [write for id in ended for write in self._lose_home(id, node)]
 
@@ -78,8 +80,8 @@ class RetainedData:
         return self.remember(deployment, left) or self.forget(deployment)
 
     def forget(self, deployment: DeploymentId) -> list[Write]:
-        """A document says it from now on."""
+        """Delete a deployment's volume locations, once its document lists them or none remain. Return the writes."""
         if self._homes.pop(deployment, None) is None:
             return []
-        self._work_out()
+        self._update_deployments()
         return [drop_homes(deployment)]

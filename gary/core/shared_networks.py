@@ -1,8 +1,8 @@
-"""Networks that several applications share, as one node has to do with them.
+"""Connect this node's applications to networks that several applications share (external networks in Compose).
 
-Such a network is a deployment without services. Its document is held by the nodes that run something on it, and by some
-more. An application's spec has the name of the network's instance, which only those know who may command the network.
-With a proof of that (``deployments.proofs``) the application's members are let in by those that hold the document.
+A shared network is a deployment without services. Its document is held by the nodes with containers on it, and by a few
+more. An application's spec contains the network's instance id, which only authorized operators know. The application's
+members gain access by proving that they know this id (``deployments.membership_proofs``).
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ ASKED_MAX = 3
 
 
 class SharedNetworks:
-    """``deployments``: those held here, as they change. ``evaluate``: let one of them look at its state anew."""
+    """The link between this node's applications and the shared networks that they use.
+
+    ``deployments`` is a live view of this node's deployments. ``evaluate`` schedules one of them to be reconciled.
+    """
 
     def __init__(
         self,
@@ -47,20 +50,20 @@ class SharedNetworks:
         self._outbox = outbox
         self._deployments = deployments
         self._evaluate = evaluate
-        self._told: dict[DeploymentId, Mapping[Slot, SharedEndpoint]] = {}
-        """The guests about which each network was told last."""
-        self._places: dict[DeploymentId, Mapping[Slot, str]] = {}
-        """The addresses here of which applications were told last, by network."""
+        self._reported_endpoints: dict[DeploymentId, Mapping[Slot, SharedEndpoint]] = {}
+        """The local containers that were last reported to each network."""
+        self._reported_addresses: dict[DeploymentId, Mapping[Slot, str]] = {}
+        """The local addresses that were last reported to the applications, by network."""
         self._asks = 0
         self._is_asking = False
 
     def of(self, state: State) -> Shared:
-        """The shared networks of an application whose documents are here, by what it calls them."""
+        """Return an application's shared networks that are known on this node, by their names in the application."""
         found = {network.name: self._held(network) for network in state.shared}
         return {name: network for name, network in found.items() if network is not None}
 
     def _held(self, network: Network) -> SharedNetwork | None:
-        """None, too, if it is another network of that name than the one that the application may use."""
+        """Return the shared network, or None if this node lacks it or has a different network with the same name."""
         id = self._enrolment.id_of(network.external_name)
         deployment = self._deployments.get(id)
         if deployment is None or not deployment.state.is_network or network.key not in deployment.state.instances:
@@ -68,12 +71,12 @@ class SharedNetworks:
         return SharedNetwork(id, deployment.state)
 
     def guests(self, network: DeploymentId) -> tuple[SharedEndpoint, ...]:
-        """The containers here that are in that network, or are to be."""
+        """Return the containers on this host that are attached to ``network``, or are about to be."""
         held = self._deployments[network].state.instances
         return tuple(guest for id, shared, guest in self._guests() if id == network and shared.key in held)
 
     def _guests(self) -> Iterator[tuple[DeploymentId, Network, SharedEndpoint]]:
-        """All of them, each with its network."""
+        """Yield every container on this host that uses a shared network, with that network."""
         for id, deployment in sorted(self._deployments.items()):
             state = deployment.network_state
             if state.shared:
@@ -82,19 +85,19 @@ class SharedNetworks:
                     yield self._enrolment.id_of(network.external_name), network, guest
 
     def consider(self) -> None:
-        """Something may have changed: let the networks say who is there, and the applications hear where they are."""
+        """Update each shared network's list of local containers, and pass their addresses to the applications."""
         for id in [id for id, deployment in self._deployments.items() if deployment.state.is_network]:
             state = self._deployments[id].state
             present = {guest.slot: guest for guest in self.guests(id)}
-            if self._told.get(id, {}) != present:
-                self._told[id] = present
+            if self._reported_endpoints.get(id, {}) != present:
+                self._reported_endpoints[id] = present
                 self._evaluate(id)
             addresses = state.allocation.addresses(DEFAULT_NETWORK)
-            places = {slot: address for (node, slot), address in addresses.items() if node == self._node}
-            if self._places.get(id, {}) != places:
-                self._places[id] = places
+            local_addresses = {slot: address for (node, slot), address in addresses.items() if node == self._node}
+            if self._reported_addresses.get(id, {}) != local_addresses:
+                self._reported_addresses[id] = local_addresses
                 self._evaluate_applications(id)
-        for known in (self._told, self._places):
+        for known in (self._reported_endpoints, self._reported_addresses):
             for id in known.keys() - self._deployments.keys():
                 del known[id]
         if not self._is_asking and self._missing():
@@ -102,15 +105,15 @@ class SharedNetworks:
 
     def _evaluate_applications(self, network: DeploymentId) -> None:
         for id, deployment in self._deployments.items():
-            if any(self._enrolment.id_of(one.external_name) == network for one in deployment.state.shared):
+            if any(self._enrolment.id_of(shared.external_name) == network for shared in deployment.state.shared):
                 self._evaluate(id)
 
     def _missing(self) -> dict[DeploymentId, str]:
-        """The networks that containers here have to get into, and whose documents are not here, with their keys."""
+        """Return the access key, by id, of each shared network that local containers need but this node lacks."""
         return {id: network.key for id, network, _ in self._guests() if id not in self._deployments}
 
     def _ask(self, now: float) -> None:
-        """Ask some of those that hold the missing documents to be let in, others each time."""
+        """Request access to the missing shared networks from some of their members, and retry with others later."""
         missing = self._missing()
         self._is_asking = bool(missing)
         if not missing:
@@ -124,7 +127,10 @@ class SharedNetworks:
 def ask_to_be_let_in(
     here: NodeId, cluster: Cluster, outbox: Outbox, id: DeploymentId, instance: str, turn: int
 ) -> None:
-    """Show some holders of a document that this node knows its ``instance``; others with each ``turn``."""
+    """Request access to the shared network or secret ``id`` by proving knowledge of its ``instance`` id.
+
+    Each ``turn`` sends the request to different members.
+    """
     holders = [node for node in cluster.responsible(id) if node in cluster.alive]
     first = turn * ASKED_MAX % max(1, len(holders))
     for node in (holders[first:] + holders[:first])[:ASKED_MAX]:

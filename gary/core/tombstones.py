@@ -1,4 +1,4 @@
-"""What a node remembers of removed deployments: which instances are dead for ever, and nothing else of them."""
+"""Tombstones: the record that a deployment was removed. Only the ids of its removed instances are kept."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from gary.storage.base import PutRecord
 
 
 class Tombstones:
-    """``records``: those that were durable when the agent started."""
+    """The removed deployments that this node knows of. ``records``: the tombstones on disk when the agent started."""
 
     def __init__(self, records: Mapping[str, bytes]) -> None:
         self._instances = {id: read_tombstone(raw) for id, raw in records.items()}
@@ -19,11 +19,11 @@ class Tombstones:
         return deployment in self._instances
 
     def instances(self, deployment: DeploymentId) -> tuple[str, ...]:
-        """The instances of that deployment that are known to be removed."""
+        """Return the ids of the instances of ``deployment`` that are known to be removed."""
         return self._instances.get(deployment, ())
 
     def add(self, deployment: DeploymentId, instances: Iterable[str]) -> PutRecord:
-        """Remember these, too. Returns what makes it durable."""
+        """Mark these instances of ``deployment`` as removed, and return the disk write that saves this."""
         known = sorted({*self.instances(deployment), *instances})
         self._instances[deployment] = tuple(known)
         return put_tombstone(deployment, known)

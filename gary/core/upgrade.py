@@ -1,10 +1,10 @@
-"""How far the cluster's upgrade has come, as this node has heard, and what its disk says of it.
+"""Track the progress of a rolling upgrade of Gary across the cluster, and store it on disk.
 
-While nodes are upgraded one by one, each can go back to the Gary that it had. That ends when an operator says so on any
-node (``gary upgrade --finish``): the cluster is *settled* on a format. Every node says what it has heard of that, the
-highest counts, and from then on deployments are written in that format without anybody's command.
+While nodes are upgraded one by one, each can still be downgraded. That ends when an operator runs
+``gary upgrade --finish`` on any node: the cluster is then *settled* on a data format. Every node advertises the settled
+format that it knows, and the highest one wins. From then on, deployments are written in that format automatically.
 
-A node's disk tells which format its Gary has to read: an older one that is started on it by mistake ends at once.
+The disk records the format that Gary must support, so an older version that is started by mistake exits at once.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ from gary.storage.base import Need, Stored, Table, Write
 
 
 class Upgrade:
-    """``is_founded``: the disk has a place in a cluster. Otherwise this node founds one, where nobody was older."""
+    """The data format to which the cluster has finished upgrading, as far as this node knows.
+
+    If ``is_founded`` is false, the node is creating a new cluster, which starts with the newest format.
+    """
 
     def __init__(self, stored: Stored, *, is_founded: bool) -> None:
         self._stored = max(formats.FIRST, records.read_node(stored.records[Table.NODE]).settled)
@@ -25,19 +28,21 @@ class Upgrade:
         self._needed = stored.needed
 
     def hear(self, settled: int) -> bool:
-        """Somebody says that the cluster is settled on that. Whether it is news.
+        """Record that the cluster has finished upgrading to the data format ``settled``. Return whether that is new.
 
-        What this Gary cannot read it cannot settle on, and nobody can make a disk ask for what does not exist.
+        The value is capped at the newest supported format, so that a peer cannot make the disk require an unknown one.
         """
         before, self.settled = self.settled, max(self.settled, min(settled, formats.READS))
         return self.settled > before
 
     def join(self) -> None:
-        """This node goes into another cluster, of which it has heard nothing yet."""
+        """Reset the upgrade progress, because this node is joining another cluster whose progress is unknown."""
         self.settled = formats.FIRST
 
     def writes(self, held: int) -> Sequence[Write]:
-        """What the disk has to be told; nothing if it has been. ``held``: the highest format of a document here."""
+        """Return the disk writes that save the upgrade progress, if any. ``held``: the newest format of a local
+        document.
+        """
         writes: list[Write] = []
         if self.settled != self._stored:
             self._stored = self.settled
@@ -45,7 +50,7 @@ class Upgrade:
         return [*writes, *self._need(max(self.settled, held))]
 
     def needs(self, format: int) -> Sequence[Write]:
-        """What has to be on the disk no later than a document of ``format``."""
+        """Return the writes that mark the disk as requiring data format ``format``, due before any document in it."""
         return self._need(format) if format > self._needed else ()
 
     def _need(self, format: int) -> Sequence[Write]:

@@ -1,7 +1,6 @@
-"""The volumes on this host: what they are, how large, and their end, which only an operator brings about.
+"""List the volumes on this host, cache their sizes, and delete them on an operator's command.
 
-The engine counts the bytes in them, which may take long. So sizes are remembered, and who wants to know them soon gets
-the ones from before.
+The engine can take a long time to compute sizes, so a caller that cannot wait gets the cached values.
 """
 
 from __future__ import annotations
@@ -12,9 +11,9 @@ from gary.core.clock import Clock
 from gary.core.io_requests import IoRequests, ListVolumes, RemoveVolume, VolumesSeen
 
 COUNT_AGAIN_S = 30.0
-"""Sizes that are not older need no other look."""
+"""How long cached volume sizes stay valid."""
 PATIENCE_S = 0.5
-"""Who wants sizes for a status waits for no longer than that."""
+"""How long a status request waits for fresh volume sizes."""
 
 
 class Volumes:
@@ -26,7 +25,7 @@ class Volumes:
         self._waiting: list[Callable[[Mapping[str, int]], None]] = []
 
     def look(self, seen: Callable[[VolumesSeen], None], *, with_sizes: bool = False) -> None:
-        """``seen`` with the volumes on this host. Sizes that were counted for that are remembered."""
+        """List this host's volumes and pass them to ``seen``. With ``with_sizes``, compute and cache their sizes."""
 
         def listed(volumes: VolumesSeen) -> None:
             if with_sizes:
@@ -36,27 +35,27 @@ class Volumes:
         self._questions.ask(ListVolumes(with_sizes), listed)
 
     def remove(self, runtime: str, name: str, removed: Callable[[str], None]) -> None:
-        """``removed`` with why it could not be done; empty: it is gone."""
+        """Delete a volume, then call ``removed`` with the error, or with an empty string on success."""
         self._questions.ask(RemoveVolume(runtime, name), lambda done: removed(""), removed)
 
-    def sizes(self, told: Callable[[Mapping[str, int]], None]) -> None:
-        """``told`` with the sizes in bytes by the volumes' names, as far as they are known soon."""
+    def sizes(self, on_sizes: Callable[[Mapping[str, int]], None]) -> None:
+        """Pass the volume sizes in bytes, by name, to the callback. Cached sizes are used if computing them is slow."""
         if not self._waiting and self._clock.now < self._count_again_at:
-            told(self._sizes)
+            on_sizes(self._sizes)
             return
-        self._waiting.append(told)
+        self._waiting.append(on_sizes)
         if len(self._waiting) == 1:
-            self._count_again_at = float("inf")  # Until this has ended, however long it takes.
-            self._clock.after(PATIENCE_S, lambda now: self._tell_sizes())
+            self._count_again_at = float("inf")  # Start no other computation until this one ends.
+            self._clock.after(PATIENCE_S, lambda now: self._report_sizes())
             self.look(lambda seen: None, with_sizes=True)
 
     def _counted(self, seen: VolumesSeen) -> None:
         self._count_again_at = self._clock.now + COUNT_AGAIN_S
         volumes = (volume for some in seen.found.values() for volume in some)
         self._sizes = {volume.name: volume.size_bytes for volume in volumes if volume.size_bytes is not None}
-        self._tell_sizes()
+        self._report_sizes()
 
-    def _tell_sizes(self) -> None:
+    def _report_sizes(self) -> None:
         waiting, self._waiting = self._waiting, []
-        for told in waiting:
-            told(self._sizes)
+        for on_sizes in waiting:
+            on_sizes(self._sizes)

@@ -1,4 +1,7 @@
-"""Durable before told: what was written but is not on disk yet, and what waits for it (rule 3)."""
+"""A queue of disk writes, with callbacks that run only once the data is durable.
+
+This is how a node avoids announcing anything that it could forget in a crash (rule 3).
+"""
 
 from __future__ import annotations
 
@@ -19,10 +22,10 @@ class _Entry:
 
 
 class WriteQueue:
-    """One queue of writes in order.
+    """An ordered queue of disk writes.
 
-    The disk is given one ``Persist`` at a time, and what is added meanwhile follows as a whole. So whichever fails,
-    nothing is ever on the disk without all that was written before it.
+    One ``Persist`` is in progress at a time, and writes added meanwhile follow as one batch. So even after a failure, a
+    write is never on disk without all earlier writes.
     """
 
     def __init__(self, next_token: Callable[[], int], emit: Callable[[Sequence[Persist]], None]) -> None:
@@ -30,51 +33,51 @@ class WriteQueue:
         self._emit = emit
         self._entries: deque[_Entry] = deque()
         self._token = 0
-        self._given = 0
-        """So many of the oldest entries the disk was given, as ``_token``."""
+        self._in_flight = 0
+        """The number of oldest entries in the write that is in progress, which has the id ``_token``."""
         self.failure = ""
-        """Why the last write failed; empty once one worked."""
+        """The error of the last write, or empty if it succeeded."""
         self._is_waiting = False
 
     def __len__(self) -> int:
         return len(self._entries)
 
     def add(self, writes: Sequence[Write], after: After) -> None:
-        """Queue ``writes``; ``after(now)`` is called once they are durable. Nothing is sent while the disk fails."""
+        """Queue ``writes``, and call ``after(now)`` once they are on disk. After a failure, they wait for ``retry``."""
         self._entries.append(_Entry(tuple(writes), after))
         self._write()
 
     def cancel(self, write: Write) -> None:
-        """``write`` is not to happen any more, unless the disk has it already."""
+        """Remove ``write`` from the queue. This has no effect if it was already sent to the disk."""
         for entry in self._entries:
             entry.writes = tuple(other for other in entry.writes if other != write)
 
     def _write(self) -> None:
-        if self._entries and not (self._given or self._is_waiting):
-            self._token, self._given = self._next_token(), len(self._entries)
+        if self._entries and not (self._in_flight or self._is_waiting):
+            self._token, self._in_flight = self._next_token(), len(self._entries)
             self._emit([Persist(self._token, tuple(write for entry in self._entries for write in entry.writes))])
 
     def persisted(self, token: int, now: float) -> bool:
-        """``token`` is durable: run what waited for it. False if it is not what the disk was given last."""
+        """Run the callbacks of the completed disk write ``token``. Return False if it is not the write in progress."""
         if not self.holds(token):
             return False
-        durable = [self._entries.popleft() for _ in range(self._given)]
-        self._given, self.failure = 0, ""
+        durable = [self._entries.popleft() for _ in range(self._in_flight)]
+        self._in_flight, self.failure = 0, ""
         for entry in durable:
             entry.after(now)
         self._write()
         return True
 
     def holds(self, token: int) -> bool:
-        return bool(self._given) and token == self._token
+        return bool(self._in_flight) and token == self._token
 
     def persist_failed(self, reason: str) -> bool:
-        """The disk did not take what it was given: nothing more is written until ``retry``. Whether that is news."""
+        """Pause writing until ``retry``, because the write in progress failed. Return whether the error is new."""
         is_news = reason != self.failure
-        self._given, self._is_waiting, self.failure = 0, True, reason
+        self._in_flight, self._is_waiting, self.failure = 0, True, reason
         return is_news
 
     def retry(self) -> None:
-        """Write everything outstanding once more, in the same order."""
+        """Retry all pending disk writes in their original order."""
         self._is_waiting = False
         self._write()

@@ -152,7 +152,7 @@ def test_a_node_that_came_is_told_of_once_and_by_its_name(is_introduced_first: b
     seen.news(B, SUSPECT, 12.0)
     seen.news(B, ALIVE, 13.0)
     seen.news(B, DEAD, 14.0)
-    assert seen.told == ["rack1-b is alive", "rack1-b is dead"]
+    assert seen.told == ["node rack1-b is alive", "node rack1-b is dead"]
 
 
 def test_a_node_that_went_before_it_introduced_itself_is_told_of_by_its_id() -> None:
@@ -160,7 +160,7 @@ def test_a_node_that_went_before_it_introduced_itself_is_told_of_by_its_id() -> 
     seen.news(B, ALIVE, 11.0)
     seen.news(B, DEAD, 12.0)
     seen.cluster.introduced(B, profile(B, "rack1-b"))
-    assert seen.told == [f"{B[:8]} is dead"]
+    assert seen.told == [f"node {B[:8]} is dead"]
 
 
 def test_only_another_room_is_news_and_draining_is_seen_by_both_sides() -> None:

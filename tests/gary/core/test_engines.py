@@ -70,8 +70,8 @@ def test_going_and_coming_back_is_told_once_and_the_capacity_is_remembered() -> 
     assert ids(host.engines) == ["two"]
     assert host.engines.capacity(["docker"]) == (4.0, 1 << 30)
     assert host.told == [
-        f"engine: the docker runtime does not answer: no socket; {START_ENGINE}",
-        "engine: the docker runtime answers again",
+        f"engine: cannot reach the docker runtime: no socket; {START_ENGINE}",
+        "engine: the docker runtime is reachable again",
     ]
 
 
@@ -91,10 +91,10 @@ def test_an_engine_that_was_asked_for_by_name_and_never_answered_is_told_of_once
     host = Host(answers=False)
     for now in (2.0, 3.0):
         host.engines.observed("docker", None, None, now, "no socket")
-    assert host.told == [f"engine: the docker runtime does not answer: no socket; {START_ENGINE}"]
+    assert host.told == [f"engine: cannot reach the docker runtime: no socket; {START_ENGINE}"]
     for now in (4.0, 5.0):
         host.engines.observed("docker", [], CAPACITY, now, "")
-    assert host.told[1:] == ["engine: the docker runtime answers"]
+    assert host.told[1:] == ["engine: the docker runtime is reachable"]
 
 
 def test_of_engines_that_are_only_tried_nothing_is_told_unless_none_answers() -> None:
@@ -108,8 +108,8 @@ def test_of_engines_that_are_only_tried_nothing_is_told_unless_none_answers() ->
         host.engines.observed("docker", None, None, now, "no socket")
         host.engines.observed("process", None, None, now, "no room")
     assert sorted(host.told) == [
-        f"engine: the docker runtime does not answer: no socket; {START_ENGINE}",
-        f"engine: the process runtime does not answer: no room; {START_ENGINE}",
+        f"engine: cannot reach the docker runtime: no socket; {START_ENGINE}",
+        f"engine: cannot reach the process runtime: no room; {START_ENGINE}",
     ]
 
 

@@ -120,7 +120,7 @@ def test_a_setting_that_means_nothing_is_refused(flags: dict[str, object]) -> No
 
 def test_one_of_several_platforms_will_do_be_it_emulated() -> None:
     needed = replace(requirement(Service("web")), platforms=frozenset({"linux/arm64", "linux/arm/v6"}))
-    assert refusal(needed, ROOM) == "its platform is linux/amd64, not linux/arm/v6 or linux/arm64"
+    assert refusal(needed, ROOM) == "the node's platform is linux/amd64, not linux/arm/v6 or linux/arm64"
     assert refusal(needed, replace(ROOM, abilities=Capabilities()))
     for abilities in (Capabilities("linux/arm/v7"), Capabilities("linux/amd64", emulates=("linux/arm64",))):
         assert refusal(needed, replace(ROOM, abilities=abilities)) is None
