@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from gary.core.clock import Clock
 from gary.core.effects import Event, Notify
 from gary.identity import Slot
+from gary.reasons import describe
 
 EVENTS_MAX = 1000
 
@@ -26,7 +27,8 @@ class EventLog:
         self._listeners.append(listener)
 
     def tell(self, kind: str, message: str, *, deployment: str = "", slot: Slot = "") -> None:
-        event = Event(self._clock.wall_s(), kind, message, deployment, slot)
+        """Log an event and notify the listeners. Stored reasons that ``message`` quotes are reworded for display."""
+        event = Event(self._clock.wall_s(), kind, describe(message), deployment, slot)
         self.past.append(event)
         self._emit([Notify(event)])
         for listener in self._listeners:
