@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tomllib
 from graphlib import TopologicalSorter
+from importlib.util import resolve_name
 from pathlib import Path
 
 import pytest
@@ -117,13 +118,20 @@ NOT_OF_THE_CORE = ("gary.daemon", "gary.api", "gary.cli", "gary.compose", "gary.
 
 
 def _modules_named(file: Path) -> set[str]:
-    """The modules of ours that ``file`` imports, whether it names them or something in them."""
+    """Return our own modules that ``file`` imports anywhere, also inside functions or under ``TYPE_CHECKING``."""
     named = set()
     for node in ast.walk(ast.parse(file.read_text())):
-        if isinstance(node, ast.ImportFrom) and node.module:
-            inner = {f"{node.module}.{alias.name}" for alias in node.names}
-            named |= {name for name in inner if _place(name)} or {node.module}
+        if isinstance(node, ast.Import):
+            named |= {alias.name for alias in node.names}
+        elif isinstance(node, ast.ImportFrom):
+            source = resolve_name("." * node.level + (node.module or ""), _module_name(file.parent))
+            inner = (f"{source}.{alias.name}" for alias in node.names)
+            named |= {name if _place(name) else source for name in inner}
     return {name for name in named if _place(name)}
+
+
+def _module_name(path: Path) -> str:
+    return ".".join(path.relative_to(REPOSITORY).with_suffix("").parts).removesuffix(".__init__")
 
 
 def _place(module: str) -> Path | None:
@@ -138,7 +146,7 @@ def test_the_core_knows_of_the_world_only_the_interfaces_to_it() -> None:
             assert not name.startswith(ADAPTERS) or name.endswith(".base"), f"{file} imports {name}"
 
 
-@pytest.mark.parametrize("folder", ["gary", "gary/core"])
+@pytest.mark.parametrize("folder", ["gary", "gary/core", "gary/core/commands"])
 def test_packages_that_lie_side_by_side_do_not_import_each_other_in_a_circle(folder: str) -> None:
     packages = {path.parent.name: path.parent for path in (REPOSITORY / folder).glob("*/__init__.py")}
     prefix = folder.replace("/", ".") + "."
@@ -152,7 +160,12 @@ def test_packages_that_lie_side_by_side_do_not_import_each_other_in_a_circle(fol
         & packages.keys() - {name}
         for name, place in packages.items()
     }
-    TopologicalSorter(imports).prepare()  # It raises ``CycleError`` with the circle.
+    TopologicalSorter(imports).prepare()  # It raises ``CycleError`` with the cycle.
+
+
+def test_there_is_no_import_cycle_between_modules() -> None:
+    imports = {_module_name(file): _modules_named(file) for package in PACKAGES for file in _sources(package)}
+    TopologicalSorter(imports).prepare()
 
 
 def test_the_agent_s_process_does_not_load_what_an_agent_has_no_use_for() -> None:
