@@ -8,11 +8,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from gary.cli import render
 from gary.cli.application_names import applications
 from gary.cli.client import Client
 from gary.cli.exits import BadInput
 from gary.cli.mounts.deploy_bundle import with_host_paths
+from gary.cli.output.deploy_plan import change_lines
 from gary.cli.terminal import say
 from gary.compose import Application, ComposeError, ComposeErrors, Source, read
 from gary.compose.errors import Problems
@@ -102,7 +102,7 @@ def _named_by_variable(found: Application, agent: Client) -> Spec:
     hint = f"--name {old} updates that one; --name {new} starts another, with volumes of its own"
     as_before = to_json(replace(with_host_paths(found), name=old))
     has_files = any(service.files for service in found.spec.services)
-    if has_files or render.changes(agent.call("deploy", spec=as_before, dry_run=True, replace=True)):
+    if has_files or change_lines(agent.call("deploy", spec=as_before, dry_run=True, replace=True)):
         raise BadInput(message, hint=hint)
     say(f"warning: {message}: {hint}")
     return replace(found.spec, name=old)

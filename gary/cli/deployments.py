@@ -25,7 +25,7 @@ from gary.errors import CommandError, ErrorCode
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
-    from gary.cli.log_prefixes import Prefixes
+    from gary.cli.output.log_prefixes import Prefixes
 
 WAIT_TIMEOUT_S = 300.0
 MAY_BE_DONE = "it may have been done all the same"
@@ -163,9 +163,9 @@ def ps(
     if as_json:
         print_json(answer)
         return
-    from gary.cli import render
+    from gary.cli.output.ps import ps_table
 
-    show(render.deployments(answer))
+    show(ps_table(answer))
     if unanswered := answer.get("unanswered"):
         say(f"{len(unanswered)} more: no node that holds them answered in time")
     if withheld := answer.get("withheld"):
@@ -196,9 +196,9 @@ def status(
     if as_json:
         print_json(answer)
         return
-    from gary.cli import render
+    from gary.cli.output.status import status_page
 
-    show(render.status(answer))
+    show(status_page(answer))
     _warn_of_networks(answer)
     if answer.get("upgrade_has_ended") is False:
         say("the cluster's upgrade has not ended: gary upgrade")
@@ -212,9 +212,9 @@ def promises(context: typer.Context, app: AppInView = None, as_json: AsJson = Fa
     if as_json:
         print_json(answer)
         return
-    from gary.cli import render
+    from gary.cli.output.promises import promises_table
 
-    show(render.promises(answer))
+    show(promises_table(answer))
 
 
 @reports_errors
@@ -224,9 +224,9 @@ def endpoints(context: typer.Context, app: AppInView = None, as_json: AsJson = F
     if as_json:
         print_json(answer)
         return
-    from gary.cli import render
+    from gary.cli.output.endpoints import endpoints_table
 
-    show(render.endpoints(answer))
+    show(endpoints_table(answer))
 
 
 @reports_errors
@@ -301,7 +301,7 @@ def logs(
     as_json: AsJson = False,
 ) -> None:
     """Print what the containers wrote, wherever they run."""
-    from gary.cli.log_prefixes import Prefixes
+    from gary.cli.output.log_prefixes import Prefixes
 
     agent = client(context)
     prefixes = Prefixes(coloured=sys.stdout.isatty() and not os.environ.get("NO_COLOR"))
@@ -358,9 +358,9 @@ def _tell_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
     if as_json:
         print_json(answer)
         return
-    from gary.cli import render
+    from gary.cli.output.deploy_plan import change_lines, warning_lines
 
-    lines = render.changes(answer)
+    lines = change_lines(answer)
     name = answer.get("name")
     verb = "would be " if dry_run else ""
     outcome = f"{verb}{'created' if answer.get('created') else 'changed'}"
@@ -371,16 +371,16 @@ def _tell_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
         say(wrapped(f"note: {note}"))
     if not lines:
         return
-    for warning in render.warnings(answer):
+    for warning in warning_lines(answer):
         say(wrapped(warning))
     if not dry_run and (durable_on := answer.get("durable_on")):
         say(f"durable on {', '.join(map(str, durable_on))}")
 
 
 def _warn_of_networks(answer: Answer) -> None:
-    from gary.cli import render
+    from gary.cli.output.networks import network_warnings
 
-    for line in render.network_warnings(answer):
+    for line in network_warnings(answer):
         say(line)
 
 
@@ -431,7 +431,7 @@ def _wait(client: Client, answer: Answer, timeout_s: float, as_json: bool, rollb
 
 
 def _tell_addresses(client: Client, app: str, status: Answer) -> None:
-    from gary.cli import render
+    from gary.cli.output.deploy_progress import address_lines
 
     has_ports = any(slot.get("ports") for slot in status.get("slots", ()))
     try:
@@ -439,5 +439,5 @@ def _tell_addresses(client: Client, app: str, status: Answer) -> None:
     except (CommandError, AgentUnreachable) as error:
         say(f"its addresses are not known ({error.message}): gary endpoints {app}")
         return
-    for line in render.addresses(status, found):
+    for line in address_lines(status, found):
         print(f"  {line}")

@@ -49,9 +49,9 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
     if as_json:
         print_json({"verdict": verdict.value, "findings": [finding.to_json() for finding in findings]})
     else:
-        from gary.cli import render
+        from gary.cli.output.doctor import findings_table
 
-        show(render.findings(findings))
+        show(findings_table(findings))
     if verdict is Severity.PROBLEM:
         raise typer.Exit(FAILED)
 

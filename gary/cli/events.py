@@ -25,10 +25,10 @@ def events(
     as_json: AsJson = False,
 ) -> None:
     """Print what happened, oldest first."""
-    from gary.cli import render
+    from gary.cli.output.events import event_line
 
     for item in client(context).stream("events", app=deployment and deployment.lower(), follow=follow):
         if as_json:
             print_json(item)
         else:
-            print(render.event(item), flush=True)
+            print(event_line(item), flush=True)

@@ -58,9 +58,9 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
     if as_json:
         print_json({**answer, "deployments": [one for one in answer.get("deployments", ()) if one.get("network")]})
         return
-    from gary.cli import render
+    from gary.cli.output.networks import shared_networks_table
 
-    show(render.networks(answer))
+    show(shared_networks_table(answer))
 
 
 @reports_errors

@@ -39,9 +39,9 @@ def nodes(context: typer.Context, as_json: AsJson = False) -> None:
     if as_json:
         print_json(answer)
         return
-    from gary.cli import render
+    from gary.cli.output.nodes import nodes_table
 
-    show(render.nodes(answer))
+    show(nodes_table(answer))
     names = Counter(node.get("name") for node in answer.get("nodes", ()) if node.get("status") == "alive")
     for name, count in names.items():
         if count > 1:
@@ -75,9 +75,9 @@ def volumes(
     if as_json:
         print_json(answer)
         return
-    from gary.cli import render
+    from gary.cli.output.volumes import volumes_table
 
-    show(render.volumes(answer))
+    show(volumes_table(answer))
     for runtime, reason in answer.get("failures", {}).items():
         say(f"the {runtime} engine does not say what it has: {reason}")
 

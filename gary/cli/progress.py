@@ -10,9 +10,12 @@ from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, Protocol
 
-from gary.cli import failures, render, updates
+from gary.cli import failures, updates
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exits import PASSING_ERRORS, AgentUnreachable, JobFailed, NotConverged
+from gary.cli.output.deploy_progress import progress_page, service_summaries
+from gary.cli.output.networks import network_warnings
+from gary.cli.output.slots import REASON_LENGTH_MAX, problem_lines, slot_line
 from gary.cli.terminal import is_watched, say, talk_console, wrapped
 from gary.errors import CommandError, ErrorCode, GaryError
 from gary.reasons import ReasonCode, code_of
@@ -130,9 +133,9 @@ class ProgressLines:
             if self._shown.get(slot.get("slot")) != now:
                 self._shown[slot.get("slot")] = now
                 reason = str(slot.get("reason") or "")
-                is_told = len(reason) > render.REASON_LENGTH_MAX and reason in self._reasons
+                is_told = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
                 self._reasons.add(reason)
-                say(render.slot_line({**slot, "reason": "as above"} if is_told else slot))
+                say(slot_line({**slot, "reason": "as above"} if is_told else slot))
 
     def close(self) -> None:
         pass
@@ -151,7 +154,7 @@ class ProgressTable:
         from rich.control import Control
         from rich.segment import ControlType
 
-        self._live.update(render.progress(status, self._live.console.height), refresh=True)
+        self._live.update(progress_page(status, self._live.console.height), refresh=True)
         # The terminal writes ^C at the cursor. Behind a line as wide as itself that would make one line more.
         self._live.console.control(Control(ControlType.CARRIAGE_RETURN))
 
@@ -248,8 +251,8 @@ def _what_is_missing(
     why = f"nothing has changed for {SETTLE_S:.0f} s" if is_stuck else f"the time limit of {waited_s:.0f} s is over"
     if progress is Progress.JOB_FAILED:
         why = f"the job {_jobs(status, 'failed')[0].get('slot')} has failed"
-    told = [f"  {line}" for line in (*updates.lines(status), *render.missing(status))]
-    told += ["What runs:", *(f"  {line}" for line in render.running(status)), *render.network_warnings(status)]
+    told = [f"  {line}" for line in (*updates.lines(status), *problem_lines(status))]
+    told += ["What runs:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
     lines = [f"{app} is not whole: {why}.", *map(wrapped, told), *evidence]
     failing = [
         one.get("slot") for one in status.get("slots", ()) if one.get("state") == "failing" and not one.get("paused")

@@ -73,7 +73,7 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
     if as_json:
         print_json({"secrets": secrets, "unanswered": unanswered})
         return
-    from gary.cli.tables import TextTable
+    from gary.cli.output.tables import TextTable
 
     table = TextTable("NAME", "VERSION", "USED BY", "HELD BY", prose=("USED BY", "HELD BY"), spare=("HELD BY",))
     for one in secrets:

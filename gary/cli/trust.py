@@ -59,9 +59,9 @@ def invite(
     if as_json:
         print_json(answer)
     elif list_all:
-        from gary.cli import render
+        from gary.cli.output.invitations import invitations_table
 
-        show(render.invitations(answer))
+        show(invitations_table(answer))
     elif revoke is not None:
         print(f"revoked {answer.get('revoked')}")
     else:

@@ -37,7 +37,7 @@ def upgrade(
     if as_json:
         print_json(answer)
         return
-    from gary.cli import render
+    from gary.cli.output.upgrade import upgrade_step, upgrade_table
 
-    show(render.upgrade(answer))
-    say(render.upgrade_step(answer))
+    show(upgrade_table(answer))
+    say(upgrade_step(answer))

@@ -10,9 +10,10 @@ from rich.console import Console, Group, RenderableType
 from rich.live import Live
 from rich.text import Text
 
-from gary.cli import render
 from gary.cli.client import Answer
 from gary.cli.exits import AgentUnreachable
+from gary.cli.output.deploy_progress import progress_page
+from gary.cli.output.status import status_page
 from gary.cli.terminal import print_json, show
 from gary.errors import CommandError, ErrorCode, error_in
 
@@ -59,5 +60,5 @@ def _page(answer: Answer, height: int | None) -> RenderableType:
     if (error := error_in(answer)) is not None:
         return Group(since, Text(f"{error.message}; asking again"))
     if height is None or answer.get("network"):
-        return Group(since, render.status(answer))
-    return Group(since, render.progress(answer, height))
+        return Group(since, status_page(answer))
+    return Group(since, progress_page(answer, height))

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from rich.console import Console, RenderableType
 
-from gary.cli import render
+from gary.cli.output.nodes import nodes_table
+from gary.cli.output.status import status_page
 from gary.core.host_policy import Policy
 from gary.core.messages import CallForVolunteers
 from gary.runtime.base import Capacity
@@ -40,7 +41,7 @@ def shown(renderable: RenderableType) -> str:
 
 
 def status(cluster: Cluster) -> str:
-    return shown(render.status(cluster.answer(cluster.hosts[0], "status", {"app": "shop"})))
+    return shown(status_page(cluster.answer(cluster.hosts[0], "status", {"app": "shop"})))
 
 
 def test_what_all_decline_runs_nowhere_and_deploy_and_status_say_why() -> None:
@@ -143,7 +144,7 @@ def test_nodes_shows_what_each_runs() -> None:
     cluster = cluster_with(PLAIN, STRICT, SPECIAL)
     answer = cluster.answer(cluster.hosts[0], "nodes")
     assert [node["platform"] for node in answer["nodes"]] == ["linux/amd64", "linux/amd64", "linux/arm64"]
-    assert shown(render.nodes(answer)).splitlines()[-2:] == [
+    assert shown(nodes_table(answer)).splitlines()[-2:] == [
         "n1: linux/amd64; declines bind-mounts outside /srv, privileged",
         "n2: linux/arm64; has GPUs",
     ]

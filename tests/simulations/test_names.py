@@ -10,7 +10,8 @@ from typing import Any
 
 import pytest
 
-from gary.cli import render
+from gary.cli.output.endpoints import dns_table
+from gary.cli.output.networks import network_containers_table
 from gary.core.effects import CreateContainer, Effect, StartContainer
 from gary.core.io_requests import ApplyNetwork, RequestIo
 from gary.network.base import default_host_name
@@ -155,12 +156,12 @@ def test_namesakes_in_a_shared_network_can_be_told_apart_by_containers_and_by_pe
         for name in (*names, f"{app}-web-1.proxy"):
             assert containers.reached("front-traefik-1", name) == {f"{app}-web-1"}, name
     status = cluster.answer(cluster.hosts[0], "status", {"app": "proxy"})
-    listed = sorted(row[:2] for row in shown(render.guests(status))[2:])
+    listed = sorted(row[:2] for row in shown(network_containers_table(status))[2:])
     assert listed == [["blog", "db"], ["blog", "web"], ["front", "traefik"], ["shop", "web"]]
     endpoints = cluster.answer(cluster.hosts[0], "endpoints", {"app": "proxy"})
     whose = {row["name"]: row["applications"] for row in endpoints["names"]}
     assert (whose["web"], whose["shop_web"]) == (["blog", "shop"], ["shop"])
-    assert ["shop_web", "shop"] in [row[:2] for row in shown(render.names(endpoints))]
+    assert ["shop_web", "shop"] in [row[:2] for row in shown(dns_table(endpoints))]
     assert deployed(cluster, cluster.hosts[1], shared("front", service("traefik", "proxy")))["warnings"] == []
 
 

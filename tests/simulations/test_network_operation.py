@@ -9,7 +9,9 @@ from ipaddress import IPv4Network
 import pytest
 from rich.console import Console, RenderableType
 
-from gary.cli import render
+from gary.cli.output.endpoints import endpoints_table
+from gary.cli.output.networks import network_warnings
+from gary.cli.output.status import status_page
 from gary.core.agent import Agent
 from gary.network.base import Wanted
 from gary.network.memory import MemoryNetwork
@@ -48,8 +50,8 @@ def test_status_names_the_networks_with_their_ranges_and_services() -> None:
         {"name": "back", "range": ranges[True], "internal": True, "shared": None, "services": ["db", "web"]},
         {"name": "front", "range": ranges[False], "internal": False, "shared": None, "services": ["web"]},
     ]
-    assert ["back", ranges[True], "internal", "db,", "web"] in shown(render.status(status))
-    assert render.network_warnings(status) == []
+    assert ["back", ranges[True], "internal", "db,", "web"] in shown(status_page(status))
+    assert network_warnings(status) == []
 
 
 def test_status_names_a_shared_network_and_not_its_key() -> None:
@@ -61,7 +63,7 @@ def test_status_names_a_shared_network_and_not_its_key() -> None:
     assert cluster.deploy(host, Spec("shop", (Service("web", image="web", networks=("edge",)),), networks=(edge,)))
     cluster.run(15.0)
     status, (made,) = cluster.answer(host, "status", {"app": "shop"}), network_of(host).applied.networks
-    assert ["edge", made.addresses, "internal,", "shared", "as", "proxy", "web"] in shown(render.status(status))
+    assert ["edge", made.addresses, "internal,", "shared", "as", "proxy", "web"] in shown(status_page(status))
     assert key not in repr(status)
     assert "web" in [row["name"] for row in cluster.answer(host, "endpoints", {"app": "proxy"})["names"]]
 
@@ -74,7 +76,7 @@ def test_endpoints_shows_the_names_that_containers_hear_also_at_a_member_that_ru
         assert {row["name"]: tuple(row["addresses"]) for row in answer["names"]} == {
             name: addresses for name, addresses in made.names if not name.endswith(".shop_default")
         }
-        assert ["db", "default", *dict(made.names)["db"]] in shown(render.endpoints(answer))
+        assert ["db", "default", *dict(made.names)["db"]] in shown(endpoints_table(answer))
 
 
 def test_several_services_on_a_host_without_networks_run_with_a_warning_that_names_it() -> None:
@@ -89,9 +91,7 @@ def test_several_services_on_a_host_without_networks_run_with_a_warning_that_nam
         assert status["state"] == "whole"
         for answer in (planned, status):
             assert answer["without_network"] == hosts
-            assert ["n1" in line and "gary doctor" in line for line in render.network_warnings(answer)] == [True] * len(
-                hosts
-            )
+            assert ["n1" in line and "gary doctor" in line for line in network_warnings(answer)] == [True] * len(hosts)
 
 
 def test_private_addresses_of_a_host_are_avoided_outside_its_own_range_too() -> None:

@@ -7,7 +7,9 @@ from typing import Any
 
 import pytest
 
-from gary.cli import render
+from gary.cli.output.ps import ps_table
+from gary.cli.output.slots import problem_lines
+from gary.cli.output.status import services_table
 from gary.cli.terminal import show
 from gary.compose import load
 from gary.runtime.base import Container, ContainerState, Health
@@ -59,7 +61,7 @@ def test_a_paused_container_is_shown_as_paused_gets_no_traffic_and_is_not_replac
     assert growth(shop.cluster, 120.0) == []
     status = shop.ask()
     assert (status["state"], shop.serving()) == ("degraded", 1)
-    assert render.missing(status) == [
+    assert problem_lines(status) == [
         f"web/1 paused on {host.name}: it gets no traffic until 'docker unpause' on {host.name}"
     ]
 
@@ -143,7 +145,7 @@ def test_a_server_that_stays_exited_is_not_shown_as_running_and_gets_no_traffic(
     shop.cluster.run(60.0)
     shut_down(shop, "host")
     assert (shop.web()[1].state, shop.serving()) == (ContainerState.EXITED, 1)
-    show(render.deployments(shop.ask("ps")), render.services(shop.ask()))
+    show(ps_table(shop.ask("ps")), services_table(shop.ask()))
     shown = capsys.readouterr().out
     assert "2/3, 1 exited" in shown
     assert "1/2, 1 exited" in shown
@@ -154,6 +156,6 @@ def test_a_service_that_keeps_exiting_with_0_gets_a_hint_that_works(mode: str, r
     shop = Shop("image: web")
     shop.behave("once", Behaviour(ends_after_s=runs_s, exit_code=0))
     shop.deploy(f"image: once, restart: always, deploy: {{mode: {mode}}}", 40.0)
-    assert f"'mode: {mode}-job'" in render.missing(shop.ask())[0]
+    assert f"'mode: {mode}-job'" in problem_lines(shop.ask())[0]
     shop.deploy(f"image: once, restart: always, deploy: {{mode: {mode}-job}}", 60.0)
-    assert (shop.ask()["state"], render.missing(shop.ask())) == ("whole", [])
+    assert (shop.ask()["state"], problem_lines(shop.ask())) == ("whole", [])

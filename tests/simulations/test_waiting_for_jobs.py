@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 import typer
 
-from gary.cli import render
 from gary.cli.exits import reports_errors
+from gary.cli.output.slots import problem_lines, slot_line
 from gary.cli.progress import SETTLE_S, wait_until_whole
 from gary.compose import load
 from gary.runtime.memory import Behaviour
@@ -50,7 +50,7 @@ class Operator:
         return 0
 
     def shown(self) -> list[str]:
-        return [render.slot_line(slot).split()[1].rstrip(":") for slot in self.call("status")["slots"]]
+        return [slot_line(slot).split()[1].rstrip(":") for slot in self.call("status")["slots"]]
 
     def starts(self) -> set[tuple[str, float]]:
         now = self.cluster.clock.now
@@ -99,7 +99,7 @@ def test_jobs_stay_completed_while_each_host_dies_and_returns(services: str) -> 
             change(host)
             cluster.run(30.0)
             status = operator.call("status")
-            assert (status["state"], render.missing(status), set(operator.shown())) == ("whole", [], {"completed"})
+            assert (status["state"], problem_lines(status), set(operator.shown())) == ("whole", [], {"completed"})
             assert operator.starts() <= before
 
 

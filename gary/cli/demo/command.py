@@ -168,8 +168,8 @@ def _holders(status: Answer, slots: Container[object] | None = None) -> str:
 
 def _watch(agent: DemoAgent, app: str, view: DemoView, started: float, done: Callable[[Answer], bool]) -> Answer:
     """Show the deployment until ``done``; the last status. Raises ``DemoFailed`` with what is missing."""
-    from gary.cli import render
     from gary.cli.demo.cluster import DemoFailed
+    from gary.cli.output.slots import problem_lines
 
     status: Answer | None = None
     while time.monotonic() - started < STAGE_TIMEOUT_S:
@@ -179,7 +179,7 @@ def _watch(agent: DemoAgent, app: str, view: DemoView, started: float, done: Cal
             if done(status):
                 return status
         time.sleep(LOOK_INTERVAL_S)
-    missing = "\n".join(f"  {line}" for line in render.missing(status or {}))
+    missing = "\n".join(f"  {line}" for line in problem_lines(status or {}))
     raise DemoFailed(f"{app} did not become whole within {STAGE_TIMEOUT_S:.0f} s:\n{missing}")
 
 

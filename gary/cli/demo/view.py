@@ -11,7 +11,7 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-from gary.cli import render
+from gary.cli.output.slots import slot_line
 from gary.cli.terminal import is_watched, say, talk_console
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ class DemoLines:
         say(text)
 
     def update(self, status: Answer, elapsed_s: float) -> None:
-        lines = {str(slot.get("slot")): render.slot_line(slot) for slot in status.get("slots", ())}
+        lines = {str(slot.get("slot")): slot_line(slot) for slot in status.get("slots", ())}
         lines |= {
             f"member {member.get('name')}": f"{member.get('name')} is {member.get('status')}"
             for member in status.get("members", ())

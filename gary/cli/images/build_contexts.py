@@ -12,7 +12,7 @@ from typing import Final
 
 from gary.cli.exits import BadInput
 from gary.cli.mounts.secret_values import value
-from gary.cli.render import size
+from gary.cli.output.sizes import format_size
 from gary.compose import Build, values
 from gary.compose.errors import Problems, Wrong
 
@@ -71,7 +71,8 @@ def _check(build: Build) -> None:
             ((largest, its_bytes),) = parts.most_common(1)
             raise Wrong(
                 build.place,
-                f"the context {context} is larger than {size(limit)}; {largest} has {size(its_bytes)} or more",
+                f"the context {context} is larger than {format_size(limit)}; "
+                f"{largest} has {format_size(its_bytes)} or more",
                 f"Name what the build does not need in {ignore.name}, or allow more: {LIMIT_VARIABLE}=20g",
             )
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from gary.cli import render
 from gary.cli.client import Answer, Client
 from gary.cli.exits import NotConverged
+from gary.cli.output.images import replication_line, under_replicated
 from gary.cli.progress import POLL_INTERVAL_S, SETTLE_S, Watch, arrived, status_or_error, why_unknown
 from gary.cli.terminal import PATIENCE_S, say, wrapped
 from gary.errors import GaryError
@@ -31,10 +31,10 @@ def wait_for_copies(
     while True:
         status = status_or_error(client, app)
         if not isinstance(status, GaryError):
-            scarce = render.scarce_content(status)
+            scarce = under_replicated(status)
             if not scarce and (watch.is_awaited(status) or watch.is_later(status.get("generation"))):
                 return
-            lines = list(map(render.scarcity, scarce))
+            lines = list(map(replication_line, scarce))
             if lines != told or arrived(status) != stored or not all(image.get("reason") for image in scarce):
                 hopeful_at, stored = clock(), arrived(status)
             if clock() - started >= PATIENCE_S:

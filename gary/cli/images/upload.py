@@ -11,7 +11,7 @@ from typing import IO, Final
 
 from gary.cli.images.docker import Docker
 from gary.cli.mounts.payload_spool import PayloadSpool
-from gary.cli.render import size
+from gary.cli.output.sizes import format_size
 from gary.cli.terminal import is_watched, say, talk_console
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
@@ -57,7 +57,7 @@ def _progress(what: str, whole_bytes: int) -> Iterator[Callable[[int], None]]:
         def update(sent_bytes: int) -> None:
             nonlocal sent, told
             sent = sent_bytes
-            line = f"sending {what}: {size(sent)} of at most {size(max(sent, whole_bytes))}"
+            line = f"sending {what}: {format_size(sent)} of at most {format_size(max(sent, whole_bytes))}"
             if spinner is not None:
                 spinner.update(line)
             elif time.monotonic() - told >= LINE_INTERVAL_S:
@@ -65,4 +65,4 @@ def _progress(what: str, whole_bytes: int) -> Iterator[Callable[[int], None]]:
                 say(line)
 
         yield update
-    say(f"sent {what}: {size(sent)} in {time.monotonic() - started:.1f} s")
+    say(f"sent {what}: {format_size(sent)} in {time.monotonic() - started:.1f} s")

@@ -13,7 +13,7 @@ from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.mounts.relative_mounts import RelativeMounts
 from gary.cli.mounts.secret_values import with_values
 from gary.cli.mounts.tar_archives import CannotUpload
-from gary.cli.render import size
+from gary.cli.output.sizes import format_size
 from gary.cli.terminal import working
 from gary.compose import Application, values
 from gary.formats import FIRST
@@ -110,7 +110,7 @@ def _as_if_packed(service: Service, obstacles: Mapping[str, CannotUpload]) -> Se
 
 def _refusal(path: str, obstacle: CannotUpload) -> str:
     if obstacle.is_too_large:
-        limit = size(_limit_bytes())
+        limit = format_size(_limit_bytes())
         return f"{written(path)} is larger than {limit}. Mount less of it, or set {LIMIT_VARIABLE} to more, as in 20g"
     return f"{written(path)} {obstacle}. Deploy as a user who may read it, while nothing writes there"
 

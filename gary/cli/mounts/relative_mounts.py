@@ -10,7 +10,7 @@ from pathlib import Path
 
 from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.mounts.tar_archives import CannotUpload, Tree, packed, survey
-from gary.cli.render import size
+from gary.cli.output.sizes import format_size
 from gary.cli.terminal import working
 from gary.mounts.content_hashes import imprint
 from gary.spec import Mount, MountType, Payload, Service, Spec
@@ -126,7 +126,7 @@ def _is_no_directory(path: str) -> bool:
 
 def _extent(tree: Tree) -> str:
     files = sum(one.isreg() for one in tree.entries.values())
-    return (f"{files} file{'' if files == 1 else 's'}, " if tree.is_directory else "") + size(tree.size_bytes)
+    return (f"{files} file{'' if files == 1 else 's'}, " if tree.is_directory else "") + format_size(tree.size_bytes)
 
 
 def _notes(tree: Tree, data: Sequence[str]) -> Iterator[str]:

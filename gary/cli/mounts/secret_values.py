@@ -10,7 +10,7 @@ from typing import Final
 
 from gary.cli.exits import BadInput
 from gary.cli.mounts.payload_spool import PayloadSpool
-from gary.cli.render import size
+from gary.cli.output.sizes import format_size
 from gary.compose import Application
 from gary.compose.errors import Problems, Wrong
 from gary.compose.files import Declared
@@ -64,5 +64,5 @@ def _of_file(path: Path, declared: Declared) -> bytes:
         reason = f"the file {path} cannot be read: {error.strerror}"
         raise Wrong(declared.place, reason, "It has to be where gary deploy is given") from error
     if len(data) > VALUE_BYTES_MAX:
-        raise Wrong(declared.place, f"the file {path} is larger than {size(VALUE_BYTES_MAX)}", instead)
+        raise Wrong(declared.place, f"the file {path} is larger than {format_size(VALUE_BYTES_MAX)}", instead)
     return data

@@ -22,14 +22,20 @@ from rich.console import Console, RenderableType
 from typer.testing import CliRunner
 
 from gary import __version__
-from gary.cli import render, terminal
+from gary.cli import terminal
 from gary.cli.app import app
 from gary.cli.exits import AgentUnreachable, NotConverged
 from gary.cli.key_file import VARIABLE
-from gary.cli.log_prefixes import Prefixes
+from gary.cli.output.endpoints import endpoints_table
+from gary.cli.output.log_prefixes import Prefixes
+from gary.cli.output.nodes import nodes_table
+from gary.cli.output.promises import promises_table
+from gary.cli.output.ps import ps_table
+from gary.cli.output.slots import problem_lines
+from gary.cli.output.status import status_page
+from gary.cli.output.tables import TextTable
 from gary.cli.progress import AGENT_AWAY_S, SETTLE_S, Progress, ProgressTable, Watch, wait_until_whole
 from gary.cli.reference import reference
-from gary.cli.tables import TextTable
 from gary.config import decode
 from gary.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
@@ -170,7 +176,7 @@ def test_nodes_take_one_line_each_in_a_terminal_of_80_columns() -> None:
     dead = _node("database-2", status="dead", address="192.168.100.102:7946", missed_by=["a", "b", "c"])
     expelled = {"node": "e" * 32, "name": "old", "status": "expelled"}
     answer = {"nodes": [_node("database-1", self=True), dead, expelled]}
-    assert _seen(render.nodes(answer), 80) == [
+    assert _seen(nodes_table(answer), 80) == [
         "NAME                     STATUS              ADDRESS                CONTAINERS",
         "──────────────────────────────────────────────────────────────────────────────",
         "database-1 (this node)   alive               10.0.0.1:7946          3/100",
@@ -178,20 +184,20 @@ def test_nodes_take_one_line_each_in_a_terminal_of_80_columns() -> None:
         "old                      expelled",
         "(no room for CPUS, MEMORY, RUNTIMES, LABELS, NODE)",
     ]
-    assert "NODE" in _seen(render.nodes(answer), 200)[0]
+    assert "NODE" in _seen(nodes_table(answer), 200)[0]
 
 
 def test_promises_say_in_a_narrow_terminal_how_many_members_hold_them_kept() -> None:
     said = {"node-1": "kept", "node-2": "kept", "node-3": "not kept", "node-4": "unknown"}
     promise = {"slot": "worker/1", "node_name": "node-1", "state": "failing", "claim": "1", "assessments": said}
     answer = {"promises": [promise | {"reason": "the container ended with code 3"}]}
-    assert _seen(render.promises(answer), 80) == [
+    assert _seen(promises_table(answer), 80) == [
         "SLOT       PROMISED BY   STATE     CLAIM   MEMBERS SAY         REASON",
         "────────────────────────────────────────────────────────────────────────────────",
         "worker/1   node-1        failing   1       2 kept, 1 not       the container",
         "                                           kept, 1 unknown     ended with code 3",
     ]
-    assert "node-4 SAYS" in _seen(render.promises(answer), 200)[0]
+    assert "node-4 SAYS" in _seen(promises_table(answer), 200)[0]
 
 
 @given(st.integers(20, 200), st.lists(st.lists(st.text("ab ", max_size=40), min_size=4, max_size=4), max_size=3))
@@ -588,7 +594,7 @@ def test_what_is_missing_is_said_with_every_reason() -> None:
 def test_a_reason_that_is_known_from_two_sides_is_said_once() -> None:
     why = "the container ended with code 3"
     asked = {"slot": "web/1", "asked": 0, "declined": {}, "detail": why}
-    assert render.missing(a_status("degraded", a_slot("web/1", "failing", reason=why), missing=[asked])) == [
+    assert problem_lines(a_status("degraded", a_slot("web/1", "failing", reason=why), missing=[asked])) == [
         f"web/1 failing on node-a: {why}"
     ]
 
@@ -642,7 +648,13 @@ _JSON = st.recursive(
 @given(st.data())
 def test_an_answer_of_any_other_version_can_be_shown(data: st.DataObject) -> None:
     op = data.draw(st.sampled_from(["nodes", "ps", "status", "promises", "endpoints"]))
-    show = {"ps": render.deployments}.get(op) or getattr(render, op)
+    show = {
+        "nodes": nodes_table,
+        "ps": ps_table,
+        "status": status_page,
+        "promises": promises_table,
+        "endpoints": endpoints_table,
+    }[op]
     answer: dict[str, Any] = json.loads(json.dumps(ANSWERS[op]))
     for row in answer.values():
         if isinstance(row, list) and row and isinstance(row[0], dict):
@@ -650,7 +662,7 @@ def test_an_answer_of_any_other_version_can_be_shown(data: st.DataObject) -> Non
             row[0][key] = data.draw(_JSON)
     with Path(os.devnull).open("w") as nowhere:
         Console(file=nowhere, width=100).print(show(answer))
-    render.missing(answer)
+    problem_lines(answer)
 
 
 # Real processes.

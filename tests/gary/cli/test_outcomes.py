@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from gary.cli import render
+from gary.cli.output.deploy_progress import progress_page
 from gary.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, a_slot, a_status, gary
@@ -82,7 +82,7 @@ def test_the_live_table_fits_the_screen_and_shows_what_a_starting_slot_waits_for
     slots = [a_slot(f"web/{index}", "healthy") for index in range(50)]
     slots.append(a_slot("web/50", "starting", reason="stopping the old one, up to 10 s"))
     screen = io.StringIO()
-    Console(file=screen, width=80).print(render.progress(a_status("converging", *slots), 24))
+    Console(file=screen, width=80).print(progress_page(a_status("converging", *slots), 24))
     assert "stopping the old one, up to 10 s" in screen.getvalue()
     assert len(screen.getvalue().splitlines()) < 24
 

@@ -1,0 +1,104 @@
+"""Helpers that read fields of an agent's response and format them as table cells: states, counts, times and IDs."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+from typing import TYPE_CHECKING, Any
+
+from rich.console import RenderableType
+from rich.padding import Padding
+from rich.text import Text
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+GOOD, PENDING, BAD, DIM = "green", "yellow", "red", "dim"
+_STYLES = {
+    "whole": GOOD,
+    "healthy": GOOD,
+    "completed": GOOD,
+    "alive": GOOD,
+    "open": GOOD,
+    "kept": GOOD,
+    "converging": PENDING,
+    "starting": PENDING,
+    "running": PENDING,
+    "suspect": PENDING,
+    "held": PENDING,
+    "paused": PENDING,
+    "degraded": BAD,
+    "failing": BAD,
+    "failed": BAD,
+    "unkept": BAD,
+    "dead": BAD,
+    "down": BAD,
+    "not kept": BAD,
+    "withdrawn": DIM,
+    "left": DIM,
+    "ended": DIM,
+    "revoked": DIM,
+    "expelled": BAD,
+    "unknown": DIM,
+}
+_ID_SHOWN = 12
+
+
+def rows_of(answer: Answer, key: str) -> list[Answer]:
+    rows = answer.get(key)
+    return [row for row in rows if isinstance(row, Mapping)] if isinstance(rows, list) else []
+
+
+def as_mapping(value: object) -> Mapping[str, Any]:
+    return value if isinstance(value, Mapping) else {}
+
+
+def as_strings(value: object) -> Iterable[str]:
+    return [cell(item) for item in value] if isinstance(value, list) else []
+
+
+def cell(value: object) -> str:
+    """Plain text: what other hosts say can neither move the cursor nor, as rich markup, change colours."""
+    if value is None:
+        return ""
+    text = f"{value:g}" if isinstance(value, float) else str(value)
+    return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)
+
+
+def styled_state(value: object) -> Text:
+    return Text(cell(value), _STYLES.get(cell(value), ""))
+
+
+def state_counts(assessments: Iterable[object]) -> Text:
+    """How many say what, such as ``2 kept, 1 unknown``."""
+    counts = Counter(map(cell, assessments))
+    return Text(", ").join(Text(f"{count} ").append_text(styled_state(said)) for said, count in sorted(counts.items()))
+
+
+def ratio(part: object, whole: object) -> str:
+    return "" if part is None and whole is None else f"{cell(part)}/{cell(whole)}"
+
+
+def healthy_ratio(count: object, row: Answer) -> str:
+    """Such as ``2/2``, or ``1/2, 1 exited``."""
+    return ratio(count, row.get("wanted")) + (f", {cell(row['exited'])} exited" if row.get("exited") else "")
+
+
+def node_label(node: Answer) -> Text:
+    return Text(
+        cell(node.get("name")) + (" (this node)" if node.get("self") else ""), "bold" if node.get("self") else ""
+    )
+
+
+def short_id(value: object) -> str:
+    return cell(value)[:_ID_SHOWN]
+
+
+def local_time(value: object) -> str:
+    """Seconds since 1970 as local time."""
+    return datetime.fromtimestamp(value).strftime("%Y-%m-%d %H:%M:%S") if isinstance(value, int | float) else "-"
+
+
+def indented(line: str) -> RenderableType:
+    return Padding(Text(line), (0, 0, 0, 2), expand=False)

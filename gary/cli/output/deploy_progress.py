@@ -1,0 +1,73 @@
+"""The live progress of ``gary deploy``, and the summary that it prints when it finishes."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from rich.console import Group, RenderableType
+from rich.text import Text
+
+from gary.cli.output.cells import cell, indented, rows_of, state_counts, styled_state
+from gary.cli.output.slots import ALIKE_SHOWN, displayed_slots, has_long_reason, problem_lines, slots_table
+from gary.core.commands.node_names import listed
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+_ADDRESSES_SHOWN = 10
+
+
+def progress_page(answer: Answer, height: int) -> RenderableType:
+    """A status while it changes, for a terminal of ``height`` lines: how far it is, the slots, and what is wrong."""
+    wanted = sum(row.get("wanted", 0) for row in rows_of(answer, "services"))
+    healthy = sum(row.get("healthy", 0) for row in rows_of(answer, "services"))
+    head = Text.assemble(
+        (cell(answer.get("name")), "bold"), "  ", styled_state(answer.get("state")), f"  {healthy} of {wanted} healthy"
+    )
+    updated = sum(row.get("updated", 0) for row in rows_of(answer, "services"))
+    if any(row.get("node") and not row.get("current") for row in displayed_slots(answer)):
+        head.append(f", {updated} updated")
+    untold = [row for row in displayed_slots(answer) if has_long_reason(row) or not row.get("node")]
+    names = {cell(row.get("slot")) for row in untold}
+    asked = [row for row in rows_of(answer, "missing") if cell(row.get("slot")) in names]
+    lines = problem_lines({"slots": untold, "missing": asked, "unlisted": answer.get("unlisted")})
+    # Seven lines are around the rows, and a reason may take three.
+    return Group(head, slots_table(answer, max(ALIKE_SHOWN, height - 7 - 3 * len(lines))), *map(indented, lines))
+
+
+def service_summaries(answer: Answer) -> list[str]:
+    """For each service how many replicas are healthy, and how many of those an update has not reached."""
+    healthy = (row for row in displayed_slots(answer) if row.get("state") == "healthy")
+    old = Counter(cell(row.get("service")) for row in healthy if not row.get("current"))
+    jobs = [slot for slot in displayed_slots(answer) if slot.get("job")]
+    lines = []
+    for row in rows_of(answer, "services"):
+        name = cell(row.get("name"))
+        if states := [slot["state"] for slot in jobs if slot.get("service") == name]:
+            lines.append(f"{name}: {state_counts(states).plain}")
+            continue
+        before = f", {old[name]} still as before the change" if old[name] else ""
+        lines.append(f"{name}: {cell(row.get('healthy'))} of {cell(row.get('wanted'))} healthy{before}")
+    return lines
+
+
+def address_lines(status: Answer, found: Answer) -> list[str]:
+    """Where an application is reached. ``found``: the answer about its endpoints."""
+    hosts = listed([cell(row.get("name")) for row in rows_of(status, "members") if row.get("status") == "alive"])
+    lines = [
+        f"{cell(row.get('service'))} on {'its entry nodes' if row.get('entries') else hosts} at port {_port(row)}"
+        for row in rows_of(status, "ingress")
+    ]
+    lines += [
+        f"{cell(row.get('slot'))} on {cell(row.get('node_name'))} at {cell(row.get('address'))}:{_port(row)}"
+        for row in rows_of(found, "endpoints")
+    ]
+    if len(lines) <= _ADDRESSES_SHOWN:
+        return lines
+    more = f"and {len(lines) - _ADDRESSES_SHOWN} more: gary endpoints {cell(status.get('name'))}"
+    return [*lines[:_ADDRESSES_SHOWN], more]
+
+
+def _port(row: Answer) -> str:
+    return cell(row.get("port")) + ("" if row.get("protocol") == "tcp" else f"/{cell(row.get('protocol'))}")

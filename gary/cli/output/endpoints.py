@@ -1,0 +1,39 @@
+"""The tables of ``gary endpoints``: published ports and DNS names."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rich.console import Group, RenderableType
+
+from gary.cli.output.cells import as_strings, cell, rows_of
+from gary.cli.output.tables import TextTable
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+
+def endpoints_table(answer: Answer) -> RenderableType:
+    table = TextTable(
+        "SERVICE", "SLOT", "NODE", "ENDPOINT", "CONTAINER PORT", spare=("CONTAINER PORT", "SERVICE", "NODE")
+    )
+    for row in rows_of(answer, "endpoints"):
+        table.add(
+            cell(row.get("service")),
+            cell(row.get("slot")),
+            cell(row.get("node_name")),
+            f"{cell(row.get('address'))}:{cell(row.get('port'))}",
+            f"{cell(row.get('container_port'))}/{cell(row.get('protocol'))}",
+        )
+    return Group(table, "", dns_table(answer)) if rows_of(answer, "names") else table
+
+
+def dns_table(answer: Answer) -> RenderableType:
+    """What each name resolves to. A shared network has a column of applications in place of that of networks."""
+    rows = rows_of(answer, "names")
+    is_shared = any("applications" in row for row in rows)
+    table = TextTable("NAME", "APPLICATION" if is_shared else "NETWORK", "ADDRESSES", prose=("ADDRESSES",))
+    for row in rows:
+        whose = ", ".join(as_strings(row.get("applications"))) if is_shared else cell(row.get("network"))
+        table.add(cell(row.get("name")), whose or "-", ", ".join(as_strings(row.get("addresses"))) or "-")
+    return table

@@ -1,0 +1,47 @@
+"""The table of images in ``gary status``, and the lines about images and files that have too few copies."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rich.console import RenderableType
+
+from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
+from gary.cli.output.tables import TextTable
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+
+def images_table(answer: Answer) -> RenderableType:
+    """What each name stands for, and who has it. Engines may give one image different ids; each id has a row."""
+    table = TextTable(
+        *("IMAGE", "ID", "PLATFORM", "ORIGIN", "HELD BY"), prose=("IMAGE", "HELD BY"), spare=("ORIGIN", "PLATFORM")
+    )
+    pins = {cell(row.get("image")): as_mapping(row["pin"]) for row in rows_of(answer, "services") if row.get("pin")}
+    for row in rows_of(answer, "images"):
+        pin = pins.get(cell(row.get("name")), {})
+        ids = [pin["digest"]] if pin.get("digest") else [one.get("id") for one in rows_of(pin, "variants")]
+        platforms = [cell(one.get("platform")) for one in rows_of(pin, "variants")]
+        pinned = ids, [f"{len(platforms)} platforms"] if len(platforms) > max(1, len(ids)) else platforms
+        holders: dict[tuple[str, str], list[str]] = {}
+        for name in list(as_strings(row.get("held_by"))) or ["-"]:
+            own = as_mapping(as_mapping(row.get("engine_ids")).get(name))
+            shown_ids, shown_platforms = (list(own.values()), list(own)) if own else pinned
+            short = "\n".join(cell(id).removeprefix("sha256:")[:12] for id in shown_ids)
+            holders.setdefault((short, "\n".join(map(cell, shown_platforms))), []).append(name)
+        for cells, names in holders.items():
+            table.add(cell(row.get("name")), *cells, cell(row.get("origin")), ", ".join(names))
+    return table
+
+
+def under_replicated(answer: Answer) -> list[Answer]:
+    """The images and large files that fewer members have than should."""
+    named = [{**row, "name": f"image {cell(row.get('name'))}"} for row in rows_of(answer, "images")]
+    counted = [row for row in (*named, *rows_of(answer, "large_files")) if isinstance(row.get("wanted"), int)]
+    return [row for row in counted if len(list(as_strings(row.get("held_by")))) < row["wanted"]]
+
+
+def replication_line(image: Answer) -> str:
+    copies = f"{len(list(as_strings(image.get('held_by'))))} of {cell(image.get('wanted'))} copies"
+    return f"{cell(image.get('name'))}: {copies}: {cell(image.get('reason')) or 'more are on their way'}"

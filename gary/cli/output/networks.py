@@ -1,0 +1,58 @@
+"""The tables of networks in ``gary network ls`` and ``gary status``."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rich.console import RenderableType
+
+from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of, short_id
+from gary.cli.output.tables import TextTable
+from gary.core.commands.node_names import listed
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+
+def shared_networks_table(answer: Answer) -> RenderableType:
+    """The networks that applications share."""
+    table = TextTable("NAME", "CONTAINERS", "SERVICES", "HELD BY", prose=("SERVICES", "HELD BY"), spare=("HELD BY",))
+    for row in rows_of(answer, "deployments"):
+        if network := as_mapping(row.get("network")):
+            containers = rows_of(network, "containers")
+            services = sorted({cell(container.get("service")) for container in containers})
+            name = f"{cell(row.get('name'))}{' (internal)' if network.get('internal') else ''}"
+            table.add(name, str(len(containers)), ", ".join(services), ", ".join(as_strings(row.get("members"))))
+    return table
+
+
+def network_containers_table(answer: Answer) -> RenderableType:
+    """The containers in a network that applications share."""
+    table = TextTable("APPLICATION", "SERVICE", "ADDRESS", "NODE", "HEALTHY")
+    for row in rows_of(as_mapping(answer.get("network")), "containers"):
+        node = cell(row.get("node_name") or short_id(row.get("node")))
+        application, healthy = cell(row.get("application")) or "-", "yes" if row.get("healthy") else "no"
+        table.add(application, cell(row.get("service")), cell(row.get("address")), node, healthy)
+    return table
+
+
+def application_networks_table(answer: Answer) -> RenderableType:
+    """The networks that an application's containers are in."""
+    table = TextTable("NETWORK", "RANGE", "KIND", "SERVICES", prose=("KIND", "SERVICES"))
+    for row in rows_of(answer, "networks"):
+        kinds = ["internal"] if row.get("internal") else []
+        kinds += [f"shared as {cell(row['shared'])}"] if row.get("shared") else []
+        services = ", ".join(as_strings(row.get("services")))
+        table.add(cell(row.get("name")), cell(row.get("range")) or "-", ", ".join(kinds) or "private", services)
+    return table
+
+
+def network_warnings(answer: Answer) -> list[str]:
+    """What a deploy or a status says of hosts without private networks."""
+    hosts = list(as_strings(answer.get("without_network")))
+    if not hosts:
+        return []
+    return [
+        f"warning: there are no private networks on {listed(hosts)}: what runs there finds no service by name, "
+        "and is not found; 'gary doctor' there says what is missing, unless network_port is 0"
+    ]

@@ -1,0 +1,34 @@
+"""The table of ``gary promises``."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rich.console import RenderableType
+
+from gary.cli.output.cells import as_mapping, cell, rows_of, short_id, state_counts, styled_state
+from gary.cli.output.tables import TextTable
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+
+def promises_table(answer: Answer) -> RenderableType:
+    rows = rows_of(answer, "promises")
+    assessors = sorted({name for row in rows for name in as_mapping(row.get("assessments"))})
+    first, last = ("SLOT", "PROMISED BY", "STATE", "CLAIM"), "REASON"
+    narrow = TextTable(*first, "MEMBERS SAY", last, prose=("MEMBERS SAY", last), spare=("CLAIM",))
+    says = (f"{cell(name)} SAYS" for name in assessors)
+    table = TextTable(*first, *says, last, prose=(last,), spare=("CLAIM",), narrow=narrow)
+    for row in rows:
+        assessments = as_mapping(row.get("assessments"))
+        promise = (
+            cell(row.get("slot")),
+            cell(row.get("node_name") or short_id(row.get("node"))),
+            styled_state(row.get("state")),
+            cell(row.get("claim")),
+        )
+        reason = cell(row.get("reason"))
+        table.add(*promise, *(styled_state(assessments.get(name, "")) for name in assessors), reason)
+        narrow.add(*promise, state_counts(assessments.values()), reason)
+    return table

@@ -1,0 +1,33 @@
+"""The table of ``gary ps`` and its columns."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rich.console import RenderableType
+
+from gary.cli.output.cells import as_strings, cell, healthy_ratio, rows_of, styled_state
+from gary.cli.output.tables import TextTable
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+
+def ps_table(answer: Answer) -> RenderableType:
+    table = TextTable(
+        *("NAME", "STATE", "HEALTHY", "SERVICES", "MEMBERS"),
+        prose=("SERVICES", "MEMBERS"),
+        spare=("MEMBERS", "SERVICES"),
+    )
+    for row in rows_of(answer, "deployments"):
+        if row.get("network") or row.get("secret"):
+            continue
+        services = row.get("services")
+        table.add(
+            cell(row.get("name")),
+            styled_state(row.get("state")),
+            healthy_ratio(row.get("healthy"), row),
+            ", ".join(as_strings(services)) if isinstance(services, list) else cell(services),
+            ", ".join(as_strings(row.get("members"))),
+        )
+    return table

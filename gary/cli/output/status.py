@@ -1,0 +1,121 @@
+"""The output of ``gary status``: its sections, and the tables of services, members and data."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rich.console import Group, RenderableType
+from rich.text import Text
+
+from gary.cli import failures, updates
+from gary.cli.output.cells import (
+    BAD,
+    PENDING,
+    as_mapping,
+    as_strings,
+    cell,
+    healthy_ratio,
+    indented,
+    ratio,
+    rows_of,
+    short_id,
+    styled_state,
+)
+from gary.cli.output.images import images_table, replication_line, under_replicated
+from gary.cli.output.networks import application_networks_table, network_containers_table
+from gary.cli.output.sizes import format_size
+from gary.cli.output.slots import problem_lines, slots_table, unlisted_counts
+from gary.cli.output.tables import TextTable
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+_SLOTS_SHOWN = 20
+
+
+def status_page(answer: Answer) -> RenderableType:
+    resilience = as_mapping(answer.get("resilience"))
+    head = Text.assemble(
+        (cell(answer.get("name")), "bold"),
+        "  ",
+        styled_state(answer.get("state")),
+        f"  generation {cell(answer.get('generation'))}",
+        f"  held by {cell(resilience.get('have'))}, wanted {cell(resilience.get('wanted'))} or more",
+    )
+    table = slots_table(answer, _SLOTS_SHOWN if unlisted_counts(answer) else None)
+    content = [network_containers_table(answer)] if answer.get("network") else [services_table(answer), "", table]
+    parts: list[RenderableType] = [head, "", *content, "", _members_table(answer)]
+    if rows_of(answer, "images"):
+        parts += ["", images_table(answer)]
+    if rows_of(answer, "networks"):
+        parts += ["", application_networks_table(answer)]
+    if rows_of(answer, "data"):
+        parts += ["", _data_table(answer)]
+    if lines := _service_labels(answer):
+        parts += ["", Text("Labels"), *map(indented, lines)]
+    if keys := list(as_strings(answer.get("operators"))):
+        parts += ["", Text("Commanded through other nodes by"), *(Text(f"  {key}") for key in keys)]
+    if lines := _upgrade_waits(answer):
+        parts += ["", Text("Waiting for an upgrade", PENDING), *(Text(f"  {line}") for line in lines)]
+    if lines := updates.lines(answer):
+        parts += ["", Text("Updates", PENDING), *map(indented, lines)]
+    if lines := [*problem_lines(answer), *map(replication_line, under_replicated(answer))]:
+        parts += ["", Text("Missing", BAD), *map(indented, lines)]
+    if lines := failures.failing_checks(answer):
+        parts += ["", Text("Health check output", BAD), *map(indented, lines)]
+    return Group(*parts)
+
+
+def services_table(answer: Answer) -> RenderableType:
+    table = TextTable("SERVICE", "HEALTHY", "UPDATED", "IMAGE", "RUNTIME", prose=("IMAGE",), spare=("RUNTIME",))
+    for row in rows_of(answer, "services"):
+        table.add(
+            cell(row.get("name")),
+            healthy_ratio(row["healthy"] - row["exited"] if row.get("exited") else row.get("healthy"), row),
+            ratio(row.get("updated"), row.get("wanted")),
+            cell(row.get("image")),
+            cell(row.get("runtime")),
+        )
+    return table
+
+
+def _members_table(answer: Answer) -> RenderableType:
+    table = TextTable("MEMBER", "ROLE", "STATUS")
+    for row in rows_of(answer, "members"):
+        table.add(
+            cell(row.get("name") or short_id(row.get("node"))), cell(row.get("role")), styled_state(row.get("status"))
+        )
+    return table
+
+
+def _data_table(answer: Answer) -> RenderableType:
+    """Where the data of services are."""
+    table = TextTable("DATA", "OF", "NODE", "SIZE", prose=("DATA",))
+    for row in rows_of(answer, "data"):
+        table.add(
+            cell(row.get("source")),
+            cell(row.get("slot")),
+            cell(row.get("node_name") or short_id(row.get("node"))),
+            format_size(row.get("size_bytes")),
+        )
+    return table
+
+
+def _service_labels(answer: Answer) -> list[str]:
+    return [
+        f"{cell(row.get('name'))}: {cell(key)}={cell(value)}"
+        for row in rows_of(answer, "services")
+        for key, value in as_mapping(row.get("labels")).items()
+    ]
+
+
+def _upgrade_waits(answer: Answer) -> list[str]:
+    """What is not there yet because some nodes have an older Gary."""
+    lines = [
+        f"what was deployed on {cell(row.get('node_name'))} waits for {', '.join(as_strings(row.get('nodes')))}, "
+        f"which cannot read {', '.join(as_strings(row.get('needs')))}"
+        for row in rows_of(answer, "waiting")
+    ]
+    if older := list(as_strings(answer.get("cannot_read"))):
+        lines.append(f"{', '.join(older)} cannot take part before")
+    return lines

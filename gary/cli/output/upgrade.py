@@ -1,0 +1,34 @@
+"""The output of ``gary upgrade``: the Gary version of each node, and the next step."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rich.console import RenderableType
+
+from gary.cli.output.cells import cell, node_label, rows_of, styled_state
+from gary.cli.output.tables import TextTable
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+
+def upgrade_table(answer: Answer) -> RenderableType:
+    table = TextTable("NAME", "STATUS", "GARY", "UPGRADED")
+    for node in rows_of(answer, "nodes"):
+        upgraded = "yes" if node.get("is_upgraded") else "no"
+        table.add(node_label(node), styled_state(node.get("status")), cell(node.get("version")) or "?", upgraded)
+    return table
+
+
+def upgrade_step(answer: Answer) -> str:
+    """How far it is, and what comes next."""
+    nodes = list(rows_of(answer, "nodes"))
+    older = [cell(node.get("name")) for node in nodes if not node.get("is_upgraded")]
+    if older:
+        return f"{len(nodes) - len(older)} of {len(nodes)} nodes are upgraded; to be upgraded: {', '.join(older)}"
+    if answer.get("has_ended"):
+        return "the upgrade has ended"
+    return (
+        "all nodes are upgraded, and each can go back; 'gary upgrade --finish' ends that and lets them use what is new"
+    )

@@ -1,0 +1,24 @@
+"""The table of ``gary volumes``."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from rich.console import RenderableType
+
+from gary.cli.output.cells import cell, rows_of
+from gary.cli.output.sizes import format_size
+from gary.cli.output.tables import TextTable
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+
+def volumes_table(answer: Answer) -> RenderableType:
+    """The volumes of one host."""
+    table = TextTable("VOLUME", "OF", "STATE", "SIZE", prose=("VOLUME",), spare=("SIZE",))
+    for row in rows_of(answer, "volumes"):
+        of = "/".join(cell(row[key]) for key in ("deployment", "slot") if row.get(key))
+        state = "in use" if row.get("in_use") else "kept" if row.get("needed_by") else "left"
+        table.add(cell(row.get("name")), of, state, format_size(row.get("size_bytes")))
+    return table
