@@ -1,4 +1,4 @@
-"""The ``gary`` command: a thin client of the agent on this host, and the way to start that agent."""
+"""The ``gary`` command line: a thin client of this host's agent, which can also start the agent."""
 
 import signal
 import sys
@@ -6,14 +6,14 @@ import sys
 
 def main() -> None:
     """Run the command line in ``sys.argv`` and exit."""
-    hears_ctrl_c = signal.getsignal(signal.SIGINT) is signal.default_int_handler
-    if hears_ctrl_c:
-        signal.signal(signal.SIGINT, signal.SIG_DFL)  # While modules are imported there is nothing to tidy up.
-    from gary.cli.app import app  # Not at the top: not everybody who imports this package needs typer.
+    has_default_handler = signal.getsignal(signal.SIGINT) is signal.default_int_handler
+    if has_default_handler:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)  # Ctrl-C during imports needs no cleanup, and no traceback.
+    from gary.cli.app import app  # Imported late, because other users of this package do not need typer.
 
-    if hears_ctrl_c:
+    if has_default_handler:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         app(prog_name="gary")
-    except KeyboardInterrupt:  # No command had begun: it would have caught this.
+    except KeyboardInterrupt:  # Ctrl-C came before a command started. Commands handle it themselves.
         sys.exit(128 + signal.SIGINT)

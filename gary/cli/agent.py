@@ -1,7 +1,6 @@
-"""``gary agent``: read the settings, then become the agent.
+"""``gary agent``: read the agent's flags and settings, then replace this process with the agent.
 
-The agent runs for months. It gets a new process image, so that the modules which this command has needed to read its
-flags do not stay in memory.
+The agent runs for months. It is started with ``exec`` so that the modules that parse the flags do not stay in memory.
 """
 
 from __future__ import annotations
@@ -33,114 +32,157 @@ def add_to(app: typer.Typer) -> None:
 @reports_errors
 def agent(
     config: Annotated[
-        Path | None, typer.Option(help="Settings as TOML. Default: GARY_CONFIG, or /etc/gary/gary.toml if it is there.")
+        Path | None,
+        typer.Option(help="TOML configuration file. Default: GARY_CONFIG, or /etc/gary/gary.toml if it exists."),
     ] = None,
-    state_dir: Annotated[str | None, typer.Option(help="Where the node keeps its identity and its documents.")] = None,
+    state_dir: Annotated[
+        str | None, typer.Option(help="Directory in which the node stores its identity and deployments.")
+    ] = None,
     socket: Annotated[
         str | None,
-        typer.Option("--socket-path", metavar="PATH", help="The agent's socket. Default: agent.sock in STATE_DIR."),
+        typer.Option(
+            "--socket-path", metavar="PATH", help="Path of the agent's API socket. Default: agent.sock in STATE_DIR."
+        ),
     ] = None,
     socket_owner: Annotated[
         str | None,
-        typer.Option(metavar="USER", help="Whose the socket is, by name or number. Default: the agent's user."),
+        typer.Option(metavar="USER", help="Owner of the socket, as a user name or UID. Default: the agent's user."),
     ] = None,
     socket_group: Annotated[
         str | None,
-        typer.Option(metavar="GROUP", help="Who else may use it, by name or number. Default: the agent's group."),
+        typer.Option(
+            metavar="GROUP", help="Group that may use the socket, as a name or GID. Default: the agent's group."
+        ),
     ] = None,
     bind: Annotated[
-        str | None, typer.Option(metavar="HOST:PORT", help="Listen here for other nodes; PORT+1 is used as well.")
+        str | None, typer.Option(metavar="HOST:PORT", help="Address to listen on for other nodes. PORT+1 is also used.")
     ] = None,
     advertise: Annotated[
         str | None,
-        typer.Option(metavar="HOST:PORT", help="The address that other nodes dial, if it is not the bound one."),
+        typer.Option(
+            metavar="HOST:PORT", help="Address that other nodes connect to, if it differs from the bind address."
+        ),
     ] = None,
-    name: Annotated[str | None, typer.Option(help="The node's name. Default: the host's.")] = None,
+    name: Annotated[str | None, typer.Option(help="Name of the node. Default: the host name.")] = None,
     labels: Annotated[
         list[str] | None,
-        typer.Option("--label", metavar="KEY=VALUE", help="For constraints, and zone=... to spread over; repeatable."),
+        typer.Option(
+            "--label",
+            metavar="KEY=VALUE",
+            help=(
+                "Node label for placement constraints. Replicas are spread over the values of the label 'zone'; "
+                "repeatable."
+            ),
+        ),
     ] = None,
     runtimes: Annotated[
         list[str] | None,
         typer.Option(
             "--runtime",
             metavar="NAME",
-            help="docker or process; repeatable. Default: docker if it answers, and process.",
+            help=(
+                "Runtime for containers, docker or process; repeatable. Default: process, and docker if it responds."
+            ),
         ),
     ] = None,
     docker_host: Annotated[
-        str | None, typer.Option(metavar="ADDRESS", help="The engine's address, unix://PATH.")
+        str | None, typer.Option(metavar="ADDRESS", help="Address of the Docker engine, as unix://PATH.")
     ] = None,
-    transport: Annotated[str | None, typer.Option(help="How nodes talk to each other. Default: nng.")] = None,
+    transport: Annotated[str | None, typer.Option(help="Transport for messages between nodes. Default: nng.")] = None,
     profile: Annotated[
         str | None,
         typer.Option(
             metavar="|".join(PROFILES),
-            help="Timing for the network between nodes, the same on all: wan for round trips of up to some hundred "
-            "milliseconds, with slower failover. Default: lan.",
+            help=(
+                "Timeouts for the network between nodes; must be the same on all nodes. Use wan for round trips "
+                "of up to a few hundred milliseconds, at the cost of slower failover. Default: lan."
+            ),
         ),
     ] = None,
     containers_max: Annotated[
-        str | None, typer.Option(metavar="N", help="Take on at most N containers. Default: 100.")
+        str | None, typer.Option(metavar="N", help="Maximum number of containers on this node. Default: 100.")
     ] = None,
     declines: Annotated[
         list[str] | None,
         typer.Option(
-            "--decline", metavar="WHAT", help=f"Never run what needs this: {', '.join(DECLINABLE)}; repeatable."
+            "--decline",
+            metavar="WHAT",
+            help=f"Refuse to run services that need this feature: {', '.join(DECLINABLE)}; repeatable.",
         ),
     ] = None,
     bind_dirs: Annotated[
         list[str] | None,
-        typer.Option("--bind-dir", metavar="PATH", help="Decline bind mounts outside these directories; repeatable."),
+        typer.Option("--bind-dir", metavar="PATH", help="Allow bind mounts only inside these directories; repeatable."),
     ] = None,
     emulates: Annotated[
         list[str] | None,
-        typer.Option("--emulate", metavar="PLATFORM", help="The engine also runs this, as linux/arm64; repeatable."),
+        typer.Option(
+            "--emulate",
+            metavar="PLATFORM",
+            help="Additional platform that Docker can run through emulation, such as linux/arm64; repeatable.",
+        ),
     ] = None,
     gpus: Annotated[
         bool | None,
-        typer.Option("--gpus/--no-gpus", help="Whether the engine has GPUs. Default: if it has a toolkit for them."),
+        typer.Option(
+            "--gpus/--no-gpus",
+            help="Whether this node offers GPUs to containers. Default: yes if Docker has a GPU toolkit.",
+        ),
     ] = None,
     network_port: Annotated[
         str | None,
         typer.Option(
             metavar="PORT",
-            help="Containers of one application reach each other by name, on all hosts, through this UDP port. "
-            "0: they do not. Default: 51820.",
+            help=(
+                "UDP port for the private networks that connect containers across hosts. 0 disables these "
+                "networks and service name lookup. Default: 51820."
+            ),
         ),
     ] = None,
     network_mtu: Annotated[
-        str | None, typer.Option(metavar="BYTES", help="The largest packet between them. Default: 1420.")
+        str | None, typer.Option(metavar="BYTES", help="MTU of the private networks. Default: 1420.")
     ] = None,
     network_range: Annotated[
         str | None,
         typer.Option(
-            metavar="CIDR", help="Private addresses, of which each new network takes a /20. Default: 10.128.0.0/9."
+            metavar="CIDR",
+            help="Address pool for private networks. Each new network gets a /20. Default: 10.128.0.0/9.",
         ),
     ] = None,
     network: Annotated[
-        str | None, typer.Option(metavar="NAME", help="What makes private networks on this host. Default: linux.")
+        str | None,
+        typer.Option(metavar="NAME", help="Driver that creates private networks on this host. Default: linux."),
     ] = None,
     content_port: Annotated[
         str | None,
         typer.Option(
             metavar="PORT",
-            help="The TCP port at which images travel between hosts. Default: two above that of --bind, else any.",
+            help=(
+                "TCP port for image and file transfers between hosts. Default: the port of --bind plus 2, or "
+                "else any free port."
+            ),
         ),
     ] = None,
     disk_free_mb: Annotated[
         str | None,
-        typer.Option(metavar="MB", help="How much of the state directory's disk images leave free. Default: 256."),
+        typer.Option(
+            metavar="MB", help="Disk space that stored images must leave free in the state directory. Default: 256."
+        ),
     ] = None,
     metrics_bind: Annotated[
         str | None,
-        typer.Option(metavar="HOST:PORT", help="Serve /metrics over TCP as well. Default: only on the socket."),
+        typer.Option(
+            metavar="HOST:PORT",
+            help="Also serve Prometheus /metrics at this TCP address. Default: only on the agent's socket.",
+        ),
     ] = None,
     vouch: Annotated[
         bool | None,
         typer.Option(
             "--vouch/--no-vouch",
-            help="Whether this node may hold the key that lets others into the cluster. Default: it may.",
+            help=(
+                "Whether this node may hold the cluster's CA key, which lets it invite and expel nodes. Default: yes."
+            ),
         ),
     ] = None,
     log_format: Annotated[str | None, typer.Option(metavar="|".join(LOG_FORMATS), help="Default: text.")] = None,
@@ -148,8 +190,9 @@ def agent(
 ) -> None:
     """Run this host's agent in the foreground.
 
-    Each flag can also be set in the environment (GARY_STATE_DIR, GARY_BIND, GARY_LABELS=k=v,k=v, …) and in gary.toml
-    (state_dir, bind, labels, …). A flag wins over the environment, and that over the file.
+    The agent is the daemon that runs containers on this host and talks to the other nodes. Each flag can also be set in
+    the environment (GARY_STATE_DIR, GARY_BIND, GARY_LABELS=k=v,k=v, …) or in gary.toml (state_dir, bind, labels, …).
+    Flags override the environment, which overrides the file.
     """
     flags: dict[str, object] = {
         "config": str(config) if config else None,

@@ -1,4 +1,4 @@
-"""All commands. What each one does is in the module of its subject."""
+"""The root of the ``gary`` command line: global options, and the registration of every subcommand."""
 
 from __future__ import annotations
 
@@ -28,9 +28,12 @@ from gary.cli.suggestions import Commands
 app = typer.Typer(
     name="gary",
     cls=Commands,
-    help="Run Compose applications on many hosts, without a control plane.",
-    epilog="Every command has an example: gary COMMAND --help. Exit codes: 0 done; 1 tried and failed, or did not "
-    "become whole; 2 bad input; 3 no agent answers; 4 not found; 5 refused.",
+    help="Run Docker Compose applications on a cluster of hosts, without a control plane.",
+    epilog=(
+        "Run 'gary COMMAND --help' for details and examples. Exit codes: 0 success; 1 the operation failed, or "
+        "the deployment did not become healthy; 2 invalid input; 3 cannot connect to the agent; 4 not found; 5 "
+        "refused."
+    ),
     no_args_is_help=True,
     add_completion=False,
     pretty_exceptions_enable=False,
@@ -39,8 +42,8 @@ app = typer.Typer(
 )
 
 
-def _print_version(asked: bool) -> None:
-    if asked:
+def _print_version(is_requested: bool) -> None:
+    if is_requested:
         typer.echo(f"gary {__version__}")
         raise typer.Exit
 
@@ -52,7 +55,10 @@ def gary(
         Path | None,
         typer.Option(
             metavar="PATH",
-            help="The agent's socket. Default: GARY_SOCKET, or agent.sock in the state directory or in /run/gary.",
+            help=(
+                "Path of the agent's socket. Default: GARY_SOCKET, or agent.sock in the state directory or in "
+                "/run/gary."
+            ),
         ),
     ] = None,
     version: Annotated[

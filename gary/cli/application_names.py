@@ -1,4 +1,4 @@
-"""Which application is meant when its name is left out, is in capitals, or is that of a service."""
+"""Resolve the APP argument when it is omitted, has capital letters, or is the name of a service."""
 
 from __future__ import annotations
 
@@ -11,23 +11,26 @@ from gary.core.commands.node_names import listed
 from gary.errors import CommandError, ErrorCode
 
 SEARCHED_MAX = 20
-"""Among more applications no service is looked for: each one takes a question."""
+"""With more applications than this, the CLI does not search them for a service name, as each takes a request."""
 
 
 def application(agent: Client, typed: str | None) -> str:
-    """The name that was typed, else that of the only application in view. Raises ``BadInput`` if there is no such."""
+    """Return the application name that the user typed, in lower case, or else the name of the only application.
+
+    Raises ``BadInput`` if no name was typed and there is not exactly one application.
+    """
     if typed is not None:
         return typed.lower()
     names = applications(agent)
     if not names:
-        raise BadInput("no application is in view", hint="'gary deploy FILE' runs one")
+        raise BadInput("no applications found", hint="deploy one with 'gary deploy FILE'")
     if len(names) > 1:
-        raise BadInput(f"there are {len(names)} applications", hint=f"say which one: {listed(names)}")
+        raise BadInput(f"there are {len(names)} applications", hint=f"specify one of them: {listed(names)}")
     return names[0]
 
 
 def owners(agent: Client, service: str) -> list[str]:
-    """The applications that have a service of that name; none if an application itself is called so."""
+    """Return the applications that have a service with this name, or an empty list if an application has the name."""
     names = applications(agent)
     if service in names or len(names) > SEARCHED_MAX:
         return []
@@ -36,9 +39,9 @@ def owners(agent: Client, service: str) -> list[str]:
 
 @contextlib.contextmanager
 def telling_services_apart(agent: Client, name: str, command: str) -> Iterator[None]:
-    """If the body finds no application ``name``, and a service is called so, the error says what to type.
+    """Add a hint to a "not found" error in the ``with`` block if ``name`` is a service rather than an application.
 
-    In ``command``, APP stands for the service's application.
+    The hint suggests ``command``, with APP replaced by the application that has the service.
     """
     try:
         yield
@@ -51,7 +54,7 @@ def telling_services_apart(agent: Client, name: str, command: str) -> Iterator[N
             raise error from other
         if not found:
             raise
-        hint = f"{name} is a service of {listed(found)}: {command.replace('APP', found[0])}"
+        hint = f"{name} is a service of {listed(found)}; try: {command.replace('APP', found[0])}"
         raise CommandError(error.code, error.message, hint) from error
 
 

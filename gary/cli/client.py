@@ -1,4 +1,7 @@
-"""HTTP over the agent's unix socket, with the standard library only: a command must start fast."""
+"""The CLI's HTTP client for the agent's Unix socket, with its timeout and connection errors.
+
+It uses only the standard library, so that commands start fast.
+"""
 
 from __future__ import annotations
 
@@ -32,54 +35,54 @@ ANSWER_TIMEOUT_S = 120.0
 SUMMARIES_AT_ONCE = 8
 
 Answer = Mapping[str, Any]
-"""What an agent answers. An agent of another version may leave fields out."""
+"""A JSON response from an agent. An agent of another version may omit fields."""
 T = TypeVar("T")
 R = TypeVar("R")
 
 
 class Client:
-    """Commands the agent at ``socket_path``, and other nodes by way of it, with the operator's key in ``key_file``.
+    """A client that sends commands to the local agent at ``socket_path``, and through it to other nodes.
 
-    Every method raises ``CommandError``, ``AgentUnreachable`` or ``UnusableKey``. ``patience_s``: how long the agent
-    may be silent, if not as long as an operation may take.
+    Commands for other nodes are signed with the operator key in ``key_file``. ``patience_s`` overrides the default
+    response timeout. Every method may raise ``CommandError``, ``AgentUnreachable`` or ``UnusableKey``.
     """
 
     def __init__(self, socket_path: Path, key_file: Path, patience_s: float | None = None) -> None:
         self._patience_s = patience_s
         self.socket_path = socket_path
-        self._operator = Operator(lambda: load_key(key_file), os.urandom, time.time, self._ask, _at_once)
+        self._operator = Operator(lambda: load_key(key_file), os.urandom, time.time, self._request_local, _parallel_map)
 
     def call(self, operation: str, **arguments: Any) -> Answer:
-        """The answer to an operation. If there are several items, it is the last one."""
+        """Run an API operation and return its response. Of a streamed response, return the last item."""
         answer: Answer = {}
         for item in self.stream(operation, **arguments):
             answer = item
         return answer
 
     def stream(self, operation: str, **arguments: Any) -> Iterator[Answer]:
-        """The items of an answer as they come. An error among them is raised.
+        """Run an API operation and yield the items of its response as they arrive. An error item is raised.
 
-        If the operation is about a deployment, a node that holds it answers.
+        An operation on a deployment is routed to a node that stores the deployment.
         """
         return (dict(item) for item in self._operator.command(operation, arguments))
 
-    def deploy(self, arguments: Mapping[str, Any], cargo: LocalArtifacts) -> Answer:
-        """The answer to ``deploy``, before which the images are resolved, and sent if need be."""
-        return self._operator.deploy(arguments, cargo)
+    def deploy(self, arguments: Mapping[str, Any], artifacts: LocalArtifacts) -> Answer:
+        """Resolve images, upload images and files if necessary, deploy the application, and return the response."""
+        return self._operator.deploy(arguments, artifacts)
 
     def credential(self, app: str) -> str:
-        """What somebody needs to grant this operator that deployment."""
+        """Return the credential that another operator passes to ``gary grant`` to give this user access to ``app``."""
         return self._operator.credential(app)
 
-    def _ask(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
-        """What this host's own agent answers."""
+    def _request_local(self, operation: str, arguments: Mapping[str, Any]) -> Iterator[Answer]:
+        """Send an operation to this host's agent over HTTP, and yield the items of the response."""
         (route,) = (route for route in ROUTES if route.op == operation)
         url = re.sub(r"\{(\w+)\}", lambda match: quote(str(arguments[match[1]]), safe=""), route.path)
-        asked = {field.name: arguments.get(field.name) for field in route.query}
-        if said := {name: value for name, value in asked.items() if value is not None and value is not False}:
-            url += "?" + urlencode({name: "1" if value is True else value for name, value in said.items()})
-        given = {field.name: arguments[field.name] for field in route.body if arguments.get(field.name) is not None}
-        content = json.dumps(given).encode() if route.body else None
+        parameters = {field.name: arguments.get(field.name) for field in route.query}
+        if query := {name: value for name, value in parameters.items() if value is not None and value is not False}:
+            url += "?" + urlencode({name: "1" if value is True else value for name, value in query.items()})
+        body = {field.name: arguments[field.name] for field in route.body if arguments.get(field.name) is not None}
+        content = json.dumps(body).encode() if route.body else None
         timeout_s = self._patience_s or (None if route.streams else ANSWER_TIMEOUT_S)
         with self._request(route.method, url, content, timeout_s) as response:
             if route.streams:
@@ -98,33 +101,33 @@ class Client:
             raise _unreachable(self.socket_path, error) from error
         try:
             connection.request(method, url, content, {"Content-Type": "application/json"} if content else {})
-            with connection.getresponse() as response:  # The connection is the response's, since it is the only one.
+            with connection.getresponse() as response:  # Closing the response closes the connection.
                 if response.status >= 400:
                     _checked(_decoded(response.read()))
-                    raise CommandError(ErrorCode.INTERNAL, f"the agent answered with status {response.status}")
+                    raise CommandError(ErrorCode.INTERNAL, f"the agent returned HTTP status {response.status}")
                 yield response
         except TimeoutError as error:
-            message = f"the agent did not answer within {timeout_s:g} s"
-            raise CommandError(ErrorCode.TIMEOUT, message, "its log says what it is waiting for") from error
+            message = f"the agent did not respond within {timeout_s:g} s"
+            raise CommandError(ErrorCode.TIMEOUT, message, "check the agent's log") from error
         except (ConnectionResetError, http.client.HTTPException) as error:
-            message = f"the agent at {self.socket_path} went away before its answer had ended"
-            raise AgentUnreachable(message, "its log says why; ask again once it runs") from error
+            message = f"the agent at {self.socket_path} closed the connection before its response was complete"
+            raise AgentUnreachable(message, "check the agent's log, and retry when the agent is running") from error
         finally:
             connection.close()
 
 
 def brief_status(agent: Client, app: str) -> Answer:
-    """The status without most of the slots that nobody keeps, of which there may be thousands."""
+    """Return a deployment's status without most of its unassigned replicas, of which there may be thousands."""
     try:
         return agent.call("status", app=app, brief=True)
     except CommandError as error:
         if error.code is not ErrorCode.BAD_REQUEST:
             raise
-    return agent.call("status", app=app)  # An agent of Gary 0.1 does not know ``brief``.
+    return agent.call("status", app=app)  # Agents of Gary 0.1 do not support ``brief``.
 
 
-def _at_once(function: Callable[[T], R], values: Sequence[T]) -> Iterable[R]:
-    """``map`` on several threads."""
+def _parallel_map(function: Callable[[T], R], values: Sequence[T]) -> Iterable[R]:
+    """Apply ``function`` to each value in a thread pool, and return the results in order."""
     if not values:
         return ()
     with ThreadPoolExecutor(SUMMARIES_AT_ONCE) as pool:
@@ -132,7 +135,7 @@ def _at_once(function: Callable[[T], R], values: Sequence[T]) -> Iterable[R]:
 
 
 class UnixConnection(http.client.HTTPConnection):
-    """A connection to the unix socket at ``path``."""
+    """An HTTP connection over the Unix socket at ``path``."""
 
     def __init__(self, path: Path, timeout_s: float | None) -> None:
         super().__init__("localhost", timeout=timeout_s)
@@ -149,41 +152,49 @@ class UnixConnection(http.client.HTTPConnection):
 
 
 def _unreachable(path: Path, error: OSError) -> AgentUnreachable:
-    start = "start the agent that has this path as its setting socket, or name another socket with --socket"
-    if path.name == SOCKET_NAME:  # Any other name is not that of a socket in a state directory.
+    """Return the error for a failed connection to the agent's socket, with a hint on how to start or find the agent."""
+    start = "start the agent whose 'socket' setting is this path, or choose another socket with --socket"
+    if path.name == SOCKET_NAME:  # Only a socket with the default name can be in a state directory.
         directory = shlex.quote(str(path.absolute().parent))
-        start = f"start one with: gary agent --state-dir {directory}  (or say where it is with --socket)"
+        start = f"start one with: gary agent --state-dir {directory}  (or choose another socket with --socket)"
     if path == SHARED_SOCKET:
-        start = "if it is a service of this host: sudo systemctl start gary"
+        start = "if the agent is installed as a systemd service, run: sudo systemctl start gary"
     elif os.access(SHARED_SOCKET, os.F_OK):
-        start = f"this host has another: gary --socket {SHARED_SOCKET}; or {start}"
+        start = f"this host has another agent socket: gary --socket {SHARED_SOCKET}; or {start}"
     if isinstance(error, FileNotFoundError):
-        return AgentUnreachable(f"no agent runs here: there is no socket {path}", start)
+        return AgentUnreachable(f"cannot connect to the agent: socket {path} does not exist", start)
     if isinstance(error, ConnectionRefusedError):
-        return AgentUnreachable(f"no agent runs here: nobody answers at {path}", start)
+        return AgentUnreachable(f"cannot connect to the agent: nothing is listening on {path}", start)
     if isinstance(error, PermissionError):
-        return _closed(path)
-    return AgentUnreachable(f"the agent's socket {path} cannot be used: {error}", start)
+        return _permission_denied(path)
+    return AgentUnreachable(f"cannot connect to the agent at {path}: {error}", start)
 
 
-def _closed(path: Path) -> AgentUnreachable:
-    """Whose agent it is, and how to be let in. If the socket cannot be seen, the directory that hides it tells."""
-    seen = next(place for place in (path, *path.absolute().parents) if os.access(place, os.F_OK))
-    facts = seen.stat()
+def _permission_denied(path: Path) -> AgentUnreachable:
+    """Return the error for a socket that the user may not open, with its owner and a hint on how to get access.
+
+    If a directory hides the socket, the owner and group of that directory are used.
+    """
+    visible = next(place for place in (path, *path.absolute().parents) if os.access(place, os.F_OK))
+    info = visible.stat()
     try:
-        owner, group = seen.owner(), seen.group()
+        owner, group = visible.owner(), visible.group()
     except KeyError:
-        owner, group = f"user {facts.st_uid}", str(facts.st_gid)
-    way = "have the agent let you in with its settings socket and socket_group"
-    if facts.st_gid and facts.st_mode & (stat.S_IWGRP if seen == path else stat.S_IXGRP):
-        way = f"join its group and log in again: sudo usermod -aG {group} $USER"
-    hint = f"use sudo, or {way} (access to the socket gives all rights of the agent, which may be root)"
-    return AgentUnreachable(f"you may not use the agent's socket {path}: it belongs to {owner}", hint)
+        owner, group = f"user {info.st_uid}", str(info.st_gid)
+    fix = "give your user access with the agent settings 'socket' and 'socket_group'"
+    if info.st_gid and info.st_mode & (stat.S_IWGRP if visible == path else stat.S_IXGRP):
+        fix = f"join the socket's group and log in again: sudo usermod -aG {group} $USER"
+    hint = f"use sudo, or {fix} (access to the socket gives all privileges of the agent, which may be root)"
+    return AgentUnreachable(
+        f"cannot connect to the agent: permission denied for {path}, which belongs to {owner}", hint
+    )
 
 
 def _lines(response: http.client.HTTPResponse) -> Iterator[bytes]:
-    """The lines of an answer as they come. The response's own ``readline`` takes an answer that breaks off for one
-    that has ended; ``read1`` raises ``IncompleteRead``.
+    """Yield the lines of a streamed HTTP response as they arrive.
+
+    This uses ``read1``, which raises ``IncompleteRead`` for a truncated response. ``readline`` would treat it as
+    complete.
     """
     rest = b""
     while piece := response.read1():
@@ -197,9 +208,9 @@ def _decoded(text: bytes) -> Answer:
     try:
         value = json.loads(text)
     except ValueError as error:
-        raise CommandError(ErrorCode.INTERNAL, "the agent's answer is not JSON") from error
+        raise CommandError(ErrorCode.INTERNAL, "the agent's response is not valid JSON") from error
     if not isinstance(value, dict):
-        raise CommandError(ErrorCode.INTERNAL, "the agent's answer is not a JSON object")
+        raise CommandError(ErrorCode.INTERNAL, "the agent's response is not a JSON object")
     return value
 
 

@@ -1,4 +1,4 @@
-"""Completion in shells. Their scripts know no command: at each Tab they ask ``gary complete``."""
+"""``gary completion``: tab completion for bash, zsh and fish. The scripts call ``gary complete`` on each Tab."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from gary.cli.options import example
 from gary.config import default_socket
 
 PATIENCE_S = 3.0
-"""An agent that hangs does not hold up the shell for longer."""
+"""The timeout for requests during completion, so that a hung agent does not block the shell."""
 FILES = ":files"
-"""In place of candidates: the shell is to complete the name of a file."""
+"""Printed instead of candidates to make the shell complete a file name."""
 
 
 class Shell(StrEnum):
@@ -83,26 +83,31 @@ def add_to(app: typer.Typer) -> None:
     app.command(hidden=True)(complete)
 
 
-def completion(shell: Annotated[Shell, typer.Argument(metavar="|".join(Shell), help="The shell.")]) -> None:
-    """Print the script with which a shell completes commands and names."""
+def completion(
+    shell: Annotated[Shell, typer.Argument(metavar="|".join(Shell), help="Shell to print the script for.")],
+) -> None:
+    """Print the tab completion script for a shell."""
     print(_SCRIPTS[shell], end="")
 
 
 @reports_errors
 def complete(context: typer.Context, words: list[str]) -> None:
-    """Print what the last of the words may become, one a line."""
-    *before, begun = words
-    place = _place_after(before, _Place(context.find_root().command, context.obj))
-    for candidate in _candidates(place, begun):
-        # Names come from other hosts, and bash puts them on the line unquoted.
+    """Print the completions of the last word, one per line."""
+    *before, prefix = words
+    cursor = _cursor_after(before, _Cursor(context.find_root().command, context.obj))
+    for candidate in _candidates(cursor, prefix):
+        # Names come from other hosts, and bash inserts them without quoting.
         is_plain = all(char.isalnum() or char in "-_./=" for char in candidate)
-        if candidate == FILES or (is_plain and candidate.startswith(begun)):
+        if candidate == FILES or (is_plain and candidate.startswith(prefix)):
             print(candidate)
 
 
 @dataclass
-class _Place:
-    """Where the cursor is: in ``command``, after its ``arguments``, perhaps at the value of ``option``."""
+class _Cursor:
+    """The cursor's position in a partly typed command line.
+
+    It is in ``command``, after the positional ``arguments``. If ``option`` is set, it is at that option's value.
+    """
 
     command: Any
     socket: Path | None
@@ -117,44 +122,44 @@ class _Place:
         return getattr(self.command, "commands", {})
 
 
-def _place_after(words: Sequence[str], place: _Place) -> _Place:
-    for word in (part for one in words for part in (one.split("=", 1) if one.startswith("--") else [one])):
-        if place.option is not None:
-            if "--socket" in place.option.opts:
-                place.socket = Path(word)
-            place.option = None
+def _cursor_after(words: Sequence[str], cursor: _Cursor) -> _Cursor:
+    for word in (part for typed in words for part in (typed.split("=", 1) if typed.startswith("--") else [typed])):
+        if cursor.option is not None:
+            if "--socket" in cursor.option.opts:
+                cursor.socket = Path(word)
+            cursor.option = None
         elif word.startswith("-"):
-            with_value = (option for option in place.parameters("option") if not option.is_flag)
-            place.option = next((option for option in with_value if word in option.opts), None)
-        elif word in place.commands:
-            place.command = place.commands[word]
+            with_value = (option for option in cursor.parameters("option") if not option.is_flag)
+            cursor.option = next((option for option in with_value if word in option.opts), None)
+        elif word in cursor.commands:
+            cursor.command = cursor.commands[word]
         else:
-            place.arguments.append(word)
-    return place
+            cursor.arguments.append(word)
+    return cursor
 
 
-def _candidates(place: _Place, begun: str) -> list[str]:
-    if place.option is not None:
-        return _values(place.option, place, begun)
-    if begun.startswith("-"):
-        options = place.parameters("option")
+def _candidates(cursor: _Cursor, prefix: str) -> list[str]:
+    if cursor.option is not None:
+        return _values(cursor.option, cursor, prefix)
+    if prefix.startswith("-"):
+        options = cursor.parameters("option")
         return [*(word for option in options for word in (*option.opts, *option.secondary_opts)), "--help"]
-    if place.commands:
-        return [] if place.arguments else [name for name, command in place.commands.items() if not command.hidden]
-    for index, argument in enumerate(place.parameters("argument")):
-        if index == len(place.arguments) or argument.nargs < 0:
-            return _values(argument, place, begun)
+    if cursor.commands:
+        return [] if cursor.arguments else [name for name, command in cursor.commands.items() if not command.hidden]
+    for index, argument in enumerate(cursor.parameters("argument")):
+        if index == len(cursor.arguments) or argument.nargs < 0:
+            return _values(argument, cursor, prefix)
     return []
 
 
-def _values(parameter: Any, place: _Place, begun: str) -> list[str]:
-    """What a parameter may be, by how its help calls it."""
+def _values(parameter: Any, cursor: _Cursor, prefix: str) -> list[str]:
+    """Return the possible values of an option or argument, chosen by its metavar, such as APP or NODE."""
     kind = (parameter.metavar or "").removeprefix("[").rstrip("]")
-    agent = Client(place.socket or default_socket(os.environ), default_key_file(os.environ), PATIENCE_S)
+    agent = Client(cursor.socket or default_socket(os.environ), default_key_file(os.environ), PATIENCE_S)
     if kind in ("FILE", "PATH", "DIR"):
         return [FILES]
     if kind.startswith("APP"):
-        return _parts(agent, kind, begun)
+        return _parts(agent, kind, prefix)
     if kind == "NETWORK":
         return [row["name"] for row in agent.call("ps")["deployments"] if row.get("network")]
     if kind == "SECRET":
@@ -162,13 +167,13 @@ def _values(parameter: Any, place: _Place, begun: str) -> list[str]:
     if kind in ("NODE", "HOST"):
         return [row["name"] for row in agent.call("nodes")["nodes"] if row["status"] != "expelled"]
     if kind.startswith("SERVICE=N"):
-        return [f"{row['name']}=" for row in brief_status(agent, place.arguments[0])["services"]]
+        return [f"{row['name']}=" for row in brief_status(agent, cursor.arguments[0])["services"]]
     return kind.split("|") if "|" in kind else []
 
 
-def _parts(agent: Client, kind: str, begun: str) -> list[str]:
-    """Applications; after a slash their services, after another the slots, as far as ``kind`` goes."""
-    app, depth = begun.partition("/")[0], begun.count("/")
+def _parts(agent: Client, kind: str, prefix: str) -> list[str]:
+    """Complete the current part of ``APP/SERVICE/INDEX``, with at most as many parts as the metavar ``kind`` has."""
+    app, depth = prefix.partition("/")[0], prefix.count("/")
     more = "/" if kind.startswith("APP/") else ""
     if depth == 0:
         return [name + more for name in applications(agent)]

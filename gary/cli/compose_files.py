@@ -1,4 +1,4 @@
-"""From the arguments of ``gary deploy`` to a spec: which files, which variables, which name."""
+"""Find and read the Compose files, env files and project name that the arguments of ``gary deploy`` select."""
 
 from __future__ import annotations
 
@@ -26,15 +26,15 @@ _STANDARD_INPUT = Path("-")
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """What was typed to choose an application."""
+    """The command-line arguments that select an application: Compose files, env files, profiles and name."""
 
     files: Sequence[Path]
     env_files: Sequence[Path]
     profiles: Sequence[str]
     name: str | None
 
-    def words(self) -> list[str]:
-        """What a deploy has to say again to mean the same."""
+    def arguments(self) -> list[str]:
+        """Return the command-line arguments that select the same application in another ``gary deploy``."""
         is_single = len(self.files) == 1
         flags: dict[str, Sequence[object]] = {
             "-f": () if is_single else self.files,
@@ -42,43 +42,45 @@ class Choice:
             "--profile": self.profiles,
             "--name": [self.name] if self.name else (),
         }
-        words = [word for flag, values in flags.items() for value in values for word in (flag, str(value))]
-        return [str(self.files[0]), *words] if is_single else words
+        arguments = [word for flag, values in flags.items() for value in values for word in (flag, str(value))]
+        return [str(self.files[0]), *arguments] if is_single else arguments
 
 
 def chosen(choice: Choice, agent: Client) -> Application:
-    """Raises ``BadInput`` with every error at once."""
+    """Read the selected Compose files and return the application. Raises ``BadInput`` with all errors at once."""
     warnings: list[ComposeError] = []
     try:
         files, lookup = _files(choice)
-        sources = [Source(None, _piped()) if one == _STANDARD_INPUT else Source(one) for one in files]
+        sources = [Source(None, _read_stdin()) if path == _STANDARD_INPUT else Source(path) for path in files]
         found = read(sources, lookup, name=choice.name, profiles=choice.profiles, warn=warnings.append)
-    except ComposeErrors as wrong:
-        # A warning on the line of an error may be its cause. The others would hide the errors.
-        lines = {(error.file, error.line) for error in wrong.errors}
-        _tell([warning for warning in warnings if (warning.file, warning.line) in lines])
-        names, count = sorted({file for file, _ in lines}), len(wrong.errors)
+    except ComposeErrors as invalid:
+        # Show only warnings on the same line as an error, which may explain it. Others would bury the errors.
+        lines = {(error.file, error.line) for error in invalid.errors}
+        _print_warnings([warning for warning in warnings if (warning.file, warning.line) in lines])
+        names, count = sorted({file for file, _ in lines}), len(invalid.errors)
         message = f"{', '.join(names)} {'have' if names[1:] else 'has'} {count} error{'s' if count > 1 else ''}"
-        raise BadInput(f"{message}; nothing was deployed", tuple(map(str, wrong.as_told))) from wrong
-    _tell(warnings)
+        raise BadInput(f"{message}; nothing was deployed", tuple(map(str, invalid.as_told))) from invalid
+    _print_warnings(warnings)
     if choice.name or found.own_name == found.spec.name:
         return found
     return replace(found, spec=_named_by_variable(found, agent))
 
 
-def _piped() -> bytes:
-    """One byte more than a file may have is enough to refuse it."""
+def _read_stdin() -> bytes:
+    """Read a Compose file from stdin, up to one byte over the size limit, which is enough to reject it."""
     return sys.stdin.buffer.read(SIZE_BYTES_MAX + 1) if sys.stdin else b""
 
 
-def _tell(warnings: Sequence[ComposeError]) -> None:
+def _print_warnings(warnings: Sequence[ComposeError]) -> None:
     for warning in warnings:
         say(f"warning: {warning}")
 
 
 def _files(choice: Choice) -> tuple[Sequence[Path], Lookup]:
     if choice.files.count(_STANDARD_INPUT) > 1:
-        raise BadInput("standard input can be read only once", hint="put a line with --- between its documents")
+        raise BadInput(
+            "standard input can be read only once", hint="separate the Compose files in it with a '---' line"
+        )
     problems = Problems()
     lookup = variables(os.environ.get, choice.env_files, problems)
     if not choice.files:
@@ -87,19 +89,24 @@ def _files(choice: Choice) -> tuple[Sequence[Path], Lookup]:
         return choice.files, lookup
     files = default_files(Path(), lookup)
     if not files:
-        message = f"there is none of {', '.join(DEFAULT_FILES)} in this directory or above it"
-        raise BadInput(message, hint="name the file: gary deploy FILE")
+        message = f"no Compose file found in this directory or its parents (looked for {', '.join(DEFAULT_FILES)})"
+        raise BadInput(message, hint="specify the file: gary deploy FILE")
     say(f"reading {', '.join(map(str, files))}")
     return files, lookup
 
 
 def _named_by_variable(found: Application, agent: Client) -> Spec:
-    """Gary 0.1 did not go by ``COMPOSE_PROJECT_NAME``. What it deployed must not start again, without its data."""
+    """Return the spec to deploy when ``COMPOSE_PROJECT_NAME`` changes the application's name.
+
+    Gary 0.1 ignored that variable. An application that it deployed must not be started again under the new name,
+    without its data. So if only the old name is deployed, this keeps the old name when the deploy changes nothing, and
+    raises ``BadInput`` otherwise.
+    """
     new, old, running = found.spec.name, found.own_name, applications(agent)
     if new in running or old not in running:
         return found.spec
-    message = f"COMPOSE_PROJECT_NAME calls the application {new}, but {old} runs, as it is called without that"
-    hint = f"--name {old} updates that one; --name {new} starts another, with volumes of its own"
+    message = f"COMPOSE_PROJECT_NAME names the application {new}, but it is already deployed as {old}"
+    hint = f"use --name {old} to update it, or --name {new} to start a second one with its own volumes"
     as_before = to_json(replace(with_host_paths(found), name=old))
     has_files = any(service.files for service in found.spec.services)
     if has_files or change_lines(agent.call("deploy", spec=as_before, dry_run=True, replace=True)):

@@ -28,11 +28,16 @@ if TYPE_CHECKING:
     from gary.cli.output.log_prefixes import Prefixes
 
 WAIT_TIMEOUT_S = 300.0
-MAY_BE_DONE = "it may have been done all the same"
+MAY_BE_DONE = "interrupted; the change may have been applied anyway"
 
-Detach = Annotated[bool, typer.Option("--detach", "-d", help="Do not wait for health, and for jobs.")]
+Detach = Annotated[
+    bool, typer.Option("--detach", "-d", help="Do not wait for containers to become healthy or for jobs to finish.")
+]
 Timeout = Annotated[
-    float, typer.Option("--timeout", metavar="SECONDS", help="Wait at most this long for health, and for jobs.")
+    float,
+    typer.Option(
+        "--timeout", metavar="SECONDS", help="Maximum time to wait for containers to become healthy and jobs to finish."
+    ),
 ]
 
 
@@ -66,54 +71,81 @@ def deploy(
         Path | None,
         typer.Argument(
             metavar="[FILE]",
-            help="A Compose file; - is standard input. Default: those that docker compose would take here.",
+            help="Compose file, or - for standard input. Default: the files that docker compose would use.",
             show_default=False,
         ),
     ] = None,
     files: Annotated[
         list[Path] | None,
-        typer.Option("--file", "-f", metavar="FILE", help="A Compose file, laid over those before it; repeatable."),
+        typer.Option(
+            "--file", "-f", metavar="FILE", help="Compose file that is merged over the previous ones; repeatable."
+        ),
     ] = None,
     profiles: Annotated[
         list[str] | None,
-        typer.Option("--profile", metavar="PROFILE", help="Run the services of this profile, too; repeatable."),
+        typer.Option("--profile", metavar="PROFILE", help="Also run the services of this Compose profile; repeatable."),
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Say what would change, and change nothing.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show what would change without changing anything.")
+    ] = False,
     detach: Annotated[
         bool,
-        typer.Option("--detach", "-d", help="End as soon as the deployment, its images and files are on enough nodes."),
+        typer.Option(
+            "--detach",
+            "-d",
+            help=(
+                "Exit as soon as the deployment, its images and its files are stored on enough nodes, without "
+                "waiting for healthy containers."
+            ),
+        ),
     ] = False,
     build: Annotated[
         bool | None,
         typer.Option(
             "--build/--no-build",
-            help="Build all that has 'build', or nothing. Default: all, unless its pull_policy says otherwise.",
+            help=(
+                "Build the images of all services that have 'build', or of none. Default: build them unless "
+                "pull_policy says otherwise."
+            ),
             show_default=False,
         ),
     ] = None,
-    name: Annotated[str | None, typer.Option(help="The deployment's name, instead of the file's.")] = None,
+    name: Annotated[str | None, typer.Option(help="Application name. Overrides the name in the Compose file.")] = None,
     env_files: Annotated[
         list[Path] | None,
-        typer.Option("--env-file", metavar="FILE", help="Variables for the file, before those in .env; repeatable."),
+        typer.Option(
+            "--env-file",
+            metavar="FILE",
+            help="File with variables for interpolation, which take precedence over .env; repeatable.",
+        ),
     ] = None,
     timeout_s: Timeout = WAIT_TIMEOUT_S,
     replace: Annotated[
-        bool, typer.Option("--replace", help="Update a deployment of this name even if it came from another file.")
+        bool,
+        typer.Option(
+            "--replace", help="Update the deployment with this name even if it was deployed from a different file."
+        ),
     ] = False,
     no_way_back: Annotated[
         bool,
         typer.Option(
             "--no-way-back",
-            help="Use what an older Gary does not know although the cluster's upgrade has not ended: "
-            "the nodes that run this cannot go back.",
+            help=(
+                "Use features of the new Gary version before 'gary upgrade --finish'. The nodes that run this "
+                "application can then no longer be downgraded."
+            ),
         ),
     ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Run a Compose file on the cluster, or update what runs.
+    """Deploy or update an application from a Compose file.
 
-    Secrets, configs and what is mounted from beside the file go along. GARY_FILES_MAX is the limit for one path
-    (default: 1g).
+    Builds images if necessary, starts the containers on the cluster's nodes, and waits until they are healthy. Secrets,
+    configs and bind mounts with a relative path are uploaded to the nodes. GARY_FILES_MAX sets the upload size limit
+    for each path (default: 1g).
+
+    On success the state is 'whole': all replicas are healthy and up to date. See 'gary status --help' for the other
+    states.
     """
     from gary.cli.compose_files import Choice, chosen
     from gary.cli.images.local_artifacts import prepared
@@ -125,22 +157,26 @@ def deploy(
     found = chosen(choice, client(context))
     body = {"dry_run": dry_run, "replace": replace}
     if no_way_back:
-        body["no_way_back"] = True  # Left out otherwise: an agent that is not upgraded yet would refuse it.
-    outcome = "nothing was to be changed" if dry_run else MAY_BE_DONE
+        body["no_way_back"] = True  # Sent only if set, because older agents reject the field.
+    outcome = "interrupted; the dry run changed nothing" if dry_run else MAY_BE_DONE
     with contextlib.ExitStack() as temporary_files:
         artifacts, app = PayloadSpool(temporary_files), found.spec.name
         bundle = gathered(found, client(context), body, artifacts)
-        cargo = prepared(found, client(context), artifacts, bundle.blobs, build=build, dry_run=dry_run)
-        with working(f"asking the cluster to take on {app}"), _explaining_ctrl_c(outcome, app):
-            answer = bundle.told(client(context).deploy({"spec": to_json(bundle.spec), **body}, cargo))
+        local_artifacts = prepared(found, client(context), artifacts, bundle.blobs, build=build, dry_run=dry_run)
+        with working(f"deploying {app}"), _explaining_ctrl_c(outcome, app):
+            answer = bundle.told(client(context).deploy({"spec": to_json(bundle.spec), **body}, local_artifacts))
     _tell_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
     if answer.get("waits_for"):
         _wait_for_upgrade(answer, detach=detach)
     elif not dry_run and not detach:
         flags = {"--replace": replace, "--build": build, "--no-build": build is False}
-        again = shlex.join(["gary", "deploy", *choice.words(), *filter(flags.get, flags)])
-        way = "To change it, mend the file" if answer.get("created") else "To go back, deploy the file as it was before"
-        _wait(client(context), answer, timeout_s, as_json, f"{way}: {again}")
+        redeploy = shlex.join(["gary", "deploy", *choice.arguments(), *filter(flags.get, flags)])
+        advice = (
+            "To retry, fix the file and run"
+            if answer.get("created")
+            else "To roll back, restore the previous file and run"
+        )
+        _wait(client(context), answer, timeout_s, as_json, f"{advice}: {redeploy}")
     else:
         if not dry_run:
             _wait_for_copies(client(context), answer, timeout_s)
@@ -151,11 +187,22 @@ def deploy(
 def ps(
     context: typer.Context,
     app: Annotated[
-        str | None, typer.Argument(metavar="[APP]", help="Show this one, as 'gary status' does.", show_default=False)
+        str | None,
+        typer.Argument(
+            metavar="[APP]", help="Show this application in detail, like 'gary status'.", show_default=False
+        ),
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """List the deployments of the cluster."""
+    """List the deployed applications.
+
+    HEALTHY counts healthy and desired replicas. MEMBERS are the nodes that store the deployment. STATE is one of:
+
+      \b
+      whole       all replicas are healthy and up to date
+      converging  replicas are starting, updating or stopping
+      degraded    a replica is failing or has no node
+    """
     if app is not None:
         status(context, app, as_json=as_json)
         return
@@ -167,32 +214,56 @@ def ps(
 
     show(ps_table(answer))
     if unanswered := answer.get("unanswered"):
-        say(f"{len(unanswered)} more: no node that holds them answered in time")
+        say(f"{len(unanswered)} more not shown: their nodes did not respond in time")
     if withheld := answer.get("withheld"):
-        say(f"{len(withheld)} more {'deployment is' if len(withheld) == 1 else 'deployments are'} not yours to see")
+        say(
+            f"{len(withheld)} more {'deployment is' if len(withheld) == 1 else 'deployments are'} not shown: your "
+            "operator key has no access"
+        )
 
 
 @reports_errors
 def status(
     context: typer.Context,
     app: AppInView = None,
-    watch: Annotated[bool, typer.Option("--watch", "-w", help="Show it anew when it changes, until Ctrl-C.")] = False,
+    watch: Annotated[
+        bool, typer.Option("--watch", "-w", help="Refresh the status whenever it changes, until Ctrl-C.")
+    ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Show a deployment's slots, and what is missing and why."""
+    """Show an application's replicas, and why any are not healthy.
+
+    The application's state is 'whole' if all replicas are healthy and up to date, 'degraded' if a replica is failing or
+    has no node, and 'converging' otherwise. The generation is the version number of the deployment.
+
+    A SLOT is one replica, such as web/1. CURRENT shows whether it runs the latest version. Its STATE is one of:
+
+      \b
+      starting   the container is not healthy yet
+      healthy    the container is running and passes its health check, if any
+      failing    the container exited, is unhealthy or cannot start
+      paused     the container was paused with 'docker pause'
+      unkept     no node is assigned to the replica
+      held       the replica is reserved for a node that is down, usually
+                 because its data is there; see 'gary release'
+      withdrawn  the node has given up the replica
+
+    Jobs show 'running', 'completed' or 'failed'. A MEMBER is a node that stores the deployment: a 'runner' also runs
+    replicas, a 'witness' only stores a copy. HELD BY lists the nodes that have an image.
+    """
     agent = client(context)
     name = application(agent, app)
 
-    def ask() -> Answer:
+    def fetch_status() -> Answer:
         with telling_services_apart(agent, name, "gary status APP"):
             return agent.call("status", app=name) if as_json else brief_status(agent, name)
 
     if watch:
         from gary.cli import watching
 
-        watching.watch(watching.statuses(ask), as_json=as_json)
+        watching.watch(watching.statuses(fetch_status), as_json=as_json)
         return
-    answer = ask()
+    answer = fetch_status()
     if as_json:
         print_json(answer)
         return
@@ -201,13 +272,22 @@ def status(
     show(status_page(answer))
     _warn_of_networks(answer)
     if answer.get("upgrade_has_ended") is False:
-        say("the cluster's upgrade has not ended: gary upgrade")
+        say("the cluster's upgrade to a new Gary version is not finished; see 'gary upgrade'")
 
 
 @reports_errors
 def promises(context: typer.Context, app: AppInView = None, as_json: AsJson = False) -> None:
-    """Show who promises what, and what others say about it."""
-    with working("asking the members"):
+    """Show which node runs each replica, as each node sees it.
+
+    A promise is a node's commitment to run a replica (SLOT). If two nodes promise the same replica at the same version,
+    the lower CLAIM wins. Each node that stores the deployment (a member) reports one of these for each promise:
+
+      \b
+      kept      the replica is healthy
+      not kept  the replica is failing, or its node is unreachable
+      unknown   the replica's health is not known yet, or the member did not respond
+    """
+    with working("querying the deployment's nodes"):
         answer = _ask_about(client(context), "promises", app)
     if as_json:
         print_json(answer)
@@ -219,7 +299,10 @@ def promises(context: typer.Context, app: AppInView = None, as_json: AsJson = Fa
 
 @reports_errors
 def endpoints(context: typer.Context, app: AppInView = None, as_json: AsJson = False) -> None:
-    """List where a deployment's ports can be reached now, and what its names stand for."""
+    """List an application's published ports and DNS names.
+
+    Only the ports of healthy replicas are listed. A SLOT is one replica, such as web/1.
+    """
     answer = _ask_about(client(context), "endpoints", app)
     if as_json:
         print_json(answer)
@@ -233,43 +316,46 @@ def endpoints(context: typer.Context, app: AppInView = None, as_json: AsJson = F
 def scale(
     context: typer.Context,
     app: App,
-    services: Annotated[list[str], typer.Argument(metavar="SERVICE=N…", help="How many replicas each service has.")],
+    services: Annotated[
+        list[str], typer.Argument(metavar="SERVICE=N…", help="Service name and its new number of replicas.")
+    ],
     detach: Detach = False,
     timeout_s: Timeout = WAIT_TIMEOUT_S,
     as_json: AsJson = False,
 ) -> None:
-    """Change how many replicas services have."""
+    """Set the number of replicas of one or more services."""
     replicas = split_replicas(services)
     with working(f"scaling {app}"), _explaining_ctrl_c(MAY_BE_DONE, app):
         answer = client(context).call("scale", app=app.lower(), services=replicas)
     _tell_changes(answer, as_json, dry_run=False)
     if not detach:
         before = [f"{name}={count}" for name, count in answer.get("replicas_before", {}).items() if name in replicas]
-        rollback_plan = f"To go back: gary scale {app} {' '.join(before)}" if before else ""
+        rollback_plan = f"To undo this, run: gary scale {app} {' '.join(before)}" if before else ""
         _wait(client(context), answer, timeout_s, as_json, rollback_plan)
 
 
 @reports_errors
 def restart(
     context: typer.Context,
-    what: Annotated[str, typer.Argument(metavar="APP[/SERVICE]", help="An application, or one of its services.")],
+    target: Annotated[str, typer.Argument(metavar="APP[/SERVICE]", help="Application or single service to restart.")],
     detach: Detach = False,
     timeout_s: Timeout = WAIT_TIMEOUT_S,
     as_json: AsJson = False,
 ) -> None:
-    """Replace containers by new ones, one replica of each service at a time.
+    """Recreate containers, one replica of each service at a time.
 
-    As in an update, a replica waits until the one before it is healthy. Different services restart at the same time. A
-    job that has finished runs again only if it is named.
+    As in a rolling update, each replica waits until the previous one is healthy. Different services restart in
+    parallel. A finished job runs again only if you name its service.
     """
-    app, service, index = split_source(what)
+    app, service, index = split_source(target)
     agent, app = client(context), app.lower()
     if index is not None:
         raise BadInput(
-            "a single replica cannot be restarted", hint=f"all of them, in turn: gary restart {app}/{service}"
+            "cannot restart a single replica",
+            hint=f"to restart all replicas of the service, one at a time, run: gary restart {app}/{service}",
         )
     with (
-        working(f"restarting {what}"),
+        working(f"restarting {target}"),
         _explaining_ctrl_c(MAY_BE_DONE, app),
         telling_services_apart(agent, app, f"gary restart APP/{app}"),
     ):
@@ -286,27 +372,34 @@ def logs(
         str | None,
         typer.Argument(
             metavar="[APP[/SERVICE[/INDEX]]]",
-            help="Whose output. APP may be left out if only one can be meant.",
+            help="Application, service or replica whose logs to show. APP is optional if it is unambiguous.",
             show_default=False,
         ),
     ] = None,
     follow: Follow = False,
     tail: Annotated[
-        int | None, typer.Option(min=0, metavar="N", help="Only the last N lines of each container. Default: all.")
+        int | None, typer.Option(min=0, metavar="N", help="Show only the last N lines of each container. Default: all.")
     ] = None,
     previous: Annotated[
         bool,
-        typer.Option("--previous", "-p", help="The last lines of the containers that failed last, even if removed."),
+        typer.Option(
+            "--previous",
+            "-p",
+            help="Show the last log lines of the most recently failed containers, even if they were removed.",
+        ),
     ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Print what the containers wrote, wherever they run."""
+    """Show the logs of containers on all nodes."""
     from gary.cli.output.log_prefixes import Prefixes
 
     agent = client(context)
     prefixes = Prefixes(coloured=sys.stdout.isatty() and not os.environ.get("NO_COLOR"))
     if previous and follow:
-        raise BadInput("cannot follow previous output: it is complete", hint="leave out --follow or --previous")
+        raise BadInput(
+            "cannot use --follow with --previous: a failed container writes no more logs",
+            hint="remove one of the two options",
+        )
     if previous:
         _print_previous(agent, application(agent, source), tail, prefixes, as_json=as_json)
         return
@@ -314,13 +407,13 @@ def logs(
         if as_json:
             print_json(item)
         elif "lost" in item:
-            say(f"({item['lost']} lines were lost on the way)")
+            say(f"({item['lost']} log lines were dropped in transit)")
         else:
             print(f"{prefixes.of(str(item.get('slot', '')))}{item.get('line', '')}", flush=True)
 
 
 def _print_previous(agent: Client, source: str, tail: int | None, prefixes: Prefixes, *, as_json: bool) -> None:
-    """The lines go to stdout. What failed when and why goes to stderr."""
+    """Print the logs of failed containers on stdout, and the time and reason of each failure on stderr."""
     from gary.cli import failures
 
     found = failures.previous(_log_items(agent, source, tail=tail, previous=True), source, say)
@@ -333,10 +426,13 @@ def _print_previous(agent: Client, source: str, tail: int | None, prefixes: Pref
                 print(prefixes.of(failures.printable(line["slot"])) + failures.text(line), flush=True)
 
 
-def _log_items(agent: Client, source: str, **how: object) -> Iterator[Answer]:
-    """If ``source`` begins with no application but with a service that only one has, that one is meant."""
+def _log_items(agent: Client, source: str, **options: object) -> Iterator[Answer]:
+    """Yield the log lines of ``source``, which is ``APP[/SERVICE[/INDEX]]``.
+
+    APP may be omitted if exactly one application has a service with the given name.
+    """
     app, service, index = split_source(source)
-    items = agent.stream("logs", app=app, service=service, index=index, **how)
+    items = agent.stream("logs", app=app, service=service, index=index, **options)
     with telling_services_apart(agent, app, f"gary logs APP/{app}"):
         try:
             yield from itertools.islice(items, 1)
@@ -344,7 +440,7 @@ def _log_items(agent: Client, source: str, **how: object) -> Iterator[Answer]:
             found = owners(agent, app) if error.code is ErrorCode.NOT_FOUND and index is None else []
             if len(found) != 1:
                 raise
-            items = agent.stream("logs", app=found[0], service=app, index=service, **how)
+            items = agent.stream("logs", app=found[0], service=app, index=service, **options)
     yield from items
 
 
@@ -374,7 +470,7 @@ def _tell_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
     for warning in warning_lines(answer):
         say(wrapped(warning))
     if not dry_run and (durable_on := answer.get("durable_on")):
-        say(f"durable on {', '.join(map(str, durable_on))}")
+        say(f"saved on {', '.join(map(str, durable_on))}")
 
 
 def _warn_of_networks(answer: Answer) -> None:
@@ -385,22 +481,22 @@ def _warn_of_networks(answer: Answer) -> None:
 
 
 @contextlib.contextmanager
-def _explaining_ctrl_c(what: str, app: str) -> Iterator[None]:
-    """If Ctrl-C ends the body, say ``what`` becomes of ``app``."""
+def _explaining_ctrl_c(message: str, app: str) -> Iterator[None]:
+    """Print ``message`` and a hint to check the status of ``app`` if Ctrl-C interrupts the ``with`` block."""
     try:
         yield
     except KeyboardInterrupt:
-        say(f"{what}: gary status {app}")
+        say(f"{message}; check with: gary status {app}")
         raise
 
 
 def _wait_for_upgrade(answer: Answer, *, detach: bool) -> None:
-    """The spec waits until other nodes are upgraded. Say so, and raise ``NotConverged`` unless ``detach``."""
+    """Report that a deploy is postponed until other nodes are upgraded. Raises ``NotConverged`` unless ``detach``."""
     nodes, needs = (", ".join(map(str, answer.get(key, ()))) for key in ("waits_for", "needs"))
     name = answer.get("name")
-    message = f"{name}: this waits for the upgrade of {nodes}: no Gary there can read {needs} yet"
+    message = f"{name}: the deploy is waiting for an upgrade of {nodes} to a Gary version that supports {needs}"
     if not detach:
-        raise NotConverged(f"{message}.\nUntil then {name} runs on as it is: gary status {name}")
+        raise NotConverged(f"{message}.\nUntil then {name} keeps running unchanged; see: gary status {name}")
     say(message)
 
 
@@ -408,7 +504,7 @@ def _wait_for_copies(client: Client, answer: Answer, timeout_s: float) -> None:
     from gary.cli.images.replication_wait import wait_for_copies
 
     if answer.get("has_large_files") or any(image.get("origin") != "public" for image in answer.get("images", ())):
-        with _explaining_ctrl_c("the deployment goes on", str(answer.get("name"))):
+        with _explaining_ctrl_c("interrupted; the deploy continues in the cluster", str(answer.get("name"))):
             wait_for_copies(client, answer, timeout_s)
 
 
@@ -416,7 +512,7 @@ def _wait(client: Client, answer: Answer, timeout_s: float, as_json: bool, rollb
     from gary.cli.progress import wait_until_whole
 
     started, name = time.monotonic(), str(answer.get("name"))
-    with _explaining_ctrl_c("the deployment goes on", name):
+    with _explaining_ctrl_c("interrupted; the deploy continues in the cluster", name):
         status = wait_until_whole(
             client, name, answer.get("generation"), timeout_s, stamp=answer.get("stamp"), rollback_plan=rollback_plan
         )
@@ -437,7 +533,7 @@ def _tell_addresses(client: Client, app: str, status: Answer) -> None:
     try:
         found = client.call("endpoints", app=app) if has_ports else {}
     except (CommandError, AgentUnreachable) as error:
-        say(f"its addresses are not known ({error.message}): gary endpoints {app}")
+        say(f"cannot list the published ports ({error.message}); try: gary endpoints {app}")
         return
     for line in address_lines(status, found):
         print(f"  {line}")

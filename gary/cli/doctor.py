@@ -1,4 +1,4 @@
-"""``gary doctor``: what is wrong with this host, as its agent and its peers see it, or as it looks without an agent."""
+"""``gary doctor``: diagnose problems with this host, through its agent if one is running, or else locally."""
 
 from __future__ import annotations
 
@@ -29,22 +29,22 @@ def add_to(app: typer.Typer) -> None:
 
 @reports_errors
 def doctor(context: typer.Context, as_json: AsJson = False) -> None:
-    """Look for what is wrong with this host, and say what to do about it.
+    """Check this host for problems and suggest fixes.
 
-    Peers are asked for the time, and to connect to this node's address. Where no agent answers, what can be seen
-    without one is looked at. The exit code is 1 if anything is a problem.
+    Other nodes are asked to report their clocks and to connect to this node's address. If the agent is not running,
+    only the checks that do not need it are run. The exit code is 1 if any check finds a problem.
     """
     from gary.core.commands.doctor.checks import examine
     from gary.core.commands.doctor.findings import Severity, finding_from, worst
 
     agent = client(context)
-    with working("looking, and asking peers"):
+    with working("checking this host and contacting other nodes"):
         try:
-            told = agent.call("doctor")
+            answer = agent.call("doctor")
         except AgentUnreachable as error:
-            findings = examine(_seen_without_an_agent(error, os.environ))
+            findings = examine(_facts_without_agent(error, os.environ))
         else:
-            findings = [*examine(_seen_of_an_agent(agent.socket_path)), *map(finding_from, _rows(told))]
+            findings = [*examine(_facts_with_agent(agent.socket_path)), *map(finding_from, _rows(answer))]
     verdict = worst(finding.verdict for finding in findings)
     if as_json:
         print_json({"verdict": verdict.value, "findings": [finding.to_json() for finding in findings]})
@@ -61,14 +61,14 @@ def _rows(answer: Answer) -> list[Mapping[str, object]]:
     return [row for row in rows if isinstance(row, dict)] if isinstance(rows, list) else []
 
 
-def _seen_of_an_agent(path: Path) -> HostFacts:
+def _facts_with_agent(path: Path) -> HostFacts:
     from gary.core.commands.doctor.facts import HostFacts, SocketFacts
 
-    return HostFacts(socket=SocketFacts(True, f"it answers at {path}"))
+    return HostFacts(socket=SocketFacts(True, f"the agent responds at {path}"))
 
 
-def _seen_without_an_agent(error: AgentUnreachable, environment: Mapping[str, str]) -> HostFacts:
-    """The facts that an agent would find if it were started here without flags."""
+def _facts_without_agent(error: AgentUnreachable, environment: Mapping[str, str]) -> HostFacts:
+    """Inspect the settings, disk and container engines that an agent would use if it were started without flags."""
     from gary.config import resolve
     from gary.core.commands.doctor.facts import HostFacts, SocketFacts
     from gary.core.engines import EngineFacts
@@ -77,16 +77,18 @@ def _seen_without_an_agent(error: AgentUnreachable, environment: Mapping[str, st
     socket = SocketFacts(False, error.message, error.hint)
     try:
         config = resolve({}, environment)
-    except ConfigError as wrong:
-        return HostFacts(socket, settings=tuple(str(problem) for problem in wrong.problems))
+    except ConfigError as invalid:
+        return HostFacts(socket, settings=tuple(str(problem) for problem in invalid.problems))
     disk = inspect_disk(config.state_dir) if os.path.lexists(config.state_dir) else None
     names = config.runtimes or ("docker", "process")
-    engines = [_engine(config.docker_host) if name == "docker" else EngineFacts(name, True, True) for name in names]
+    engines = [
+        _ping_docker(config.docker_host) if name == "docker" else EngineFacts(name, True, True) for name in names
+    ]
     return HostFacts(socket, settings=(), disk=disk, engines=tuple(engine for engine in engines if engine is not None))
 
 
-def _engine(address: str) -> EngineFacts | None:
-    """Whether Docker answers at ``address``; None if it is not on this host."""
+def _ping_docker(address: str) -> EngineFacts | None:
+    """Check whether Docker responds at ``address``. Return None if the address is not a local Unix socket."""
     from gary.core.engines import EngineFacts
 
     scheme, _, path = address.partition("://")

@@ -1,4 +1,4 @@
-"""The command about events."""
+"""``gary events``: print or follow the cluster's events."""
 
 from __future__ import annotations
 
@@ -19,12 +19,13 @@ def add_to(app: typer.Typer) -> None:
 def events(
     context: typer.Context,
     deployment: Annotated[
-        str | None, typer.Argument(metavar="[APP]", help="Only what concerns this deployment.", show_default=False)
+        str | None,
+        typer.Argument(metavar="[APP]", help="Show only the events of this application.", show_default=False),
     ] = None,
     follow: Follow = False,
     as_json: AsJson = False,
 ) -> None:
-    """Print what happened, oldest first."""
+    """Show cluster and application events, oldest first."""
     from gary.cli.output.events import event_line
 
     for item in client(context).stream("events", app=deployment and deployment.lower(), follow=follow):

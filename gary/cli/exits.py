@@ -1,4 +1,4 @@
-"""How a command ends: exit codes that mean something, and errors that say what happened, why, and what to do."""
+"""The CLI's exit codes, its exception classes, and the decorator that prints errors and hints."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gary.cli.terminal import print_json, say
 from gary.errors import CommandError, ConfigError, ErrorCode, GaryError
 
 FAILED = 1
-"""It was tried and failed, or did not become whole."""
+"""The exit code for an operation that failed, or a deployment that did not become healthy."""
 BAD_INPUT = 2
 UNREACHABLE = 3
 NOT_FOUND = 4
@@ -37,11 +37,11 @@ EXIT_CODES = {
 
 
 PASSING_ERRORS = frozenset({ErrorCode.UNAVAILABLE, ErrorCode.TIMEOUT, ErrorCode.NOT_FOUND})
-"""With these a deployment's status may be missing for a moment: its holders are out of reach, or it is very new."""
+"""A status request is retried after these errors: the deployment's nodes are unreachable, or it was just created."""
 
 
 class AgentUnreachable(GaryError):
-    """No agent answers on this host's socket."""
+    """The CLI cannot connect to the agent's socket on this host, or lost the connection."""
 
     def __init__(self, message: str, hint: str) -> None:
         super().__init__(message)
@@ -50,11 +50,11 @@ class AgentUnreachable(GaryError):
 
 
 class NotConverged(GaryError):
-    """A deployment did not become whole; the sentence says what is missing."""
+    """A deployment did not reach its desired state. The message lists the replicas or files that are missing."""
 
 
 class JobFailed(NotConverged):
-    """The job on ``slot`` has ended with ``exit_code``, and so does the command."""
+    """A job's container exited with an error. The CLI exits with the same ``exit_code``."""
 
     def __init__(self, message: str, slot: str, exit_code: int) -> None:
         super().__init__(message)
@@ -63,7 +63,7 @@ class JobFailed(NotConverged):
 
 
 class BadInput(GaryError):
-    """A file or an argument is wrong. ``problems``: one line for each mistake in it."""
+    """An input file or a command-line argument is invalid. ``problems`` has one line for each error in it."""
 
     def __init__(self, message: str, problems: tuple[str, ...] = (), hint: str = "") -> None:
         super().__init__(message)
@@ -75,9 +75,9 @@ P = ParamSpec("P")
 
 
 def reports_errors(command: Callable[P, None]) -> Callable[P, None]:
-    """Report every expected error of ``command`` in words on stderr, and by the exit code.
+    """Decorate a command so that expected errors are printed on stderr and set the exit code.
 
-    A command with ``as_json=True`` also gets every error as JSON on stdout, so that a program has it in one place.
+    With ``as_json=True`` the error is also printed as JSON on stdout, so that a script has to read only one stream.
     """
 
     @functools.wraps(command)
@@ -86,25 +86,25 @@ def reports_errors(command: Callable[P, None]) -> Callable[P, None]:
             command(*args, **kwargs)
             sys.stdout.flush()
         except GaryError as error:
-            code, told = _told(error)
+            code, reported = _exit_code_and_error(error)
             if kwargs.get("as_json"):
-                print_json(told.to_json())
+                print_json(reported.to_json())
             if isinstance(error, BadInput | ConfigError):
                 for problem in error.problems:
                     say(str(problem))
-            fail(code, told.message, told.hint)
+            fail(code, reported.message, reported.hint)
         except KeyboardInterrupt:
             raise typer.Exit(INTERRUPTED) from None
         except BrokenPipeError:
-            # The reader of our output has closed it. The interpreter must not fail again when it flushes at exit.
+            # The reader closed the pipe. Redirect stdout, or Python's flush at exit would fail again.
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
             raise typer.Exit(READER_GONE) from None
 
     return run
 
 
-def _told(error: GaryError) -> tuple[int, CommandError]:
-    """The exit code, and the error in the form in which agents report theirs."""
+def _exit_code_and_error(error: GaryError) -> tuple[int, CommandError]:
+    """Return the exit code for ``error``, and the error converted to the format of the agent's API."""
     match error:
         case CommandError():
             return EXIT_CODES[error.code], error
@@ -114,8 +114,8 @@ def _told(error: GaryError) -> tuple[int, CommandError]:
             details = {"problems": list(error.problems)} if error.problems else None
             return BAD_INPUT, CommandError(ErrorCode.BAD_REQUEST, str(error), error.hint, details)
         case ConfigError():
-            message = "the agent was not started: its configuration is wrong"
-            return BAD_INPUT, CommandError(ErrorCode.BAD_REQUEST, message, "gary agent --help")
+            message = "cannot start the agent: invalid configuration"
+            return BAD_INPUT, CommandError(ErrorCode.BAD_REQUEST, message, "see 'gary agent --help'")
         case JobFailed():
             job = {"slot": error.slot, "exit_code": error.exit_code}
             return error.exit_code, CommandError(ErrorCode.TIMEOUT, str(error), details=job)

@@ -1,4 +1,4 @@
-"""The output of failed containers and of their health checks, as text that is safe to print."""
+"""Fetch and format the logs of failed containers and the output of failed health checks, escaped for the terminal."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ if TYPE_CHECKING:
     from gary.cli.client import Answer, Client
 
 LINES_SHOWN = 20
-"""Of each container, when a deploy has failed."""
+"""How many log lines of each failed container are shown after a failed deploy."""
 SERVICES_SHOWN = 3
 CHECK_STREAM = "healthcheck"
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 
 def printable(text: object) -> str:
-    """One line without colour codes. All other control characters are shown as escapes, such as ``\\x1b``."""
+    r"""Return ``text`` as one line without colour codes. Other control characters become escapes such as ``\x1b``."""
     plain = _COLOUR.sub("", str(text)).expandtabs()
     return "".join(char if char.isprintable() else char.encode("unicode_escape").decode() for char in plain)
 
 
 def heading(failure: Answer) -> str:
-    """Such as ``web/1 (generation 2) failed on node-1 at 2026-01-31 12:00:00: the container ended with code 3``."""
+    """Return the line that introduces a failed container's logs: the replica, the node, the time and the reason."""
     generation = f" (generation {failure['generation']})" if "generation" in failure else ""
     at = failure.get("at")
     when = f" at {datetime.fromtimestamp(at):%Y-%m-%d %H:%M:%S}" if isinstance(at, float) and 0 < at < 2**35 else ""
@@ -37,7 +37,10 @@ def heading(failure: Answer) -> str:
 
 
 def lines(failure: Answer) -> Iterator[Answer]:
-    """Like the items of ``gary logs``, not yet printable: the container's lines, then those of its health check."""
+    """Yield a failed container's log lines, then its health check's output, in the item format of ``gary logs``.
+
+    The lines are not escaped yet.
+    """
     common = {key: failure.get(key) for key in ("slot", "node_name", "generation", "at", "reason")}
     yield from ({**common, **line} for line in failure.get("lines", ()))
     for line in str(failure.get("check_output", "")).splitlines():
@@ -49,57 +52,79 @@ def text(line: Answer) -> str:
 
 
 def previous(items: Iterable[Answer], source: str, warn: Callable[[str], None]) -> list[Answer]:
-    """The failures among the ``items`` of an answer, the oldest first. Raises ``CommandError`` if there is none."""
+    """Return the failed containers in a ``gary logs --previous`` response, oldest first.
+
+    ``warn`` is called for each node whose logs are unavailable. Raises ``CommandError`` if there is no failed
+    container.
+    """
     try:
         answer = list(items)
     except CommandError as error:
         if error.code is not ErrorCode.BAD_REQUEST:
             raise
-        hint = "--previous needs Gary 0.3.0 or later, here and on the members: 'gary upgrade' lists the versions"
-        raise CommandError(error.code, f"cannot get previous output: {error.message}", hint) from error
+        hint = (
+            "--previous needs Gary 0.3.0 or later on this node and the application's nodes; 'gary upgrade' lists "
+            "the versions"
+        )
+        raise CommandError(error.code, f"cannot get the logs of failed containers: {error.message}", hint) from error
     for item in answer:
         if "unavailable" in item:
-            warn(printable(f"warning: no previous output from {item.get('node_name')}: {item['unavailable']}"))
+            warn(
+                printable(
+                    f"warning: cannot get the logs of failed containers from {item.get('node_name')}: "
+                    f"{item['unavailable']}"
+                )
+            )
         elif "lost" in item:
-            warn(printable(f"warning: {item['lost']} outputs were lost on the way; run the command again"))
+            warn(
+                printable(
+                    f"warning: the logs of {item['lost']} failed containers were dropped in transit; run the command "
+                    "again"
+                )
+            )
     found = [item for item in answer if "lines" in item]
     if not found:
-        message = f"no output of a failed container is kept for {source}"
-        raise CommandError(ErrorCode.NOT_FOUND, message, f"for the current output: gary logs {source}")
+        message = f"no logs of a failed container are stored for {source}"
+        raise CommandError(ErrorCode.NOT_FOUND, message, f"to see the current logs, run: gary logs {source}")
     return sorted(found, key=lambda failure: failure.get("at", 0.0))
 
 
 def failing_checks(status: Answer) -> list[str]:
-    """For ``gary status``: what the failing health check of each service printed."""
-    checked = _one_per_service(one for one in status.get("failures", ()) if one.get("check_output"))
+    """Return the output of one failing health check for each service, as lines for ``gary status``."""
+    checked = _one_per_service(entry for entry in status.get("failures", ()) if entry.get("check_output"))
     return [
         line
         for failure in checked
-        for line in (heading(failure), *(f"  | {printable(one['line'])}" for one in lines(failure)))
+        for line in (heading(failure), *(f"  | {printable(entry['line'])}" for entry in lines(failure)))
     ]
 
 
 def evidence(client: Client, app: str, status: Answer) -> list[str]:
-    """For a deploy that has failed: the last lines of one failed container of each service. Empty: there is none."""
-    told = []
+    """Fetch the last log lines of one failed container per service, for the error message of a failed deploy.
+
+    Returns an empty list if no container has failed.
+    """
+    report = []
     for failure in _one_per_service(status.get("failures", ()))[:SERVICES_SHOWN]:
         service, _, index = str(failure.get("slot")).partition("/")
         try:
             items = list(client.stream("logs", app=app, service=service, index=index, tail=LINES_SHOWN, previous=True))
         except (CommandError, AgentUnreachable) as error:
-            told += [heading(failure), f"  cannot get its output: {printable(error.message)}"]
+            report += [heading(failure), f"  cannot get the container's logs: {printable(error.message)}"]
             continue
-        kept = next((one for one in items if one.get("node_name") == failure.get("node_name") and "lines" in one), None)
-        told += [heading(kept or failure), *(f"  | {text(line)}" for line in lines(kept or failure))]
-        if kept is not None and not kept["lines"]:
-            told.append("  The container wrote nothing.")
+        stored = next(
+            (item for item in items if item.get("node_name") == failure.get("node_name") and "lines" in item), None
+        )
+        report += [heading(stored or failure), *(f"  | {text(line)}" for line in lines(stored or failure))]
+        if stored is not None and not stored["lines"]:
+            report.append("  The container wrote no logs.")
         else:
-            told.append(printable(f"  More: gary logs --previous {app}/{service}"))
-    return told
+            report.append(printable(f"  Full logs: gary logs --previous {app}/{service}"))
+    return report
 
 
 def _one_per_service(failures: Iterable[Answer]) -> list[Answer]:
-    """The first of each. A status lists the latest first."""
+    """Return the first failure of each service. That is the most recent, because a status lists the newest first."""
     found: dict[str, Answer] = {}
     for failure in failures:
         found.setdefault(str(failure.get("slot")).partition("/")[0], failure)

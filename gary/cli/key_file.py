@@ -1,4 +1,4 @@
-"""The operator's key: the file in which it is kept, made when it is first needed."""
+"""Load the operator key, with which the CLI signs commands for other nodes. The key file is created on first use."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ FILE_NAME = "operator.key"
 
 
 class UnusableKey(GaryError):
-    """The file has no usable operator's key; the sentence says why, and what to do."""
+    """The operator key file is unreadable, invalid or readable by other users. The message includes the fix."""
 
 
 def default_key_file(environment: Mapping[str, str]) -> Path:
-    """``$GARY_OPERATOR_KEY``, or ``gary/operator.key`` in the user's XDG configuration directory."""
+    """Return ``$GARY_OPERATOR_KEY``, or else ``gary/operator.key`` in the user's XDG configuration directory."""
     if given := environment.get(VARIABLE):
         return Path(given).expanduser()
     base = environment.get("XDG_CONFIG_HOME") or f"{environment.get('HOME', '~')}/.config"
@@ -33,46 +33,47 @@ def default_key_file(environment: Mapping[str, str]) -> Path:
 
 
 def load_key(file: Path) -> KeyPair:
-    """The key pair in ``file``, made when there is none. Raises ``UnusableKey``."""
+    """Return the key pair in ``file``, creating the file if it does not exist. Raises ``UnusableKey``."""
     from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 
     try:
         if not file.exists():
-            _make(file, SEED_SIZE_BYTES)
+            _create_key(file, SEED_SIZE_BYTES)
         mode = stat.S_IMODE(file.stat().st_mode)
         text = read_text(file).strip()
     except TextFileError as error:
-        raise UnusableKey(f"the operator's key {file} {error}") from error
+        raise UnusableKey(f"the operator key file {file} {error}") from error
     except OSError as error:
-        raise UnusableKey(f"the operator's key {file} cannot be used: {error}") from error
+        raise UnusableKey(f"cannot use the operator key file {file}: {error}") from error
     if mode & 0o077:
         fix = f"chmod 600 {shlex.quote(str(file.absolute()))}"
-        raise UnusableKey(f"others can read the operator's key {file} (mode {mode:04o}): {fix}")
+        raise UnusableKey(f"the operator key file {file} is accessible to other users (mode {mode:04o}); run: {fix}")
     try:
         seed = bytes.fromhex(text)
     except ValueError:
         seed = b""
     if len(seed) != SEED_SIZE_BYTES:
         raise UnusableKey(
-            f"{file} holds no operator's key: expected {2 * SEED_SIZE_BYTES} hexadecimal digits. Restore it from a "
-            "copy. If you move it away, the next command makes a new key, which has none of the old one's grants"
+            f"invalid operator key in {file}: expected {2 * SEED_SIZE_BYTES} hexadecimal digits. Restore the file "
+            "from a backup. If you move it away, the next command creates a new key without the old key's "
+            "permissions"
         )
     return KeyPair(seed)
 
 
-def _make(file: Path, size_bytes: int) -> None:
-    """Write a new key, whole or not at all. If several commands do so at once, the first one's key stays."""
+def _create_key(file: Path, size_bytes: int) -> None:
+    """Write a new random key to ``file`` atomically. If several commands race, the first key wins."""
     file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    draft = file.with_name(f"{file.name}.{secrets.token_hex(8)}")
-    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    temporary = file.with_name(f"{file.name}.{secrets.token_hex(8)}")
+    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         with os.fdopen(descriptor, "w") as content:
             content.write(secrets.token_hex(size_bytes) + "\n")
             content.flush()
             os.fsync(content.fileno())
         try:
-            os.link(draft, file)
+            os.link(temporary, file)
         except FileExistsError:
             return
     finally:
-        draft.unlink()
+        temporary.unlink()

@@ -1,4 +1,4 @@
-"""The commands about networks that applications share."""
+"""``gary network create``, ``ls`` and ``rm``: manage the networks that applications share."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from gary.cli.exits import reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, show, working
 
-Name = Annotated[str, typer.Argument(metavar="NETWORK", help="The network's name.")]
+Name = Annotated[str, typer.Argument(metavar="NETWORK", help="Name of the network.")]
 
 
 def add_to(app: typer.Typer) -> None:
     network = typer.Typer(
-        help="Make, list and remove networks that applications share.",
+        help="Manage networks that applications share.",
         no_args_is_help=True,
         suggest_commands=False,
         rich_markup_mode=None,
@@ -32,31 +32,34 @@ def create(
     context: typer.Context,
     name: Name,
     internal: Annotated[
-        bool, typer.Option("--internal", help="Nothing in it reaches the world outside by way of it.")
+        bool, typer.Option("--internal", help="Block access from this network to the outside world.")
     ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Make a network that applications can share.
+    """Create a network that applications can share.
 
-    A Compose file uses it with 'external: true', and so do those of others to whom you 'gary grant' it. 'gary deploy'
-    makes it, too, when it is missing.
+    To use it, declare it with 'external: true' in a Compose file. Other users can do so after you give them access with
+    'gary grant'. 'gary deploy' also creates the network if it is missing.
     """
     from gary.spec import shared_network, to_json
 
-    with working(f"making {name}"):
+    with working(f"creating network {name}"):
         answer = client(context).call("deploy", spec=to_json(shared_network(name, is_internal=internal)))
     if as_json:
         print_json(answer)
     else:
-        print(f"made the network {name}")
+        print(f"created network {name}")
 
 
 @reports_errors
 def ls(context: typer.Context, as_json: AsJson = False) -> None:
-    """List the networks that applications share."""
+    """List the networks that applications share.
+
+    HELD BY lists the nodes that store the network's definition.
+    """
     answer = client(context).call("ps")
     if as_json:
-        print_json({**answer, "deployments": [one for one in answer.get("deployments", ()) if one.get("network")]})
+        print_json({**answer, "deployments": [row for row in answer.get("deployments", ()) if row.get("network")]})
         return
     from gary.cli.output.networks import shared_networks_table
 
@@ -67,10 +70,10 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
 def rm(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     """Remove a network that no application uses."""
     agent = client(context)
-    agent.call("network", app=name)  # Refused if that is an application.
-    with working(f"removing {name}"):
+    agent.call("network", app=name)  # This fails if the name belongs to an application.
+    with working(f"removing network {name}"):
         answer = agent.call("remove", app=name)
     if as_json:
         print_json(answer)
     else:
-        print(f"removed the network {name}")
+        print(f"removed network {name}")

@@ -34,7 +34,17 @@ def add_to(app: typer.Typer) -> None:
 
 @reports_errors
 def nodes(context: typer.Context, as_json: AsJson = False) -> None:
-    """List the nodes of the cluster as this node sees them."""
+    """List the nodes of the cluster, as seen from this node.
+
+    STATUS is one of:
+
+      \b
+      alive     the node responds
+      suspect   the node has stopped responding, and may soon be declared dead
+      dead      the node is down or unreachable
+      left      the node left with 'gary leave'
+      expelled  the node was removed with 'gary expel'
+    """
     answer = client(context).call("nodes")
     if as_json:
         print_json(answer)
@@ -45,24 +55,35 @@ def nodes(context: typer.Context, as_json: AsJson = False) -> None:
     names = Counter(node.get("name") for node in answer.get("nodes", ()) if node.get("status") == "alive")
     for name, count in names.items():
         if count > 1:
-            _warn_of_name(f"{count} nodes are called {name!r}")
+            _warn_of_name(f"{count} nodes are named {name!r}")
 
 
-def _warn_of_name(what: str) -> None:
-    fix = "give each its own (name in gary.toml, or --name), and restart its agent"
-    say(wrapped(f"warning: {what}: tables and constraints cannot tell them apart; {fix}"))
+def _warn_of_name(problem: str) -> None:
+    fix = "give each node a unique name ('name' in gary.toml, or --name) and restart its agent"
+    say(wrapped(f"warning: {problem}, so tables and placement constraints cannot tell them apart; {fix}"))
 
 
 @reports_errors
 def volumes(
     context: typer.Context,
-    sizes: Annotated[bool, typer.Option("--sizes", help="Count what is in them, which may take a while.")] = False,
+    sizes: Annotated[
+        bool, typer.Option("--sizes", help="Show the size of each volume, which may take a while.")
+    ] = False,
     remove: Annotated[
-        str | None, typer.Option(metavar="VOLUME", help="Delete one that nobody needs, with all that is in it.")
+        str | None,
+        typer.Option(metavar="VOLUME", help="Delete this volume and its data. Refused if a service still needs it."),
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """List the volumes that services have on this host: in use, kept for a service, or left behind."""
+    """List or remove the volumes of services on this host.
+
+    OF is the replica that the volume belongs to. STATE is one of:
+
+      \b
+      in use  a container uses the volume
+      kept    no container uses it now, but a deployed service still needs it
+      left    no service needs it; delete it with --remove
+    """
     if remove is not None:
         answer = client(context).call("remove_volume", volume=remove)
         if as_json:
@@ -70,7 +91,7 @@ def volumes(
         else:
             print(f"removed {remove}")
         return
-    with working("counting"):
+    with working("listing volumes"):
         answer = client(context).call("volumes", sizes=sizes)
     if as_json:
         print_json(answer)
@@ -79,7 +100,7 @@ def volumes(
 
     show(volumes_table(answer))
     for runtime, reason in answer.get("failures", {}).items():
-        say(f"the {runtime} engine does not say what it has: {reason}")
+        say(f"cannot list the volumes of the {runtime} engine: {reason}")
 
 
 @reports_errors
@@ -88,47 +109,55 @@ def join(
     peer: Annotated[
         str | None,
         typer.Argument(
-            metavar="[HOST[:PORT]]", help="Where the node that made the invitation is bound, if not as it says."
+            metavar="[HOST[:PORT]]",
+            help="Address of the node that created the token. Default: the address in the token.",
         ),
     ] = None,
     token: Annotated[
         str | None,
-        typer.Option(help="What 'gary invite' printed. Others on this host may see it: --token-file is better."),
+        typer.Option(
+            help="Token from 'gary invite'. Other users of this host can see arguments, so prefer --token-file."
+        ),
     ] = None,
     token_file: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="A file with it; - reads it from standard input.")
+        Path | None, typer.Option(metavar="FILE", help="File that contains the token, or - for standard input.")
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Make this host's node one of another node's cluster."""
+    """Join this node to a cluster, with a token from 'gary invite'."""
     if peer is not None:
         peer = _address(peer)
     given = _token(token, token_file)
     if given is None and peer is None:
-        raise BadInput("no token is given: --token-file FILE", hint="'gary invite' on a node of the cluster makes one")
-    with working(f"asking {peer or 'the node that made the invitation'}"):
+        raise BadInput(
+            "a join token is required: use --token-file FILE",
+            hint="to create one, run 'gary invite' on a node of the cluster",
+        )
+    with working(f"contacting {peer or 'the node that created the token'}"):
         answer = client(context).call("join", peer=peer, token=given)
     if as_json:
         print_json(answer)
         return
-    what = "this node is a member already, and the token was not used" if answer.get("already") else "joined"
-    print(f"{what}; the cluster has {answer.get('nodes', '?')} nodes")
+    outcome = "this node is already in the cluster, so the token was not used" if answer.get("already") else "joined"
+    print(f"{outcome}; the cluster has {answer.get('nodes', '?')} nodes")
     if namesakes := answer.get("namesakes"):
-        _warn_of_name(f"this node and that at {', '.join(namesakes)} are called {answer.get('name')!r}")
+        _warn_of_name(f"this node and the node at {', '.join(namesakes)} are both named {answer.get('name')!r}")
 
 
 def _address(text: str) -> str:
-    """``HOST:PORT``, with the usual port if ``text`` has none."""
+    """Validate an address and return it as ``HOST:PORT``, adding the default port if it has none."""
     has_port = ":" in text and not text.endswith("]")
     try:
         return join_address(*split_address(text if has_port else f"{text}:{DEFAULT_PORT}"))
     except ValueError as error:
-        raise BadInput(str(error), hint="such as 192.0.2.7:7946; without it, the invitation says where") from error
+        raise BadInput(
+            str(error), hint="use an address such as 192.0.2.7:7946, or omit it to use the address in the token"
+        ) from error
 
 
 def _token(token: str | None, file: Path | None) -> str | None:
     if token is not None and file is not None:
-        raise BadInput("both --token and --token-file are given; one is enough")
+        raise BadInput("cannot use both --token and --token-file")
     if file is None:
         return token
     is_piped = str(file) == "-"
@@ -139,9 +168,9 @@ def _token(token: str | None, file: Path | None) -> str | None:
         else:
             text = read_text(file, TOKEN_FILE_BYTES_MAX)
     except TextFileError as error:
-        raise BadInput(f"there is no token in {source}: it {error}") from error
+        raise BadInput(f"cannot read the join token: {source} {error}") from error
     if not text.strip():
-        raise BadInput(f"there is no token in {source}: it is empty")
+        raise BadInput(f"cannot read the join token: {source} is empty")
     return "".join(text.split())
 
 
@@ -151,33 +180,40 @@ def leave(
     timeout_s: Annotated[
         float,
         typer.Option(
-            "--timeout", metavar="SECONDS", help="How long it may take; if not all has moved by then, the node stays."
+            "--timeout",
+            metavar="SECONDS",
+            help="Maximum time to wait for the containers to move. After a timeout the node stays in the cluster.",
         ),
     ] = 120.0,
     abandon_data: Annotated[
         bool,
-        typer.Option("--abandon-data", help="Leave although services have data here: they start EMPTY elsewhere."),
+        typer.Option(
+            "--abandon-data", help="Leave even if services have data on this node. They start EMPTY on other nodes."
+        ),
     ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Move this node's containers elsewhere, then leave."""
+    """Drain this node's containers to other nodes and leave the cluster."""
     left = False
-    meant = {"abandon_data": True} if abandon_data else {}
-    for item in client(context).stream("leave", timeout_s=timeout_s, **meant):
+    options = {"abandon_data": True} if abandon_data else {}
+    for item in client(context).stream("leave", timeout_s=timeout_s, **options):
         left = bool(item.get("left", left))
         if as_json:
             print_json(item)
         elif "message" in item and not left:
             say(str(item["message"]))
     if not left:
-        raise NotConverged("the agent ended the conversation before it had left; gary nodes on another node tells")
+        raise NotConverged(
+            "the agent closed the connection before the node had left the cluster; check with 'gary nodes' on "
+            "another node"
+        )
     if not as_json:
         print("left the cluster")
 
 
 @reports_errors
 def version(context: typer.Context, as_json: AsJson = False) -> None:
-    """Print the versions of this command and of the agent."""
+    """Show the versions of the CLI and of the agent."""
     from gary import __version__
 
     try:

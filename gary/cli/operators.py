@@ -25,14 +25,21 @@ def key(
     context: typer.Context,
     app: Annotated[
         str | None,
-        typer.Argument(metavar="[APP]", help="Print what can be granted for this deployment.", show_default=False),
+        typer.Argument(
+            metavar="[APP]",
+            help="Print the credential that 'gary grant' needs for this application.",
+            show_default=False,
+        ),
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Print your operator's key, made when there is none yet.
+    """Print your public operator key, creating the key if necessary.
 
-    With APP it prints what somebody who may command that deployment needs for 'gary grant': the key, and a watchword
-    by which your commands will know the nodes that hold it. Hand it on in private.
+    The key identifies you when you manage an application through a node that does not store it.
+
+    With APP, the output is a credential of the form KEY:WATCHWORD. A user who has access to the application passes it
+    to 'gary grant'. The watchword is a secret with which your commands verify the application's nodes, so send the
+    credential privately.
     """
     public = load_key(default_key_file(os.environ)).public.hex()
     credential = client(context).credential(app) if app else ""
@@ -46,35 +53,45 @@ def key(
 def grant(
     context: typer.Context,
     app: Annotated[
-        str | None, typer.Argument(metavar="[APP]", help="The deployment's name.", show_default=False)
+        str | None, typer.Argument(metavar="[APP]", help="Name of the deployed application.", show_default=False)
     ] = None,
     operator: Annotated[
         str | None,
-        typer.Argument(metavar="[KEY]", help="What 'gary key APP' prints for its owner.", show_default=False),
+        typer.Argument(
+            metavar="[KEY]", help="Credential that the other user gets from 'gary key APP'.", show_default=False
+        ),
     ] = None,
-    revoke: Annotated[bool, typer.Option("--revoke", help="Take it back; the key alone will do.")] = False,
+    revoke: Annotated[
+        bool, typer.Option("--revoke", help="Revoke access instead. The key without its watchword is enough.")
+    ] = False,
     cluster: Annotated[
         str | None,
-        typer.Option(metavar="KEY", help="Let this key, as 'gary key' prints it, expel and rotate through any node."),
+        typer.Option(
+            metavar="KEY",
+            help=(
+                "Allow this key, as printed by 'gary key', to run 'gary expel' and 'gary rotate' through any node. "
+                "This cannot be revoked."
+            ),
+        ),
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Let another operator's key command a deployment, or the cluster."""
+    """Give another user access to an application or the cluster."""
     if cluster is not None:
         if app or operator or revoke:
-            raise BadInput("--cluster KEY stands alone; what it grants is for ever")
-        with working("telling the cluster"):
+            raise BadInput("--cluster cannot be combined with APP, KEY or --revoke; cluster access cannot be revoked")
+        with working("granting access to the cluster"):
             answer = client(context).call("admit", key=cluster)
         subject = "the cluster"
     elif app and operator:
-        with working(f"telling the members of {app}"):
+        with working(f"updating access to {app}"):
             answer = client(context).call("grant", app=app, operator=operator, revoke=revoke)
         subject = app
     else:
-        raise BadInput("say which deployment and which key: gary grant APP KEY")
+        raise BadInput("an application and a key are required: gary grant APP KEY")
     if as_json:
         print_json(answer)
     elif answer.get("granted", True):
-        print(f"{answer.get('operator') or answer.get('admitted')} may command {subject}")
+        print(f"{answer.get('operator') or answer.get('admitted')} now has access to {subject}")
     else:
-        print(f"{answer.get('operator')} may not command {subject} any more")
+        print(f"{answer.get('operator')} no longer has access to {subject}")

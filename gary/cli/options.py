@@ -1,4 +1,4 @@
-"""Arguments and options that several commands have, how they are read, and the client."""
+"""Arguments and options that several commands share, their parsers, and the creation of the agent client."""
 
 from __future__ import annotations
 
@@ -13,18 +13,20 @@ from gary.cli.key_file import default_key_file
 from gary.config import default_socket
 from gary.identity import plain_name
 
-AsJson = Annotated[bool, typer.Option("--json", help="Print the agent's answer as JSON.")]
-App = Annotated[str, typer.Argument(metavar="APP", help="The deployment's name.")]
+AsJson = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
+App = Annotated[str, typer.Argument(metavar="APP", help="Name of the deployed application.")]
 AppInView = Annotated[
     str | None,
-    typer.Argument(metavar="[APP]", help="The deployment's name. Default: the only one.", show_default=False),
+    typer.Argument(
+        metavar="[APP]", help="Name of the deployed application. Optional if there is only one.", show_default=False
+    ),
 ]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask at a terminal.")]
-Follow = Annotated[bool, typer.Option("--follow", "-f", help="Go on with what comes, until Ctrl-C.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not prompt for confirmation.")]
+Follow = Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new output until Ctrl-C.")]
 
 
 def example(*lines: str) -> str:
-    """An epilog with examples. The marker ``\\b`` keeps its lines from being wrapped."""
+    r"""Format example command lines for the end of a help text. The marker ``\b`` stops typer from wrapping them."""
     return "\b\nExample:\n" + "\n".join(f"  {line}" for line in lines)
 
 
@@ -33,32 +35,32 @@ def client(context: typer.Context) -> Client:
 
 
 def split_slot(text: str) -> tuple[str, str]:
-    """``APP/SERVICE/INDEX`` into the deployment's name and the slot."""
+    """Split ``APP/SERVICE/INDEX`` into the application name and the slot, such as ``shop`` and ``web/1``."""
     app, slash, slot = text.partition("/")
     if not app or not slash or slot.count("/") != 1 or slot.startswith("/") or slot.endswith("/"):
-        raise BadInput(f"{text!r} is not APP/SERVICE/INDEX, such as shop/web/1")
+        raise BadInput(f"invalid replica {text!r}: expected APP/SERVICE/INDEX, such as shop/web/1")
     return app, plain_name(slot)
 
 
 def split_source(text: str) -> tuple[str, str | None, str | None]:
-    """``APP``, ``APP/SERVICE`` or ``APP/SERVICE/INDEX`` in its three parts; a part that is missing is None."""
+    """Split ``APP``, ``APP/SERVICE`` or ``APP/SERVICE/INDEX`` into three parts. A missing part is None."""
     parts = text.split("/")
     if not 1 <= len(parts) <= 3 or not all(parts):
-        raise BadInput(f"{text!r} is not APP, APP/SERVICE or APP/SERVICE/INDEX")
+        raise BadInput(f"invalid name {text!r}: expected APP, APP/SERVICE or APP/SERVICE/INDEX")
     app, service, index = (*parts, None, None)[:3]
     assert app is not None
     return app, service and plain_name(service), index
 
 
 def split_replicas(texts: list[str]) -> dict[str, int]:
-    """``SERVICE=N`` words as a mapping."""
+    """Parse ``SERVICE=N`` arguments into a mapping from service name to replica count."""
     replicas: dict[str, int] = {}
     for text in texts:
         service, equals, count = text.partition("=")
         if not service or not equals or not (count.isascii() and count.isdigit() and len(count) < 7):
-            raise BadInput(f"{text!r} is not SERVICE=N, such as web=3")
+            raise BadInput(f"invalid replica count {text!r}: expected SERVICE=N, such as web=3")
         service = plain_name(service)
         if service in replicas:
-            raise BadInput(f"the service {service!r} is given twice")
+            raise BadInput(f"service {service!r} is specified more than once")
         replicas[service] = int(count)
     return replicas

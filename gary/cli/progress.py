@@ -1,6 +1,6 @@
-"""The progress of a deployment until it is whole: asked for again and again, judged, and shown.
+"""Wait for a deployment to converge after ``gary deploy``: poll its status, show progress, and time out.
 
-``wait_until_whole`` asks for the status, ``Watch`` judges whether to go on waiting, and a ``ProgressView`` shows it.
+``wait_until_whole`` polls the status, ``Watch`` decides whether to keep waiting, and a ``ProgressView`` displays it.
 """
 
 from __future__ import annotations
@@ -25,13 +25,15 @@ if TYPE_CHECKING:
 
 POLL_INTERVAL_S = 0.2
 SETTLE_S = 15.0
-"""If nothing has changed for so long and nothing is under way, nothing will. It is longer than one round of calling for
-volunteers, and shorter than a person's patience."""
-AGENT_AWAY_S = 5.0
-"""An agent that was restarted answers by then."""
+"""A deploy counts as stuck when nothing has changed for this long and nothing is in progress.
 
-_TROUBLES = frozenset({"failing", "unkept", "held"})
-_SETTLED_STATES = _TROUBLES | {"healthy", "completed", "withdrawn"}
+This is longer than one round of finding nodes for replicas, and short enough for a user to wait.
+"""
+AGENT_AWAY_S = 5.0
+"""How long the CLI keeps polling an unreachable agent. A restarted agent responds within this time."""
+
+_PROBLEM_STATES = frozenset({"failing", "unkept", "held"})
+_SETTLED_STATES = _PROBLEM_STATES | {"healthy", "completed", "withdrawn"}
 
 
 class Progress(StrEnum):
@@ -44,35 +46,39 @@ class Progress(StrEnum):
 
 
 class Watch:
-    """Judges the progress of a deployment to ``generation``, by one status after the other.
+    """Decides from successive statuses whether a deploy has converged, failed, stalled or timed out.
 
-    Of two deploys at once both are told the same number. Their ``stamp`` differs, where the agent says one.
+    ``generation`` is the version number of the deploy. Two concurrent deploys can get the same number, so ``stamp``
+    tells them apart if the agent provides one.
     """
 
     def __init__(self, generation: object, timeout_s: float, now: float, stamp: object = None) -> None:
         self._stamp = stamp
         self._generation = generation
         self._deadline = now + timeout_s
-        self._picture: object = None
+        self._snapshot: object = None
         self.unchanged_since = now
 
     def judge(self, status: Answer | None, now: float) -> Progress:
-        """``status`` None: there was no answer. If that does not change either, the deployment counts as stuck."""
+        """Return the deploy's progress, given the latest status.
+
+        ``status`` is None if the request failed. If requests keep failing, the deploy counts as stuck.
+        """
         if status is not None and status.get("state") == "whole" and self.is_awaited(status):
             return Progress.WHOLE
         if status is not None and not self.is_awaited(status) and self.is_later(status.get("generation")):
             return Progress.REPLACED
         if status is not None and self.is_awaited(status) and _jobs(status, "failed"):
             return Progress.JOB_FAILED
-        picture = None if status is None else _picture(status)
-        if picture != self._picture or (status is not None and not _is_settled(status)):
-            self._picture, self.unchanged_since = picture, now
+        snapshot = None if status is None else _snapshot(status)
+        if snapshot != self._snapshot or (status is not None and not _is_settled(status)):
+            self._snapshot, self.unchanged_since = snapshot, now
         if now >= self._deadline:
             return Progress.LATE
         return Progress.STUCK if now - self.unchanged_since >= SETTLE_S else Progress.GOING_ON
 
     def is_awaited(self, status: Answer) -> bool:
-        """Whether ``status`` is of the generation that is waited for, or of the way back from it."""
+        """Whether ``status`` describes the deploy that is being waited for, or the rollback of that deploy."""
         if self._stamp and status.get("stamp"):
             return status["stamp"] == self._stamp or updates.has_gone_back(status, self._stamp)
         return status.get("generation") == self._generation
@@ -85,18 +91,18 @@ def _jobs(status: Answer, progress: str) -> list[Answer]:
     return [slot for slot in status.get("slots", ()) if slot.get("job") == progress]
 
 
-def _picture(status: Answer) -> object:
+def _snapshot(status: Answer) -> object:
     keys = ("slot", "state", "node", "current", "reason")
     return [tuple(slot.get(key) for key in keys) for slot in status.get("slots", ())], arrived(status)
 
 
 def arrived(status: Answer) -> list[object]:
-    """Changes for as long as images or files travel."""
+    """Return the bytes stored so far of each image and large file. The result changes while transfers make progress."""
     return [row.get("stored_bytes") for key in ("images", "large_files") for row in status.get(key, ())]
 
 
 def _is_settled(status: Answer) -> bool:
-    """Whether nothing is under way: every slot stays as it is unless something from outside changes."""
+    """Whether nothing is in progress, so that no replica will change its state without an outside event."""
     if updates.are_under_way(status):
         return False
     slots = status.get("slots", ())
@@ -105,12 +111,13 @@ def _is_settled(status: Answer) -> bool:
     states = [
         slot.get("job") or slot.get("state") for slot in slots if _reason_code(slot) != ReasonCode.WAITING_FOR_SLOT
     ]
-    # Who waits for another slot is under way for as long as nothing is wrong with the others: a job may take long.
-    return _SETTLED_STATES.issuperset(states) and (len(states) == len(slots) or not _TROUBLES.isdisjoint(states))
+    # A replica that waits for another one counts as in progress unless some replica has a problem, because a job may
+    # run for a long time.
+    return _SETTLED_STATES.issuperset(states) and (len(states) == len(slots) or not _PROBLEM_STATES.isdisjoint(states))
 
 
 def _reason_code(slot: Answer) -> str:
-    """Agents before 0.5 send no ``reason_code``. Their ``reason`` starts with the stored reason."""
+    """Return a replica's reason code. Agents before 0.5 send none, so it is then derived from ``reason``."""
     return str(slot.get("reason_code") or code_of(str(slot.get("reason") or "")))
 
 
@@ -121,7 +128,7 @@ class ProgressView(Protocol):
 
 
 class ProgressLines:
-    """A line for each slot whose state has changed: for logs and pipes."""
+    """A progress display for logs and pipes, which prints a line whenever a replica's state changes."""
 
     def __init__(self) -> None:
         self._shown: dict[object, tuple[object, ...]] = {}
@@ -129,20 +136,25 @@ class ProgressLines:
 
     def update(self, status: Answer) -> None:
         for slot in status.get("slots", ()):
-            now = (slot.get("job") or slot.get("state"), slot.get("node_name"), slot.get("current"), slot.get("reason"))
-            if self._shown.get(slot.get("slot")) != now:
-                self._shown[slot.get("slot")] = now
+            current = (
+                slot.get("job") or slot.get("state"),
+                slot.get("node_name"),
+                slot.get("current"),
+                slot.get("reason"),
+            )
+            if self._shown.get(slot.get("slot")) != current:
+                self._shown[slot.get("slot")] = current
                 reason = str(slot.get("reason") or "")
-                is_told = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
+                is_repeated = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
                 self._reasons.add(reason)
-                say(slot_line({**slot, "reason": "as above"} if is_told else slot))
+                say(slot_line({**slot, "reason": "as above"} if is_repeated else slot))
 
     def close(self) -> None:
         pass
 
 
 class ProgressTable:
-    """A table of all slots, redrawn in place: for a person at a terminal."""
+    """A progress display for terminals: a table of all replicas that is redrawn in place."""
 
     def __init__(self, console: Console) -> None:
         from rich.live import Live
@@ -155,11 +167,11 @@ class ProgressTable:
         from rich.segment import ControlType
 
         self._live.update(progress_page(status, self._live.console.height), refresh=True)
-        # The terminal writes ^C at the cursor. Behind a line as wide as itself that would make one line more.
+        # The terminal echoes ^C at the cursor. After a full-width line, that would add a line to the display.
         self._live.console.control(Control(ControlType.CARRIAGE_RETURN))
 
     def close(self) -> None:
-        self._live.update("")  # It would be drawn once more, and whole: more than can be taken back if it is long.
+        self._live.update("")  # Otherwise stop() redraws the table at full length, which may be too long to erase.
         self._live.stop()
 
 
@@ -174,10 +186,10 @@ def wait_until_whole(
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> Answer:
-    """The status in which ``app`` is whole at ``generation``.
+    """Poll until ``app`` has converged at ``generation``, showing progress, and return the final status.
 
-    Raises ``NotConverged``, with the causes, what runs, and ``rollback_plan``. If the status cannot be
-    had any more, it raises the reason.
+    Raises ``NotConverged`` with the causes, the running replicas and the ``rollback_plan`` hint. If the status becomes
+    unavailable, raises that error instead.
     """
     started = clock()
     watch = Watch(generation, timeout_s, started, stamp)
@@ -192,8 +204,8 @@ def wait_until_whole(
             if status is not None and progress is Progress.WHOLE and not updates.has_gone_back(status, stamp):
                 return status
             unchanged_s = clock() - watch.unchanged_since
-            is_away = isinstance(answer, AgentUnreachable) and unchanged_s >= AGENT_AWAY_S
-            if progress is not Progress.GOING_ON or is_away:
+            is_agent_down = isinstance(answer, AgentUnreachable) and unchanged_s >= AGENT_AWAY_S
+            if progress is not Progress.GOING_ON or is_agent_down:
                 break
             sleep(POLL_INTERVAL_S)
     finally:
@@ -203,12 +215,12 @@ def wait_until_whole(
     if updates.has_gone_back(answer, stamp):
         raise NotConverged(updates.what_has_gone_back(app, answer, failures.evidence(client, app, answer)))
     if not watch.is_awaited(answer):
-        raise NotConverged(_what_runs_instead(app, generation, answer, progress))
+        raise NotConverged(_superseded_message(app, generation, answer, progress))
     waited_s, evidence = clock() - started, failures.evidence(client, app, answer)
-    raise _not_whole(answer, _what_is_missing(app, answer, progress, waited_s, rollback_plan, evidence))
+    raise _not_converged_error(answer, _not_converged_message(app, answer, progress, waited_s, rollback_plan, evidence))
 
 
-def _not_whole(status: Answer, message: str) -> NotConverged:
+def _not_converged_error(status: Answer, message: str) -> NotConverged:
     for job in (*_jobs(status, "failed"), *_jobs(status, "failing")):
         if job.get("exit_code") in range(1, 256):
             return JobFailed(message, str(job.get("slot")), int(job["exit_code"]))
@@ -216,7 +228,7 @@ def _not_whole(status: Answer, message: str) -> NotConverged:
 
 
 def status_or_error(client: Client, app: str) -> Answer | AgentUnreachable | CommandError:
-    """The status, or an error that may pass."""
+    """Return the deployment's status, or the error if it may be temporary. Other errors are raised."""
     try:
         return brief_status(client, app)
     except AgentUnreachable as error:
@@ -228,36 +240,42 @@ def status_or_error(client: Client, app: str) -> Answer | AgentUnreachable | Com
 
 
 def why_unknown(app: str, error: GaryError, silent_s: float) -> GaryError:
+    """Return the error to report when a deployment's status has been unavailable for ``silent_s`` seconds."""
     if isinstance(error, AgentUnreachable):
-        hint = f"the deployment goes on without it: 'gary status {app}' on another node"
-        return AgentUnreachable("the agent here does not answer any more", hint)
+        hint = f"the deploy continues without this agent; run 'gary status {app}' on another node"
+        return AgentUnreachable("the agent on this host stopped responding", hint)
     if isinstance(error, CommandError) and error.code is ErrorCode.NOT_FOUND:
         return error
-    return NotConverged(f"{app}: no node that holds it answered for {silent_s:.0f} s; gary nodes says who is there")
-
-
-def _what_runs_instead(app: str, generation: object, status: Answer, progress: Progress) -> str:
-    what = "was replaced by a later change" if progress is Progress.REPLACED else "is not in effect"
-    return (
-        f"{app}: this change (generation {generation}) {what}.\n"
-        f"Generation {status.get('generation')} is {status.get('state')}; where it came from: gary events {app}"
+    return NotConverged(
+        f"{app}: none of the deployment's nodes responded for {silent_s:.0f} s; check them with 'gary nodes'"
     )
 
 
-def _what_is_missing(
+def _superseded_message(app: str, generation: object, status: Answer, progress: Progress) -> str:
+    outcome = "was replaced by a later change" if progress is Progress.REPLACED else "is not in effect"
+    return (
+        f"{app}: this deploy (generation {generation}) {outcome}.\n"
+        f"The current generation {status.get('generation')} is "
+        f"'{status.get('state')}'; to see where it came from, run: gary events {app}"
+    )
+
+
+def _not_converged_message(
     app: str, status: Answer, progress: Progress, waited_s: float, rollback_plan: str, evidence: Sequence[str]
 ) -> str:
     is_stuck = progress is Progress.STUCK
-    why = f"nothing has changed for {SETTLE_S:.0f} s" if is_stuck else f"the time limit of {waited_s:.0f} s is over"
+    why = f"nothing has changed for {SETTLE_S:.0f} s" if is_stuck else f"timed out after {waited_s:.0f} s"
     if progress is Progress.JOB_FAILED:
-        why = f"the job {_jobs(status, 'failed')[0].get('slot')} has failed"
-    told = [f"  {line}" for line in (*updates.lines(status), *problem_lines(status))]
-    told += ["What runs:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
-    lines = [f"{app} is not whole: {why}.", *map(wrapped, told), *evidence]
+        why = f"job {_jobs(status, 'failed')[0].get('slot')} failed"
+    details = [f"  {line}" for line in (*updates.lines(status), *problem_lines(status))]
+    details += ["Running replicas:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
+    lines = [f"{app} did not converge: {why}.", *map(wrapped, details), *evidence]
     failing = [
-        one.get("slot") for one in status.get("slots", ()) if one.get("state") == "failing" and not one.get("paused")
+        slot.get("slot")
+        for slot in status.get("slots", ())
+        if slot.get("state") == "failing" and not slot.get("paused")
     ]
     if failing and not evidence:
-        lines.append(f"What it wrote, if it ran: gary logs {app}/{failing[0]}")
-    lines.append(f"It stays deployed like this: gary status {app} --watch")
+        lines.append(f"To see the container's logs, if it started: gary logs {app}/{failing[0]}")
+    lines.append(f"The application stays deployed. To follow it: gary status {app} --watch")
     return "\n".join([*lines, rollback_plan] if rollback_plan else lines)

@@ -1,4 +1,4 @@
-"""``gary release``: start a slot on another host than the one that has its data."""
+"""``gary release``: move a replica away from the host that has its data, for example after that host is lost."""
 
 from __future__ import annotations
 
@@ -15,30 +15,39 @@ from gary.cli.terminal import confirm, print_json, say, wrapped
 def release(
     context: typer.Context,
     slot: Annotated[
-        str, typer.Argument(metavar="APP/SERVICE/INDEX", help="A slot that waits for the host with its data.")
+        str,
+        typer.Argument(
+            metavar="APP/SERVICE/INDEX", help="Replica that is tied to the host with its data, such as shop/db/1."
+        ),
     ],
     to: Annotated[
-        str, typer.Option("--to", metavar="HOST", help="Run it on that host from now on, with the data there.")
+        str,
+        typer.Option(
+            "--to", metavar="HOST", help="Run the replica on this host from now on, with the data that is there."
+        ),
     ] = "",
     yes: Yes = False,
     as_json: AsJson = False,
 ) -> None:
-    """Start a slot EMPTY on another host, or with data that you have copied there.
+    """Start a replica on another host, WITHOUT its data.
 
-    No data is copied or deleted. The slot does not return to its old data when that host comes back. If the host is
-    only away for a while, do not release the slot: it continues there by itself.
+    A replica with a volume runs only on the host that has its data, and is 'held' while that host is down. After a
+    release it starts EMPTY on another host, or with data that you have copied there. No data is copied or deleted.
+
+    The replica does not return to its old data when the old host comes back. If that host is only down temporarily, do
+    not release the replica: it resumes there automatically.
     """
     app, name = split_slot(slot)
     if not (yes or as_json):
         confirm(_question(f"{app}/{name}", to))
-    # An agent of Gary 0.1 does not know ``to``.
+    # Agents of Gary 0.1 do not support ``to``.
     answer = client(context).call("release", app=app, slot=name, **({"to": to} if to else {}))
     if as_json:
         print_json(answer)
         return
     print(f"released {app}/{answer.get('released', name)}" + (f" to {answer['to']}" if answer.get("to") else ""))
     for left in answer.get("left", ()):
-        print(f"what it had stays on {left['node_name']}: {', '.join(left['sources'])}")
+        print(f"the old data remains on {left['node_name']}: {', '.join(left['sources'])}")
     for note in answer.get("notes", ()):
         say(wrapped(f"note: {note}"))
 

@@ -1,4 +1,4 @@
-"""``gary remove``: remove a deployment, and follow its containers as they stop."""
+"""``gary remove``: remove a deployment, and show progress while its containers stop."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 WAIT_TIMEOUT_S = 300.0
 LOOK_AGAIN_S = 0.2
 QUIET_S = 1.0
-"""A removal that ends within this time shows no progress."""
+"""No progress is printed for a removal that finishes within this time."""
 
 
 @reports_errors
@@ -28,13 +28,13 @@ def remove(
     app: App,
     detach: Annotated[bool, typer.Option("--detach", "-d", help="Do not wait for the containers to exit.")] = False,
     timeout_s: Annotated[
-        float, typer.Option("--timeout", metavar="SECONDS", help="Wait at most this long for the containers to exit.")
+        float, typer.Option("--timeout", metavar="SECONDS", help="Maximum time to wait for the containers to exit.")
     ] = WAIT_TIMEOUT_S,
     as_json: AsJson = False,
 ) -> None:
-    """Stop a deployment everywhere. Named volumes stay.
+    """Stop and remove an application on all nodes.
 
-    A service is stopped after those that depend on it have exited.
+    Named volumes are kept. Each service is stopped after the services that depend on it have exited.
     """
     agent = client(context)
     with working(f"removing {app}"):
@@ -43,7 +43,7 @@ def remove(
         try:
             _follow(agent, app, timeout_s)
         except KeyboardInterrupt:
-            say(f"{app} is removed, and its containers go on stopping")
+            say(f"interrupted; {app} is removed, and its containers continue to stop")
             raise
     if as_json:
         print_json(answer)
@@ -52,19 +52,22 @@ def remove(
 
 
 def _follow(agent: Client, app: str, timeout_s: float) -> None:
-    began_s, said = time.monotonic(), ""
+    began_s, printed = time.monotonic(), ""
     while progress := _progress(_holders(agent, app)):
         waited_s = time.monotonic() - began_s
         if waited_s >= timeout_s:
-            say(f"stopped waiting after {timeout_s:g} s; the removal goes on: {progress}")
+            say(f"stopped waiting after {timeout_s:g} s; the removal continues: {progress}")
             return
-        if progress != said and waited_s >= QUIET_S:
-            say(said := progress)
+        if progress != printed and waited_s >= QUIET_S:
+            say(printed := progress)
         time.sleep(LOOK_AGAIN_S)
 
 
 def _holders(agent: Client, app: str) -> Answer:
-    """Empty if only unreachable nodes hold the deployment: they stop its containers when they are back."""
+    """Ask the agent which nodes still have the deployment.
+
+    The result is empty if all of them are unreachable. They stop its containers when they come back.
+    """
     try:
         return agent.call("holders", app=app)
     except CommandError as error:
@@ -74,10 +77,13 @@ def _holders(agent: Client, app: str) -> Answer:
 
 
 def _progress(holders: Answer) -> str:
-    """Empty: nothing is left to wait for. Only a member knows the services; other nodes know who still stops some."""
+    """Return a line that shows which containers are still stopping, or "" when the removal is complete.
+
+    It names services if the local node has the deployment. Otherwise it can only name nodes.
+    """
     if "removal" not in holders:
         nodes = sorted(str(holder["name"]) for holder in holders.get("holders", ()))
         return f"stopping containers on {', '.join(nodes)}" if nodes else ""
-    stopping = ", ".join(one["service"] for one in holders["removal"] if not one["waits_for"])
-    waiting = ", ".join(one["service"] for one in holders["removal"] if one["waits_for"])
+    stopping = ", ".join(entry["service"] for entry in holders["removal"] if not entry["waits_for"])
+    waiting = ", ".join(entry["service"] for entry in holders["removal"] if entry["waits_for"])
     return f"stopping {stopping or 'the last containers'}" + (f"; then {waiting}" if waiting else "")

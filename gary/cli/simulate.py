@@ -1,4 +1,4 @@
-"""``gary simulate``: passes its arguments on to the package ``simulations``, which is found as an entry point."""
+"""``gary simulate``: forward the arguments to the ``simulations`` package, which is loaded as an entry point."""
 
 from __future__ import annotations
 
@@ -27,12 +27,13 @@ def add_to(app: typer.Typer) -> None:
 @reports_errors
 def simulate(
     arguments: Annotated[
-        list[str] | None, typer.Argument(metavar="...", help="gary simulate --help says all about them.")
+        list[str] | None, typer.Argument(metavar="...", help="Run 'gary simulate --help' for the arguments.")
     ] = None,
 ) -> None:
-    """Play a cluster's life in virtual time: agents by the thousand, faults, and what becomes of applications.
+    """Simulate a cluster and its failures in virtual time.
 
-    Scenarios come with Gary, and others can be written. Every run can be replayed.
+    Runs up to thousands of agents, injects faults, and reports how the applications are affected. Use a built-in
+    scenario or write your own. Every run can be replayed.
     """
     (found,) = entry_points(group=GROUP, name="simulate")
     raise typer.Exit(found.load()(arguments or [], "gary simulate"))

@@ -1,4 +1,4 @@
-"""What people type that is no command: habits from Docker, slips of the hand, and tokens in the wrong place."""
+"""Handle unknown commands: aliases and hints for Docker commands, suggestions for typos, and misplaced join tokens."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from typer.core import TyperGroup
 from gary.cli.exits import BAD_INPUT, fail
 
 _TOKEN = re.compile(r"gary1\.[\w-]{64}")
-"""No part of a host's name is so long."""
-_FOR_GOOD = frozenset({"expel", "rotate", "remove", "release", "leave"})
-"""What cannot be undone is never a guess."""
+"""Matches a join token. A host name cannot match, because its labels have at most 63 characters."""
+_IRREVERSIBLE = frozenset({"expel", "rotate", "remove", "release", "leave"})
+"""Commands that cannot be undone, and are therefore never suggested for a typo."""
 _GROUPS = frozenset({"compose", "stack", "service", "swarm", "node", "volume"})
 
-_SAME = {
+_ALIASES = {
     **dict.fromkeys(("ls", "list", "compose ls", "compose ps", "stack ls", "service ls"), "ps"),
     **dict.fromkeys(("inspect", "stack ps", "stack services"), "status"),
     **dict.fromkeys(("rm", "stack rm"), "remove"),
@@ -25,50 +25,74 @@ _SAME = {
     "node ls": "nodes",
     "volume ls": "volumes",
 }
-"""These take the same arguments as a command of Gary, which is run."""
+"""Docker commands that are run as the Gary command that takes the same arguments."""
 
-_INSTEAD = {
+_HINT_GROUPS = {
     ("up", "create", "run", "apply", "deploy", "update"): (
-        "'gary deploy compose.yaml' runs a file, or updates what runs; with -d it does not wait"
+        "use 'gary deploy compose.yaml' to deploy or update an application; add -d to skip waiting"
     ),
-    ("down", "delete"): "'gary remove APP' stops an application everywhere; named volumes stay",
-    ("stop", "kill", "pause"): "'gary scale APP SERVICE=0' stops a service, and keeps its named volumes",
-    ("start", "unpause", "scale"): "'gary scale APP SERVICE=N' runs N replicas, 'gary deploy FILE' those of the file",
-    ("restart",): "'gary restart APP/SERVICE' replaces its containers one after the other",
-    ("exec", "attach", "cp", "top", "stats"): "'gary status APP' says on which host a container is; use docker there",
-    ("build", "push", "pull"): "'gary deploy FILE' builds and pulls images, and brings them to the hosts",
-    ("rollback", "undo"): "to go back, deploy the file as it was before: 'gary deploy FILE'",
-    ("config",): "'gary deploy FILE --dry-run' checks a file and says what it would change",
-    ("port",): "'gary endpoints APP' lists the addresses",
-    ("service ps", "service inspect"): "'gary status APP' shows all services of an application",
-    ("service rm",): "take the service out of the file, then 'gary deploy FILE'",
-    ("init", "swarm"): "an agent is a cluster of one: 'gary invite' there, and 'gary join' on the other hosts",
-    ("node", "node update"): "'gary nodes' lists the nodes; name and labels are settings: 'gary agent --help'",
-    ("volume", "volume create"): "'gary volumes' lists those of this host; 'gary deploy FILE' makes them",
-    ("compose", "stack", "service"): "'gary deploy FILE' runs a file; 'gary ps' and 'gary status APP' show what runs",
+    ("down", "delete"): "use 'gary remove APP' to stop an application on all nodes; named volumes are kept",
+    ("stop", "kill", "pause"): "use 'gary scale APP SERVICE=0' to stop a service; named volumes are kept",
+    ("start", "unpause", "scale"): (
+        "use 'gary scale APP SERVICE=N' to run N replicas, or 'gary deploy FILE' to run as many as the file specifies"
+    ),
+    ("restart",): "use 'gary restart APP/SERVICE' to replace a service's containers one at a time",
+    (
+        "exec",
+        "attach",
+        "cp",
+        "top",
+        "stats",
+    ): "use 'gary status APP' to find the container's host, then run docker on that host",
+    ("build", "push", "pull"): "'gary deploy FILE' builds and pulls images, and copies them to the hosts",
+    ("rollback", "undo"): "to roll back, deploy the previous version of the file: 'gary deploy FILE'",
+    ("config",): "use 'gary deploy FILE --dry-run' to validate a file and see what it would change",
+    ("port",): "use 'gary endpoints APP' to list the published ports",
+    ("service ps", "service inspect"): "use 'gary status APP' to show all services of an application",
+    ("service rm",): "remove the service from the Compose file, then run 'gary deploy FILE'",
+    (
+        "init",
+        "swarm",
+    ): "a new agent is already a one-node cluster; run 'gary invite' there, and 'gary join' on the other hosts",
+    (
+        "node",
+        "node update",
+    ): "use 'gary nodes' to list the nodes; to set a node's name and labels, see 'gary agent --help'",
+    ("volume", "volume create"): "use 'gary volumes' to list this host's volumes; 'gary deploy FILE' creates them",
+    (
+        "compose",
+        "stack",
+        "service",
+    ): "use 'gary deploy FILE' to deploy an application, and 'gary ps' or 'gary status APP' to inspect it",
 }
-_ADVICE = {habit: advice for habits, advice in _INSTEAD.items() for habit in habits}
+_HINTS = {command: hint for commands, hint in _HINT_GROUPS.items() for command in commands}
 
 
 class Commands(TyperGroup):
-    """Gary's commands. Typer does not export the types of contexts and commands."""
+    """The root command group, which adds Docker aliases and hints for unknown commands.
+
+    Contexts and commands are typed ``Any``, because Typer does not export their types.
+    """
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        # Before all else, since an error repeats the word that it is about.
+        # Check this first: a usage error would echo the argument, and a token is a secret.
         if _has_stray_token(args):
-            hint = "'gary join --token TOKEN' takes the token itself, 'gary join --token-file FILE' a file with it"
-            fail(BAD_INPUT, "one of the arguments is a token, and none belongs there", hint)
+            hint = (
+                "pass the token with 'gary join --token TOKEN', or a file that contains it with 'gary join "
+                "--token-file FILE'"
+            )
+            fail(BAD_INPUT, "one of the arguments is a join token, which is not expected in that position", hint)
         return super().parse_args(ctx, args)
 
     def resolve_command(self, ctx: Any, args: list[str]) -> tuple[str | None, Any, list[str]]:
         if args[0] in self.commands:
             return super().resolve_command(ctx, args)
         typed = args[:2] if args[0] in _GROUPS else args[:1]
-        habit = " ".join(typed)
-        if habit not in _SAME:
+        typed_command = " ".join(typed)
+        if typed_command not in _ALIASES:
             known = (name for name, command in self.commands.items() if not command.hidden)
-            fail(BAD_INPUT, f"there is no command {habit!r}", _advice(typed, known))
-        return super().resolve_command(ctx, [_SAME[habit], *args[len(typed) :]])
+            fail(BAD_INPUT, f"unknown command {typed_command!r}", _hint(typed, known))
+        return super().resolve_command(ctx, [_ALIASES[typed_command], *args[len(typed) :]])
 
 
 def _has_stray_token(words: Sequence[str]) -> bool:
@@ -79,9 +103,9 @@ def _has_stray_token(words: Sequence[str]) -> bool:
     return False
 
 
-def _advice(typed: Sequence[str], commands: Iterable[str]) -> str:
-    for habit in (" ".join(typed), typed[-1], typed[0]):
-        if habit in _ADVICE:
-            return _ADVICE[habit]
-    close = get_close_matches(typed[0].lower(), [name for name in commands if name not in _FOR_GOOD], 1, 0.7)
-    return f"did you mean 'gary {close[0]}'?" if close else "'gary --help' lists the commands"
+def _hint(typed: Sequence[str], commands: Iterable[str]) -> str:
+    for candidate in (" ".join(typed), typed[-1], typed[0]):
+        if candidate in _HINTS:
+            return _HINTS[candidate]
+    close = get_close_matches(typed[0].lower(), [name for name in commands if name not in _IRREVERSIBLE], 1, 0.7)
+    return f"did you mean 'gary {close[0]}'?" if close else "run 'gary --help' to list the commands"

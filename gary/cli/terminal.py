@@ -1,4 +1,7 @@
-"""Output: data to stdout, messages to stderr, and colours and live displays only in a terminal."""
+"""Terminal input and output: results on stdout, messages on stderr, JSON output and confirmation prompts.
+
+Colours and live displays are used only in a terminal.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +21,11 @@ if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
 WIDE = 10_000
-"""Columns in a file or a pipe, where nothing is to be cut off."""
+"""The line width for output to a file or a pipe, large enough that nothing is wrapped."""
 PATIENCE_S = 1.0
-"""How long a person waits without wondering."""
+"""A progress message is printed only when an operation takes longer than this."""
 _CONTROL = re.compile("[\x7f-\x9f]")
-"""The control characters that JSON does not escape by itself. Some terminals act on them."""
+"""Matches the control characters that JSON does not escape. Some terminals interpret them."""
 
 
 def say(text: str) -> None:
@@ -30,12 +33,12 @@ def say(text: str) -> None:
 
 
 def print_json(value: Mapping[str, object]) -> None:
-    """One object on one line of stdout, at once, so that streams can be read line by line."""
+    """Print a JSON object as one line on stdout and flush it, so that streams can be read line by line."""
     print(_CONTROL.sub(lambda match: f"\\u{ord(match[0]):04x}", json.dumps(value, ensure_ascii=False)), flush=True)
 
 
 def show(*renderables: RenderableType) -> None:
-    """Print to stdout: as wide as the terminal, or as wide as needed if stdout is no terminal."""
+    """Print tables or text to stdout, fitted to the terminal. Output to a file or a pipe is not wrapped."""
     from rich.console import Console
 
     if sys.stdout.isatty():
@@ -54,12 +57,12 @@ def talk_console() -> Console:
 
 
 def is_watched() -> bool:
-    """Whether stderr is a terminal, where a person sees what happens."""
+    """Whether stderr is a terminal, so that live progress can be shown."""
     return sys.stderr.isatty()
 
 
 def wrapped(line: str) -> str:
-    """``line`` for stderr: at a terminal broken between words, where the terminal would break it anywhere."""
+    """Word-wrap a line to the terminal's width. Return it unchanged if stderr is not a terminal."""
     if not is_watched():
         return line
     width = talk_console().width
@@ -67,17 +70,20 @@ def wrapped(line: str) -> str:
 
 
 def confirm(question: str) -> None:
-    """Raises ``CommandError`` unless the person at the terminal says yes. A script is not asked."""
+    """Ask a yes/no question, and raise ``CommandError`` unless the user answers yes.
+
+    The prompt is skipped unless stdin, stdout and stderr are all terminals, so scripts never block.
+    """
     if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr)):
         return
     print(wrapped(f"{question} [y/N]"), end=" ", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-        raise CommandError(ErrorCode.REFUSED, "nothing was done")
+        raise CommandError(ErrorCode.REFUSED, "cancelled; nothing was changed")
 
 
 @contextlib.contextmanager
 def working(message: str) -> Iterator[None]:
-    """Say ``message`` on stderr if the body takes longer than ``PATIENCE_S``."""
+    """Print ``message`` on stderr if the ``with`` block takes longer than ``PATIENCE_S``."""
     timer = threading.Timer(PATIENCE_S, say, [f"{message} …"])
     timer.daemon = True
     timer.start()

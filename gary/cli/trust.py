@@ -31,23 +31,30 @@ def add_to(app: typer.Typer) -> None:
 @reports_errors
 def invite(
     context: typer.Context,
-    uses: Annotated[int, typer.Option(metavar="N", help="So many nodes may come with it.")] = 1,
-    expires: Annotated[str, typer.Option(metavar="DURATION", help="How long it is good for: 30m, 1h, 2d.")] = "1h",
+    uses: Annotated[int, typer.Option(metavar="N", help="Number of nodes that can join with the token.")] = 1,
+    expires: Annotated[
+        str, typer.Option(metavar="DURATION", help="How long the token is valid, such as 30m, 1h or 2d.")
+    ] = "1h",
     vouch: Annotated[
         bool,
         typer.Option(
             "--vouch/--no-vouch",
-            help="Whether the nodes that come may hold the key that lets others in, like this one.",
+            help="Whether the joining nodes may hold the cluster's CA key, which lets them invite and expel nodes.",
         ),
     ] = True,
-    list_all: Annotated[bool, typer.Option("--list", help="List the invitations of this node instead.")] = False,
-    revoke: Annotated[str | None, typer.Option(metavar="ID", help="End an invitation of this node instead.")] = None,
+    list_all: Annotated[bool, typer.Option("--list", help="List the invitations that this node has created.")] = False,
+    revoke: Annotated[
+        str | None, typer.Option(metavar="ID", help="Revoke an invitation that this node has created.")
+    ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Print a token with which other nodes join this one's cluster.
+    """Create a token that lets other nodes join this cluster.
 
-    Only this node redeems it: it has to be up, and reachable at its address, when the others come. Whoever has the
-    token can join, so treat it like a password.
+    Only this node accepts the token, so it must be running and reachable when the other nodes join. Anyone who has the
+    token can join the cluster: treat it like a password.
+
+    In the output of --list, an invitation is 'open' while it can still be used, and LET IN lists the nodes that joined
+    with it.
     """
     agent = client(context)
     if list_all:
@@ -67,24 +74,24 @@ def invite(
     else:
         print(answer.get("token"))
         until = datetime.datetime.fromtimestamp(int(answer.get("expires_at", 0))).strftime("%Y-%m-%d %H:%M")
-        whom = "one node" if uses == 1 else f"{uses} nodes"
-        say(f"for {whom}, until {until}; on the other host: gary join --token-file FILE")
+        node_count = "one node" if uses == 1 else f"{uses} nodes"
+        say(f"the token is valid for {node_count} until {until}; on the joining host, run: gary join --token-file FILE")
 
 
 @reports_errors
 def expel(
     context: typer.Context,
-    node: Annotated[str, typer.Argument(metavar="NODE", help="Its name, or how its id begins.")],
+    node: Annotated[str, typer.Argument(metavar="NODE", help="Name or ID prefix of the node.")],
     yes: Yes = False,
     as_json: AsJson = False,
 ) -> None:
-    """Put a node out of the cluster for ever.
+    """Remove a node from the cluster permanently.
 
-    Every node refuses it from then on, and what it kept is replaced. It can come back only as another node: with an
-    empty state directory and an invitation.
+    All nodes reject its connections from then on, and its replicas are replaced on other nodes. The host can rejoin
+    only as a new node, with an empty state directory and a new token.
     """
     if not (yes or as_json):
-        confirm(f"Put {node} out of the cluster for ever? It can come back only as a new node.")
+        confirm(f"Remove {node} from the cluster permanently? It can rejoin only as a new node.")
     with working(f"expelling {node}"):
         answer = client(context).call("expel", node=node)
     if as_json:
@@ -97,40 +104,44 @@ def expel(
 def rotate(
     context: typer.Context,
     overlap: Annotated[
-        str, typer.Option(metavar="DURATION", help="How long the old root is trusted as well: 1h, 7d.")
+        str, typer.Option(metavar="DURATION", help="How long the old root key stays trusted, such as 1h or 7d.")
     ] = "7d",
     no_overlap: Annotated[
         bool,
         typer.Option(
-            "--no-overlap", help="The old root's key was stolen: trust it only until all that are there are over."
+            "--no-overlap",
+            help=(
+                "Trust the old root key only for the 30 seconds that running nodes need to switch. Use this if "
+                "the key was stolen."
+            ),
         ),
     ] = False,
     yes: Yes = False,
     as_json: AsJson = False,
 ) -> None:
-    """Put a new root key in the place of the cluster's present one.
+    """Replace the root key of the cluster's certificate authority.
 
-    Every node gets a new certificate by itself. A node that is away for longer than the overlap needs an invitation to
-    come back. Expel nodes that you do not know first.
+    Every node gets a new certificate automatically. A node that is down for longer than the overlap needs a new token
+    from 'gary invite' to rejoin. Expel any nodes that you do not recognize first.
     """
     overlap_s = float(seconds(overlap))
     if not (yes or as_json):
         when = "now" if no_overlap else f"for more than {overlap}"
-        confirm(f"Replace the cluster's root key? Nodes that are away {when} will need an invitation.")
-    with working("making a new root"):
+        confirm(f"Replace the cluster's root key? Nodes that are down {when} will need a new invitation.")
+    with working("creating a new root key"):
         answer = client(context).call("rotate", overlap_s=overlap_s, urgent=no_overlap)
     if as_json:
         print_json(answer)
         return
     until = datetime.datetime.fromtimestamp(int(answer.get("until", 0))).strftime("%Y-%m-%d %H:%M:%S")
-    print(f"the cluster's root is now {answer.get('root')}; the old one is trusted until {until}")
+    print(f"the cluster's root key is now {answer.get('root')}; the old key is trusted until {until}")
     if away := answer.get("away"):
-        say(f"away, and to be invited anew if not back by then: {', '.join(away)}")
+        say(f"these nodes are unreachable, and need a new invitation unless they are back by then: {', '.join(away)}")
 
 
 def seconds(text: str) -> int:
-    """A duration such as ``30m`` or ``2d`` in seconds."""
+    """Parse a duration such as ``30m`` or ``2d``, and return it in seconds."""
     found = re.fullmatch(r"([0-9]{1,6})([smhd])", text.strip())
     if found is None:
-        raise BadInput(f"{text!r} is no duration such as 30m, 1h or 2d")
+        raise BadInput(f"invalid duration {text!r}: expected a number and a unit, such as 30m, 1h or 2d")
     return int(found[1]) * _UNITS_S[found[2]]

@@ -1,4 +1,4 @@
-"""What a status says of updates, in words."""
+"""Read the state of rolling updates and rollbacks from a deployment's status, and format it for display."""
 
 from __future__ import annotations
 
@@ -8,28 +8,33 @@ from gary.cli.client import Answer
 
 
 def lines(status: Answer) -> list[str]:
+    """Return a line for each service's rolling update, with its state and the reason."""
     return [
-        f"{one.get('service')} {one.get('state')}" + (f": {one['reason']}" if one.get("reason") else "")
-        for one in _entries(status)
+        f"{update.get('service')} {update.get('state')}" + (f": {update['reason']}" if update.get("reason") else "")
+        for update in _entries(status)
     ]
 
 
 def are_under_way(status: Answer) -> bool:
-    """Whether an update goes on that no slot shows: it lets a delay pass, or watches a new container."""
-    return any(one.get("under_way") for one in _entries(status))
+    """Whether a rolling update is in progress, including while it waits for a delay or monitors a new container."""
+    return any(update.get("under_way") for update in _entries(status))
 
 
 def has_gone_back(status: Answer, stamp: object) -> bool:
-    """Whether the change with that ``stamp`` has failed, and was taken back."""
+    """Whether the deploy identified by ``stamp`` failed and was rolled back."""
     return bool(stamp) and status.get("rolled_back_from") == stamp
 
 
 def what_has_gone_back(app: str, status: Answer, evidence: Sequence[str] = ()) -> str:
-    told = (f"  {line}" for line in lines(status))
-    fix = f"It is {status.get('state')} now: gary status {app}. The next deploy tries again, even of the same file."
-    return "\n".join([f"{app}: the update has failed.", *told, *evidence, fix])
+    """Return the error message for an update that was rolled back. ``evidence`` holds the failed containers' logs."""
+    details = (f"  {line}" for line in lines(status))
+    fix = (
+        f"The deployment's state is now '{status.get('state')}'; see 'gary status {app}'. The next deploy retries "
+        "the update, even with the same file."
+    )
+    return "\n".join([f"{app}: the update failed.", *details, *evidence, fix])
 
 
 def _entries(status: Answer) -> list[Answer]:
-    said = status.get("updates")
-    return [one for one in said if isinstance(one, dict)] if isinstance(said, list) else []
+    entries = status.get("updates")
+    return [entry for entry in entries if isinstance(entry, dict)] if isinstance(entries, list) else []

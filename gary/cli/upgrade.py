@@ -1,4 +1,4 @@
-"""The command about the cluster's upgrade to a new version of Gary."""
+"""``gary upgrade``: show or finish the cluster's rolling upgrade to a new version of Gary."""
 
 from __future__ import annotations
 
@@ -19,18 +19,19 @@ def add_to(app: typer.Typer) -> None:
 def upgrade(
     context: typer.Context,
     finish: Annotated[
-        bool, typer.Option("--finish", help="End the upgrade: from now on no node goes back to an older Gary.")
+        bool,
+        typer.Option("--finish", help="Finish the upgrade. Afterwards no node can be downgraded to the older version."),
     ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Show how far the cluster's upgrade to a new Gary is, or end it.
+    """Show or finish the cluster's upgrade to a new Gary version.
 
-    Nodes are upgraded one by one, by installing the new version and starting the agent again. Until the upgrade is
-    ended, each can go back in the same way, and what only the new version knows is not used.
+    Upgrade the nodes one at a time: install the new version and restart the agent. Until you run --finish, the new
+    version's features stay disabled, and you can downgrade any node in the same way.
     """
     agent = client(context)
     if finish:
-        with working("ending the upgrade"):
+        with working("finishing the upgrade"):
             answer = agent.call("finish")
     else:
         answer = agent.call("upgrade")

@@ -1,4 +1,4 @@
-"""``gary status --watch``: the status anew whenever it changes, until Ctrl-C."""
+"""``gary status --watch``: poll a deployment's status and redraw it whenever it changes, until Ctrl-C."""
 
 from __future__ import annotations
 
@@ -20,14 +20,17 @@ from gary.errors import CommandError, ErrorCode, error_in
 INTERVAL_S = 1.0
 
 
-def statuses(ask: Callable[[], Answer]) -> Iterator[Answer]:
-    """Each answer that differs from the one before. After the first, an error that may pass is an answer, too."""
-    last = ask()
+def statuses(fetch_status: Callable[[], Answer]) -> Iterator[Answer]:
+    """Poll the status every second, and yield it whenever it changes.
+
+    After the first response, a temporary error is yielded as JSON instead of being raised.
+    """
+    last = fetch_status()
     yield last
     while True:
         time.sleep(INTERVAL_S)
         try:
-            answer = ask()
+            answer = fetch_status()
         except AgentUnreachable as error:
             answer = CommandError(ErrorCode.UNAVAILABLE, error.message).to_json()
         except CommandError as error:
@@ -40,7 +43,7 @@ def statuses(ask: Callable[[], Answer]) -> Iterator[Answer]:
 
 
 def watch(answers: Iterable[Answer], *, as_json: bool) -> None:
-    """Show each answer: at a terminal in place of the one before, elsewhere below it."""
+    """Display each status. In a terminal it replaces the previous one; in a file or a pipe it is appended."""
     console = Console(file=sys.stdout, highlight=False)
     if as_json:
         for answer in answers:
@@ -56,9 +59,9 @@ def watch(answers: Iterable[Answer], *, as_json: bool) -> None:
 
 
 def _page(answer: Answer, height: int | None) -> RenderableType:
-    since = Text(f"since {time.strftime('%H:%M:%S')}; Ctrl-C ends", "dim")
+    since = Text(f"last changed at {time.strftime('%H:%M:%S')}; press Ctrl-C to exit", "dim")
     if (error := error_in(answer)) is not None:
-        return Group(since, Text(f"{error.message}; asking again"))
+        return Group(since, Text(f"{error.message}; retrying"))
     if height is None or answer.get("network"):
         return Group(since, status_page(answer))
     return Group(since, progress_page(answer, height))

@@ -1,4 +1,4 @@
-"""``gary demo``: five agents on one machine, one of them killed, all of it watched and then cleared away."""
+"""``gary demo``: start five agents on this machine, deploy an application, kill a node, show the failover, clean up."""
 
 from gary.cli.demo.command import add_to
 

@@ -1,4 +1,4 @@
-"""The demo's agents: real ones. Each is a process with its own state directory and its own loopback port."""
+"""Start and stop the demo's agents. Each is a real process with its own state directory and loopback port."""
 
 from __future__ import annotations
 
@@ -24,19 +24,19 @@ from gary.interpreter import module_command
 
 START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 10.0
-LOOK_INTERVAL_S = 0.05
+POLL_INTERVAL_S = 0.05
 LOG_LINES_SHOWN = 15
 PORTS = range(20_000, 32_000, 2)
-"""Outgoing connections take higher ports, so one of these is still free when its agent starts."""
+"""The ports for the demo's agents. They are below the ephemeral range, so outgoing connections do not take them."""
 
 
 class DemoFailed(GaryError):
-    """The demo did not reach its end; the sentence says where it stopped, and what it saw there."""
+    """The demo failed. The message names the stage and the cause."""
 
 
 @dataclass(slots=True)
 class DemoAgent:
-    """``node`` is its NodeId, known once it answers."""
+    """One agent process of the demo. ``node`` is its node ID, which is empty until the agent responds."""
 
     name: str
     address: str
@@ -50,7 +50,7 @@ class DemoAgent:
 
     @property
     def key_file(self) -> Path:
-        """The demo has an operator's key of its own."""
+        """Return the path of the demo's own operator key, which is separate from the user's key."""
         return self.state_dir.with_name(FILE_NAME)
 
     @property
@@ -63,7 +63,7 @@ class DemoAgent:
 
 
 class DemoCluster:
-    """Agents under one temporary directory; ``close`` takes everything away, whatever state it is in."""
+    """A cluster of local agents in one temporary directory. ``close`` removes everything, even after a failure."""
 
     def __init__(self, engine: Engine, size: int) -> None:
         self._engine = engine
@@ -77,29 +77,31 @@ class DemoCluster:
             raise
 
     def wait_until_up(self) -> None:
-        """Until every agent answers. Raises ``DemoFailed``."""
+        """Wait until every agent responds. Raises ``DemoFailed`` if one exits or does not start in time."""
         deadline = time.monotonic() + START_TIMEOUT_S
         for agent in self.agents:
             while not agent.node:
                 if not agent.is_running or time.monotonic() > deadline:
-                    raise DemoFailed(f"the agent {agent.name} did not start; the end of its log:\n{_end_of(agent.log)}")
+                    raise DemoFailed(
+                        f"agent {agent.name} did not start; the last lines of its log:\n{_log_tail(agent.log)}"
+                    )
                 try:
                     agent.node = str(agent.client.call("version")["node"])
                 except AgentUnreachable:
-                    time.sleep(LOOK_INTERVAL_S)
+                    time.sleep(POLL_INTERVAL_S)
 
     def kill(self, agent: DemoAgent) -> None:
-        """What happens when a host dies: its agent and its containers are gone without a word."""
+        """Simulate a host crash: kill the agent and remove its containers without notifying the other nodes."""
         agent.process.kill()
         agent.process.wait()
         self._engine.destroy(agent.node, agent.state_dir)
 
     def containers_count(self) -> int:
-        """Containers of any of the nodes, as the engine counts them."""
+        """Return how many containers of the demo's nodes exist in the container engine."""
         return sum(self._engine.count(agent.node, agent.state_dir) for agent in self.agents if agent.node)
 
     def close(self) -> int:
-        """End agents, remove containers and files. Returns how many containers had to be removed by force."""
+        """Stop the agents, and remove their containers and files. Return how many containers were left to remove."""
         for agent in self.agents:
             agent.process.send_signal(signal.SIGTERM)
         deadline = time.monotonic() + STOP_TIMEOUT_S
@@ -121,7 +123,7 @@ class DemoCluster:
         state_dir = self._directory / name
         flags = ["--state-dir", str(state_dir), "--bind", address, "--name", name, "--network-port", "0"]
         flags += self._engine.arguments()
-        # Settings of a real agent on this machine are not for the demo's.
+        # The demo's agents must not inherit the settings of a real agent on this machine.
         environment = {key: value for key, value in os.environ.items() if not key.startswith("GARY_")}
         with state_dir.with_suffix(".log").open("wb") as log:
             process = subprocess.Popen(
@@ -130,13 +132,13 @@ class DemoCluster:
                 stdout=log,
                 stderr=log,
                 env=environment,
-                start_new_session=True,  # Ctrl-C is for the demo, which then ends its agents in order.
+                start_new_session=True,  # Only the demo gets Ctrl-C. It then stops its agents cleanly.
             )
         return DemoAgent(name, address, state_dir, process)
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports of which the next one is free as well, for the two lanes of an agent."""
+    """Return ``count`` free loopback ports whose next port is also free, because an agent listens on both."""
     with contextlib.ExitStack() as held:
         ports: list[int] = []
         for port in random.sample(PORTS, len(PORTS)):
@@ -146,7 +148,7 @@ def free_ports(count: int) -> list[int]:
                 held.enter_context(_bound(port))
                 held.enter_context(_bound(port + 1))
                 ports.append(port)
-    raise DemoFailed(f"there are no {count} free pairs of ports from {PORTS.start} to {PORTS.stop}")
+    raise DemoFailed(f"cannot find {count} free pairs of ports between {PORTS.start} and {PORTS.stop}")
 
 
 @contextlib.contextmanager
@@ -156,5 +158,5 @@ def _bound(port: int) -> Iterator[socket.socket]:
         yield listener
 
 
-def _end_of(log: Path) -> str:
+def _log_tail(log: Path) -> str:
     return "\n".join(log.read_text(errors="replace").splitlines()[-LOG_LINES_SHOWN:])

@@ -1,4 +1,4 @@
-"""``gary demo``, stage by stage: from five new agents until the machine is empty again."""
+"""The stages of ``gary demo``: start agents, form a cluster, deploy, kill a node, and remove everything."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 NODES = 5
 STAGE_TIMEOUT_S = 60.0
-LOOK_INTERVAL_S = 0.1
+POLL_INTERVAL_S = 0.1
 
 
 def add_to(app: typer.Typer) -> None:
@@ -36,20 +36,24 @@ def add_to(app: typer.Typer) -> None:
 @reports_errors
 def demo(
     runtime: Annotated[
-        str | None, typer.Option(metavar="docker|process", help="Default: docker if it can be used, otherwise process.")
+        str | None,
+        typer.Option(
+            metavar="docker|process",
+            help="Runtime for the demo's containers. Default: docker if available, otherwise process.",
+        ),
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Show on this machine how a cluster survives the death of a node."""
+    """Run a five-node cluster on this machine and show a failover."""
     from gary.cli.demo.engines import Unusable, choose
 
     if runtime not in (None, "docker", "process"):
-        raise BadInput(f"{runtime!r} is no runtime of the demo: docker or process")
+        raise BadInput(f"invalid runtime {runtime!r}: expected docker or process")
     docker_host = os.environ.get("GARY_DOCKER_HOST") or os.environ.get("DOCKER_HOST") or "unix:///var/run/docker.sock"
     try:
         engine, why = choose(runtime, docker_host)
     except Unusable as error:
-        raise BadInput(str(error), hint="gary demo --runtime process needs no engine") from error
+        raise BadInput(str(error), hint="to run the demo without Docker, use: gary demo --runtime process") from error
     say(f"Runtime: {engine.runtime} ({why}).")
     with _termination_as_interrupt():
         times = _run(engine)
@@ -62,7 +66,7 @@ def demo(
 
 
 def _run(engine: Engine) -> dict[str, float]:
-    """All stages, with the seconds that each took. Whatever happens, nothing is left behind."""
+    """Run all stages of the demo, and return each stage's duration in seconds. Always cleans up."""
     from gary.cli.demo.cluster import DemoCluster
     from gary.cli.demo.view import view_for
 
@@ -72,7 +76,7 @@ def _run(engine: Engine) -> dict[str, float]:
     view: DemoView | None = None
     left_over = 0
     try:
-        with _interrupts_put_off():  # Every agent that is started has to be known, to be ended.
+        with _defer_interrupts():  # Every started agent must be recorded, so that it can be stopped.
             cluster = DemoCluster(engine, NODES)
         cluster.wait_until_up()
         times = {f"{NODES} agents started": time.monotonic() - started}
@@ -82,31 +86,35 @@ def _run(engine: Engine) -> dict[str, float]:
         times |= _lose_a_node(cluster, view)
         times |= _remove(cluster, view)
     except KeyboardInterrupt:
-        say("Interrupted; clearing away …")
+        say("Interrupted; cleaning up …")
         raise
     finally:
         if view is not None:
             view.close()
         if cluster is not None:
-            with _interrupts_put_off():
+            with _defer_interrupts():
                 left_over = cluster.close()
     if left_over:
         from gary.cli.demo.cluster import DemoFailed
 
-        raise DemoFailed(f"{left_over} containers were still there after the removal; the demo removed them itself")
-    say("Nothing is left behind.")
+        raise DemoFailed(
+            f"{left_over} containers still existed after the deployment was removed; the demo has deleted them"
+        )
+    say("Cleaned up all agents, containers and files.")
     return times
 
 
 def _form(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
     first, *others = cluster.agents
     started = time.monotonic()
-    view.tell(f"Joining {len(others)} of them to {first.name} …")
+    view.tell(f"Joining {len(others)} nodes to {first.name} …")
     invitation = first.client.call("invite", uses=len(others))
     for agent in others:
         agent.client.call("join", token=invitation["token"])
     for agent in cluster.agents:
-        _until(lambda agent=agent: _alive(agent) == len(cluster.agents), f"{agent.name} did not see all others")  # type: ignore[misc]
+        _wait_until(
+            lambda agent=agent: _alive(agent) == len(cluster.agents), f"{agent.name} did not discover all other nodes"
+        )  # type: ignore[misc]
     return {f"{len(cluster.agents)} nodes know each other": time.monotonic() - started}
 
 
@@ -118,17 +126,17 @@ def _deploy(cluster: DemoCluster, engine: Engine, view: DemoView) -> Mapping[str
         spec = load(sample, {})
     wanted = sum(service.replicas for service in spec.services)
     deploy_node = cluster.agents[0]
-    view.tell(f"Deploying {wanted} replicas by way of {deploy_node.name} …")
+    view.tell(f"Deploying {wanted} replicas through {deploy_node.name} …")
     started = time.monotonic()
     deploy_node.client.call("deploy", spec=to_json(spec))
     status = _watch(deploy_node, spec.name, view, started, lambda status: _healthy(status) == wanted)
     elapsed_s = time.monotonic() - started
-    view.tell(f"  {wanted} are healthy after {elapsed_s:.1f} s: {_holders(status)}.")
+    view.tell(f"  {wanted} replicas are healthy after {elapsed_s:.1f} s: {_holders(status)}.")
     return {f"{wanted} replicas healthy": elapsed_s}
 
 
 def _lose_a_node(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
-    """Kill the node that took the deployment: if any node were special, it would be this one."""
+    """Kill the node that received the deploy, to show that no node is special, and wait for the failover."""
     victim, witness = cluster.agents[0], cluster.agents[1]
     before = _status(witness, "demo") or _status(victim, "demo") or {}
     lost = [slot.get("slot") for slot in before.get("slots", ()) if slot.get("node") == victim.node]
@@ -138,16 +146,16 @@ def _lose_a_node(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
     cluster.kill(victim)
     noticed: list[float] = []
 
-    def whole_without_it(status: Answer) -> bool:
+    def has_recovered(status: Answer) -> bool:
         holders = [slot for slot in status.get("slots", ()) if slot.get("state") == "healthy"]
-        if not noticed and _says_dead(status, victim):
+        if not noticed and _is_reported_dead(status, victim):
             noticed.append(time.monotonic() - started)
         elsewhere = all(slot.get("node") != victim.node for slot in holders)
         return bool(noticed) and elsewhere and len(holders) == wanted
 
-    status = _watch(witness, "demo", view, started, whole_without_it)
+    status = _watch(witness, "demo", view, started, has_recovered)
     elapsed_s = time.monotonic() - started
-    view.tell(f"  {wanted} are healthy again after {elapsed_s:.1f} s: {_holders(status, lost)} took over.")
+    view.tell(f"  {wanted} replicas are healthy again after {elapsed_s:.1f} s: {_holders(status, lost)} took over.")
     return {f"{victim.name} known to be dead": noticed[0], "whole again without it": elapsed_s}
 
 
@@ -155,19 +163,22 @@ def _remove(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
     view.tell("Removing the deployment …")
     started = time.monotonic()
     cluster.agents[1].client.call("remove", app="demo")
-    _until(lambda: cluster.containers_count() == 0, "containers are still there after the removal")
+    _wait_until(lambda: cluster.containers_count() == 0, "the containers were not removed")
     return {"removed everywhere": time.monotonic() - started}
 
 
 def _holders(status: Answer, slots: Container[object] | None = None) -> str:
-    """Each node with how many slots it keeps; only those in ``slots`` are counted if these are given."""
+    """Format how many replicas each node runs, such as ``node-1 (2)``. If ``slots`` is given, count only those."""
     counted = [slot for slot in status.get("slots", ()) if slots is None or slot.get("slot") in slots]
     counts = Counter(str(slot.get("node_name")) for slot in counted)
     return ", ".join(f"{name} ({count})" for name, count in sorted(counts.items()))
 
 
 def _watch(agent: DemoAgent, app: str, view: DemoView, started: float, done: Callable[[Answer], bool]) -> Answer:
-    """Show the deployment until ``done``; the last status. Raises ``DemoFailed`` with what is missing."""
+    """Poll and display the deployment's status until ``done`` returns true, and return that status.
+
+    Raises ``DemoFailed`` with the unhealthy replicas after a timeout.
+    """
     from gary.cli.demo.cluster import DemoFailed
     from gary.cli.output.slots import problem_lines
 
@@ -178,9 +189,9 @@ def _watch(agent: DemoAgent, app: str, view: DemoView, started: float, done: Cal
             view.update(status, time.monotonic() - started)
             if done(status):
                 return status
-        time.sleep(LOOK_INTERVAL_S)
+        time.sleep(POLL_INTERVAL_S)
     missing = "\n".join(f"  {line}" for line in problem_lines(status or {}))
-    raise DemoFailed(f"{app} did not become whole within {STAGE_TIMEOUT_S:.0f} s:\n{missing}")
+    raise DemoFailed(f"{app} did not converge within {STAGE_TIMEOUT_S:.0f} s:\n{missing}")
 
 
 def _status(agent: DemoAgent, app: str) -> Answer | None:
@@ -192,14 +203,14 @@ def _status(agent: DemoAgent, app: str) -> Answer | None:
         raise
 
 
-def _until(condition: Callable[[], bool], otherwise: str) -> None:
+def _wait_until(condition: Callable[[], bool], otherwise: str) -> None:
     from gary.cli.demo.cluster import DemoFailed
 
     deadline = time.monotonic() + STAGE_TIMEOUT_S
     while not condition():
         if time.monotonic() > deadline:
             raise DemoFailed(f"{otherwise} within {STAGE_TIMEOUT_S:.0f} s")
-        time.sleep(LOOK_INTERVAL_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def _alive(agent: DemoAgent) -> int:
@@ -213,29 +224,29 @@ def _healthy(status: Mapping[str, Any]) -> int:
     return sum(slot.get("state") == "healthy" for slot in status.get("slots", ()))
 
 
-def _says_dead(status: Answer, victim: DemoAgent) -> bool:
+def _is_reported_dead(status: Answer, victim: DemoAgent) -> bool:
     seen = [member.get("status") for member in status.get("members", ()) if member.get("node") == victim.node]
     return not seen or seen[0] not in ("alive", "suspect")
 
 
 @contextmanager
-def _interrupts_put_off() -> Iterator[None]:
-    """Let the body finish. If an interrupt came meanwhile, it has its effect after that."""
-    came: list[int] = []
+def _defer_interrupts() -> Iterator[None]:
+    """Delay SIGINT, SIGTERM and SIGHUP until the ``with`` block ends, then raise them as ``KeyboardInterrupt``."""
+    received: list[int] = []
     numbers = [n for n in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP) if signal.getsignal(n) != signal.SIG_IGN]
-    before = {number: signal.signal(number, lambda number, _frame: came.append(number)) for number in numbers}
+    before = {number: signal.signal(number, lambda number, _frame: received.append(number)) for number in numbers}
     try:
         yield
     finally:
         for number, handler in before.items():
             signal.signal(number, handler)
-    if came:
+    if received:
         raise KeyboardInterrupt
 
 
 @contextmanager
 def _termination_as_interrupt() -> Iterator[None]:
-    """SIGTERM and SIGHUP end the demo as Ctrl-C does, with everything cleared away."""
+    """Turn SIGTERM and SIGHUP into ``KeyboardInterrupt``, so that the demo cleans up as it does after Ctrl-C."""
 
     def interrupt(_number: int, _frame: object) -> None:
         raise KeyboardInterrupt

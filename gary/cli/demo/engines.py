@@ -1,7 +1,7 @@
-"""The engines that run the demo's containers, and how the demo removes those of a dead node.
+"""The container engines that the demo can use (Docker or plain processes), and their cleanup.
 
-A host that dies takes its containers with it. Here all nodes are on one machine, so the demo removes the containers
-itself, without the agents' help.
+A real host crash also kills its containers. All demo nodes share one machine, so the demo removes a killed node's
+containers itself.
 """
 
 from __future__ import annotations
@@ -18,53 +18,57 @@ from gary.errors import GaryError
 from gary.transfer import api_versions
 
 IMAGE = "busybox"
-"""The image of ``samples/demo.yaml``."""
+"""The image that ``samples/demo.yaml`` uses."""
 REQUEST_TIMEOUT_S = 30.0
 PULL_TIMEOUT_S = 90.0
 
 
 class Engine(Protocol):
-    """``runtime`` is the name by which agents know it; ``sample`` the file of ``gary/samples`` that it can run."""
+    """A container engine that the demo can run on.
+
+    ``runtime`` is the value of the agent's ``--runtime`` flag. ``sample`` is the Compose file in ``gary/samples`` to
+    deploy.
+    """
 
     runtime: str
     sample: str
 
     def arguments(self) -> list[str]:
-        """What an agent is told to use it."""
+        """Return the ``gary agent`` flags that select this engine."""
 
     def count(self, node: str, state_dir: Path) -> int:
-        """How many containers of ``node`` are there, running or not."""
+        """Return the number of containers of ``node``, whether running or stopped."""
 
     def destroy(self, node: str, state_dir: Path) -> None:
-        """Kill and remove the containers of ``node``; the node's agent must be dead."""
+        """Kill and remove the containers of ``node``. The node's agent must already be stopped."""
 
     def restore(self) -> None:
-        """Remove what the demo has added to the engine."""
+        """Remove any image that the demo pulled."""
 
 
 class Unusable(GaryError):
-    """This engine cannot run the demo; the sentence says why."""
+    """The container engine cannot run the demo. The message gives the reason."""
 
 
 class DockerEngine:
-    """The Docker engine at a unix socket, asked over its API with the standard library."""
+    """A minimal Docker API client for the demo, which connects to a Unix socket."""
 
     runtime = "docker"
     sample = "demo.yaml"
 
     def __init__(self, socket_path: Path) -> None:
-        """Raises ``Unusable`` unless the engine answers and has the image or can pull it."""
+        """Connect to Docker and pull the demo's image if it is missing. Raises ``Unusable`` if either fails."""
         self._socket_path = socket_path
         self._pulled = False
         self._prefix = ""
         try:
-            self._prefix = f"/v{api_versions.negotiate(json.loads(self._ask('GET', '/version')[1]))}"
+            self._prefix = f"/v{api_versions.negotiate(json.loads(self._request('GET', '/version')[1]))}"
         except (ValueError, AttributeError) as error:
-            raise Unusable(f"no engine answers at {socket_path}") from error
-        if self._ask("GET", f"/images/{IMAGE}/json")[0] != 200:
-            status, _ = self._ask("POST", f"/images/create?fromImage={IMAGE}&tag=latest", PULL_TIMEOUT_S)
-            if status != 200 or self._ask("GET", f"/images/{IMAGE}/json")[0] != 200:
-                raise Unusable(f"the engine at {socket_path} can neither find nor pull the image {IMAGE}")
+            raise Unusable(f"cannot connect to Docker at {socket_path}") from error
+        if self._request("GET", f"/images/{IMAGE}/json")[0] != 200:
+            status, _ = self._request("POST", f"/images/create?fromImage={IMAGE}&tag=latest", PULL_TIMEOUT_S)
+            if status != 200 or self._request("GET", f"/images/{IMAGE}/json")[0] != 200:
+                raise Unusable(f"Docker at {socket_path} cannot find or pull the image {IMAGE}")
             self._pulled = True
 
     def arguments(self) -> list[str]:
@@ -75,21 +79,21 @@ class DockerEngine:
 
     def destroy(self, node: str, state_dir: Path) -> None:
         for container in self._containers(node):
-            self._ask("DELETE", f"/containers/{container}?force=1&v=1")
+            self._request("DELETE", f"/containers/{container}?force=1&v=1")
 
     def restore(self) -> None:
         if self._pulled:
-            self._ask("DELETE", f"/images/{IMAGE}")
+            self._request("DELETE", f"/images/{IMAGE}")
 
     def _containers(self, node: str) -> list[str]:
         from gary.runtime.docker_api import summary_of
 
         filters = quote(json.dumps({"label": [f"gary.node={node}"]}))
-        status, body = self._ask("GET", f"/containers/json?all=1&filters={filters}")
-        # A label alone proves nothing: an image that was made of a container has its labels.
+        status, body = self._request("GET", f"/containers/json?all=1&filters={filters}")
+        # The label is not enough: an image committed from a Gary container passes its labels on to other containers.
         return [entry["Id"] for entry in json.loads(body) if summary_of(entry)] if status == 200 else []
 
-    def _ask(self, method: str, path: str, timeout_s: float = REQUEST_TIMEOUT_S) -> tuple[int, bytes]:
+    def _request(self, method: str, path: str, timeout_s: float = REQUEST_TIMEOUT_S) -> tuple[int, bytes]:
         connection = UnixConnection(self._socket_path, timeout_s)
         try:
             connection.request(method, self._prefix + path, headers={"Host": "docker"})
@@ -97,13 +101,13 @@ class DockerEngine:
             return response.status, response.read()
         except (OSError, http.client.HTTPException) as error:
             reason = error.strerror if isinstance(error, OSError) else error
-            raise Unusable(f"no engine answers at {self._socket_path}: {reason}") from error
+            raise Unusable(f"cannot connect to Docker at {self._socket_path}: {reason}") from error
         finally:
             connection.close()
 
 
 class ProcessEngine:
-    """Plain programs of this machine, under each agent's own state directory."""
+    """Runs the demo's services as plain processes, which are recorded in each agent's state directory."""
 
     runtime = "process"
     sample = "demo-process.yaml"
@@ -120,7 +124,7 @@ class ProcessEngine:
         asyncio.run(_stop_processes(_processes_dir(state_dir)))
 
     def restore(self) -> None:
-        """Nothing was added."""
+        """Do nothing, because the process runtime pulls no image."""
 
 
 def _processes_dir(state_dir: Path) -> Path:
@@ -141,14 +145,18 @@ async def _stop_processes(directory: Path) -> None:
 
 
 def choose(wanted: str | None, docker_host: str) -> tuple[Engine, str]:
-    """The engine for the demo and why it is that one. Raises ``Unusable`` when ``wanted`` cannot be had."""
+    """Return the engine for the demo, and the reason for the choice.
+
+    Docker is preferred, with plain processes as the fallback. Raises ``Unusable`` if ``wanted`` is Docker and it is
+    unavailable.
+    """
     if wanted == ProcessEngine.runtime:
-        return ProcessEngine(), "as asked"
+        return ProcessEngine(), "selected with --runtime"
     scheme, _, path = docker_host.partition("://")
     try:
         if scheme != "unix":
-            raise Unusable(f"the demo only uses engines at a unix socket, not {docker_host}")
-        return DockerEngine(Path(path)), f"the engine at {path} answers and has the image"
+            raise Unusable(f"the demo supports Docker only on a Unix socket, not at {docker_host}")
+        return DockerEngine(Path(path)), f"Docker responds at {path} and has the demo's image"
     except Unusable as reason:
         if wanted == DockerEngine.runtime:
             raise

@@ -1,4 +1,4 @@
-"""What a person sees of the demo: who promises what, as a live table in a terminal, and as lines anywhere else."""
+"""Display the demo's progress and which node runs each replica: a live table in a terminal, otherwise lines."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from gary.cli.terminal import is_watched, say, talk_console
 if TYPE_CHECKING:
     from gary.cli.client import Answer
 
-_THERE = ("alive", "suspect", "no member")
+_UP_STATES = ("alive", "suspect", "no member")
 _STATE_STYLES = {"healthy": "green", "starting": "yellow"}
 
 
 class DemoView(Protocol):
     def tell(self, text: str) -> None:
-        """Say what happens next, or how it went."""
+        """Print a message about the start or the result of a stage of the demo."""
 
     def update(self, status: Answer, elapsed_s: float) -> None:
-        """Show the deployment's ``status``, ``elapsed_s`` after the stage began."""
+        """Display the deployment's ``status``. ``elapsed_s`` is the time since the current stage began."""
 
     def close(self) -> None: ...
 
@@ -36,7 +36,7 @@ def view_for(names: Sequence[str]) -> DemoView:
 
 
 class DemoLines:
-    """A line for each slot and each member whose state has changed."""
+    """A demo display for logs and pipes, which prints a line whenever a replica or a node changes its state."""
 
     def __init__(self) -> None:
         self._shown: dict[str, str] = {}
@@ -60,7 +60,7 @@ class DemoLines:
 
 
 class DemoTable:
-    """What has happened so far, and below it a row for each node with what it promises, redrawn in place."""
+    """A demo display for terminals: messages, followed by a live table of the nodes and their replicas."""
 
     def __init__(self, names: Sequence[str]) -> None:
         self._names = tuple(names)
@@ -71,31 +71,31 @@ class DemoTable:
         self._live.console.print(text, markup=False)
 
     def update(self, status: Answer, elapsed_s: float) -> None:
-        self._live.update(self._picture(status, elapsed_s), refresh=True)
+        self._live.update(self._render(status, elapsed_s), refresh=True)
 
     def close(self) -> None:
         self._live.update("", refresh=True)
         self._live.stop()
 
-    def _picture(self, status: Answer, elapsed_s: float) -> RenderableType:
-        table = Table("NODE", "IS", "PROMISES", box=box.SIMPLE_HEAD, show_edge=False, header_style="bold")
+    def _render(self, status: Answer, elapsed_s: float) -> RenderableType:
+        table = Table("NODE", "STATUS", "REPLICAS", box=box.SIMPLE_HEAD, show_edge=False, header_style="bold")
         members = {str(member.get("name")): str(member.get("status")) for member in status.get("members", ())}
         for name in self._names:
             state = members.get(name, "no member")
-            table.add_row(Text(name), Text(state, "" if state in _THERE else "red"), _promises(status, name, state))
-        unkept = [slot for slot in status.get("slots", ()) if not slot.get("node")]
-        if unkept:
-            table.add_row(Text("nobody", "red"), "", _slots(unkept, "red"))
+            table.add_row(Text(name), Text(state, "" if state in _UP_STATES else "red"), _promises(status, name, state))
+        unassigned = [slot for slot in status.get("slots", ()) if not slot.get("node")]
+        if unassigned:
+            table.add_row(Text("unassigned", "red"), "", _slots(unassigned, "red"))
         healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
         wanted = sum(int(service.get("wanted", 0)) for service in status.get("services", ()))
         return Group(table, Text(f"{elapsed_s:5.1f} s   {healthy} of {wanted} healthy", "bold"))
 
 
 def _promises(status: Answer, name: str, state: str) -> Text:
-    kept = [slot for slot in status.get("slots", ()) if slot.get("node_name") == name]
-    return _slots(kept, None if state in _THERE else "red strike")
+    replicas = [slot for slot in status.get("slots", ()) if slot.get("node_name") == name]
+    return _slots(replicas, None if state in _UP_STATES else "red strike")
 
 
 def _slots(slots: Sequence[Mapping[str, Any]], style: str | None) -> Text:
-    words = [Text(str(slot.get("slot")), style or _STATE_STYLES.get(str(slot.get("state")), "red")) for slot in slots]
-    return Text("  ").join(words)
+    labels = [Text(str(slot.get("slot")), style or _STATE_STYLES.get(str(slot.get("state")), "red")) for slot in slots]
+    return Text("  ").join(labels)

@@ -1,1 +1,1 @@
-"""What ``gary deploy`` does about images where it is typed: it builds them, finds logins, and sends them."""
+"""The image steps of ``gary deploy`` on the user's machine: build, find registry credentials, and upload."""

@@ -1,4 +1,4 @@
-"""A look at what a build will read, before any build begins: is it there, and is it of a size that can be meant?"""
+"""Check build contexts before building: the paths must exist, and fit the size limit after ``.dockerignore``."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _WILDCARDS: Final = {"**/": "(?:.*/)?", "**": ".*", "*": "[^/]*", "?": "[^/]"}
 
 
 def check(builds: Sequence[Build]) -> None:
-    """Raises ``BadInput`` with all that is wrong."""
+    """Validate the context, Dockerfile and secrets of each build. Raises ``BadInput`` with all errors at once."""
     problems = Problems()
     for build in builds:
         for _, declared in build.secrets:
@@ -31,14 +31,14 @@ def check(builds: Sequence[Build]) -> None:
         try:
             problems.read(_check, build, None)
         except OSError as error:
-            reason = f"{error.filename} cannot be read: {error.strerror}"
-            problems.add(build.place, reason, "Make it readable, or name it in .dockerignore")
+            reason = f"cannot read {error.filename}: {error.strerror}"
+            problems.add(build.place, reason, "Make it readable, or add it to .dockerignore")
     if problems.errors:
-        raise BadInput("nothing was built, and nothing was deployed", tuple(map(str, problems.errors)))
+        raise BadInput("invalid build configuration; nothing was built or deployed", tuple(map(str, problems.errors)))
 
 
 def dockerfile(build: Build) -> Path | None:
-    """Where its Dockerfile has to be, if on this machine."""
+    """Return the path of a build's Dockerfile, or None if it is inline or the context is remote."""
     context = Path(build.context)
     if build.inline or not context.is_absolute():
         return None
@@ -50,10 +50,16 @@ def _check(build: Build) -> None:
     context, file = Path(build.context), dockerfile(build)
     for path in (context, *(Path(source) for _, source in build.contexts)):
         if path.is_absolute() and not path.is_dir():
-            what = "is no directory" if path.exists() else "is missing"
-            raise Wrong(build.place, f"the context {path} {what}", "Name a directory, relative to the Compose file")
+            problem = "is not a directory" if path.exists() else "does not exist"
+            raise Wrong(
+                build.place, f"the build context {path} {problem}", "Specify a directory, relative to the Compose file"
+            )
     if file and not file.is_file():
-        raise Wrong(build.place, f"the file {file} is missing", "Write it, or name another in build.dockerfile")
+        raise Wrong(
+            build.place,
+            f"the file {file} does not exist",
+            "Create the Dockerfile, or set build.dockerfile to another path",
+        )
     if not context.is_absolute():
         return
     ignore = Path(f"{file}.dockerignore")
@@ -62,26 +68,29 @@ def _check(build: Build) -> None:
     try:
         rules = read_rules(_ignore_text(ignore, build) if ignore.is_file() else "")
     except re.error as error:
-        raise Wrong(build.place, f"the file {ignore} has a wrong pattern: {error.msg}", "Mend it") from error
+        raise Wrong(build.place, f"the file {ignore} has an invalid pattern: {error.msg}", "Fix the pattern") from error
     limit, total, parts = _limit_bytes(), 0, Counter[str]()
     for name, size_bytes in files(context, rules):
         parts[name.partition("/")[0]] += size_bytes
         total += size_bytes
         if total > limit:
-            ((largest, its_bytes),) = parts.most_common(1)
+            ((largest, largest_bytes),) = parts.most_common(1)
             raise Wrong(
                 build.place,
-                f"the context {context} is larger than {format_size(limit)}; "
-                f"{largest} has {format_size(its_bytes)} or more",
+                f"the build context {context} is larger than {format_size(limit)}; {largest} takes at least "
+                f"{format_size(largest_bytes)}",
                 f"Name what the build does not need in {ignore.name}, or allow more: {LIMIT_VARIABLE}=20g",
             )
 
 
 def _ignore_text(file: Path, build: Build) -> str:
-    """Docker reads the file itself. With patterns that it cannot read, it would copy what they exclude."""
+    """Read a ``.dockerignore`` file, and reject encodings that Docker cannot read.
+
+    Docker would ignore the patterns in such a file, and copy the files that they exclude.
+    """
     text = file.read_bytes().decode("utf-8-sig", "replace")
     if "\0" in text or ("\r" in text.strip() and "\n" not in text):
-        reason = f"the file {file} is UTF-16 or has only carriage returns, so Docker would not apply its patterns"
+        reason = f"the file {file} is UTF-16 or has CR line endings, so Docker would not apply its patterns"
         raise Wrong(build.place, reason, "Save it as UTF-8, with LF or CRLF line endings")
     return text
 
@@ -95,7 +104,10 @@ def _limit_bytes() -> int:
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A line of ``.dockerignore``. ``pattern`` matches a path and all below it. ``keeps``: it begins with ``!``."""
+    """One pattern of a ``.dockerignore`` file.
+
+    ``pattern`` matches a path and everything below it. ``keeps`` is true for an exception, which starts with ``!``.
+    """
 
     written: str
     pattern: re.Pattern[str]
@@ -103,7 +115,7 @@ class Rule:
 
 
 def read_rules(text: str) -> list[Rule]:
-    """The last line comes first, since it decides. Raises ``re.error``."""
+    """Parse a ``.dockerignore`` file into rules, last line first, because the last match wins. Raises ``re.error``."""
     rules = []
     for line in (line.strip() for line in reversed(text.splitlines()) if line.strip() and line[0] != "#"):
         written = os.path.normpath(line.removeprefix("!").strip()).lstrip("/")
@@ -116,11 +128,12 @@ def read_rules(text: str) -> list[Rule]:
 
 
 def files(context: Path, rules: Sequence[Rule]) -> Iterator[tuple[str, int]]:
-    """The paths and sizes of what is not ignored. Links are not followed."""
+    """Yield the path and size of each file in a build context that is not ignored. Symlinks are not followed."""
     waiting = [""]
     while waiting:
         directory = waiting.pop()
-        # BuildKit reads only what is copied, so the directory of a database may lie there. The tool judges that.
+        # Skip unreadable directories, such as a database's data. BuildKit reads only the files that the Dockerfile
+        # copies, and reports its own error if it needs them.
         if not os.access(context / directory, os.R_OK | os.X_OK):
             continue
         with os.scandir(context / directory) as entries:

@@ -1,4 +1,4 @@
-"""Which images a deploy builds, and for which platforms. Pure."""
+"""Decide which images a deploy builds, and for which platforms. No IO."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ from gary.spec import PullPolicy, Spec
 
 
 def due(application: Application, at_hand: Container[str], *, asked: bool | None) -> list[Build]:
-    """``asked``: by ``--build`` or ``--no-build``. Raises ``BadInput`` if one name would be that of two images."""
+    """Return the builds that a deploy must run, given the names of the local images in ``at_hand``.
+
+    ``asked`` is True for ``--build``, False for ``--no-build``, and None to follow each service's ``pull_policy``.
+    Raises ``BadInput`` if two different builds have the same image name.
+    """
     policies = {service.name: service.pull_policy for service in application.spec.services}
 
     def is_due(build: Build) -> bool:
@@ -29,35 +33,46 @@ def due(application: Application, at_hand: Container[str], *, asked: bool | None
     for build in builds:
         first = firsts.setdefault(build.image, build)
         if _recipe(first) != _recipe(build):
-            reason = f"makes {build.image}, and so does {first.service}, in another way"
-            raise refusal(build, reason, "Give each an image of its own")
+            reason = (
+                f"builds the image {build.image}, which service {first.service} also builds with different settings"
+            )
+            raise refusal(build, reason, "Give each service its own image name")
     return builds
 
 
 def platforms(build: Build, spec: Spec, nodes: Sequence[Answer]) -> list[str]:
-    """Those of the nodes on which its image may come to run; none if that is not known. Raises ``BadInput``."""
-    rooms = [_room(node) for node in nodes if node.get("platform") and node.get("status") in ("alive", "suspect")]
+    """Return the platforms to build an image for: those of the nodes that may run it. The list is empty if unknown.
+
+    Raises ``BadInput`` if no node can run any of the platforms that the Compose file specifies.
+    """
+    candidates = [
+        _node_resources(node) for node in nodes if node.get("platform") and node.get("status") in ("alive", "suspect")
+    ]
     users = [service for service in spec.services if service.image == build.image]
-    rooms = [room for room in rooms if any(not unmet_constraint(one.constraints, room) for one in users)] or rooms
-    theirs = sorted({room.abilities.platform for room in rooms})
-    if not build.platforms or not rooms:
-        return list(build.platforms) or theirs
-    usable = [one for one in build.platforms if any(room.abilities.runs(one) for room in rooms)]
+    candidates = [
+        candidate
+        for candidate in candidates
+        if any(not unmet_constraint(user.constraints, candidate) for user in users)
+    ] or candidates
+    node_platforms = sorted({candidate.abilities.platform for candidate in candidates})
+    if not build.platforms or not candidates:
+        return list(build.platforms) or node_platforms
+    usable = [name for name in build.platforms if any(candidate.abilities.runs(name) for candidate in candidates)]
     if not usable:
-        reason = f"is for {', '.join(build.platforms)}, and the nodes run {', '.join(theirs)}"
-        raise refusal(build, reason, "Name one of theirs, or leave out platform and build.platforms")
-    return [one for one in usable if any(Capabilities(own).runs(one) for own in theirs)] or usable
+        reason = f"targets {', '.join(build.platforms)}, but the nodes run {', '.join(node_platforms)}"
+        raise refusal(build, reason, "Specify one of the nodes' platforms, or remove platform and build.platforms")
+    return [name for name in usable if any(Capabilities(native).runs(name) for native in node_platforms)] or usable
 
 
 def refusal(build: Build, reason: str, hint: str) -> BadInput:
-    return BadInput("nothing was deployed", (str(problem(build.place, reason, hint)),))
+    return BadInput("cannot build an image; nothing was deployed", (str(problem(build.place, reason, hint)),))
 
 
 def _recipe(build: Build) -> object:
     return build.context, build.dockerfile or "Dockerfile", build.inline, set(build.contexts), set(build.options)
 
 
-def _room(node: Answer) -> AvailableResources:
+def _node_resources(node: Answer) -> AvailableResources:
     labels = tuple(node.get("engine_labels", {}).items())
     abilities = Capabilities(node["platform"], emulates=tuple(node.get("emulates", ())), labels=labels)
     return AvailableResources(node.get("node", ""), node.get("name", ""), node.get("labels", {}), abilities=abilities)

@@ -1,6 +1,6 @@
-"""Builds with the tool that the user has: ``docker buildx``, else ``docker build``. Its output is the progress.
+"""Build images with ``docker buildx``, or with ``docker build`` if buildx is missing, and show the build output.
 
-Each platform is a build of its own, since Docker's classic store takes no image that has several.
+Each platform is built separately, because Docker's classic image store cannot hold multi-platform images.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from gary.core.capabilities import Capabilities
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Spec, Variant
 
-_OF_BUILDX: Final = frozenset({"cache_to", "entitlements", "privileged", "provenance", "sbom", "ssh"})
+_BUILDX_ONLY_KEYS: Final = frozenset({"cache_to", "entitlements", "privileged", "provenance", "sbom", "ssh"})
 _SECRET_VARIABLE: Final = "GARY_BUILD_SECRET_"
-"""Values go by the environment: every user can read arguments."""
+"""The prefix of the environment variables that pass build secrets. Arguments would be visible to every user."""
 _LINES_KEPT: Final = 40
 _STEP: Final = re.compile(r"Step (\d+)/\d+ : ")
 _LINE: Final = re.compile(r"^ *(\d+) \| >>> |parse error (?:on )?line (\d+)", re.MULTILINE)
@@ -35,25 +35,28 @@ _QUOTED: Final = re.compile(r"^ > \[[^]]*\] (.*):$", re.MULTILINE)
 _VARIABLE: Final = re.compile(r"\$\{[^}]*\}|\$\w+")
 
 Built = dict[str, list[Variant]]
-"""For each image its variants."""
+"""Maps each image name to the images that were built for it, one per platform."""
 
 
 def check_tool(builds: Sequence[Build], docker: Docker) -> None:
-    """Raises unless there is a tool that knows all that they ask for."""
+    """Raise an error if Docker is not installed, or if a build needs ``docker buildx`` and that is missing."""
     if not docker.is_installed:
-        message = f"{builds[0].service} has to be built, and there is no command docker here; nothing was deployed"
-        hint = "install Docker, or deploy where it is; --no-build takes the images that there are"
+        message = f"cannot build {builds[0].service}: the docker command is not installed; nothing was deployed"
+        hint = "install Docker, deploy from a machine that has it, or use --no-build to deploy existing images"
         raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
     for build in builds:
-        keys = sorted({one.key for one in build.options if one.value != "false"} & _OF_BUILDX)
+        keys = sorted({option.key for option in build.options if option.value != "false"} & _BUILDX_ONLY_KEYS)
         keys += ["additional_contexts"] if build.contexts else []
         keys += ["secrets"] if build.secrets else []
         if keys and not docker.has_buildx:
-            raise refusal(build, f"has {', '.join(keys)}, which only docker buildx knows", "Install buildx")
+            raise refusal(build, f"uses {', '.join(keys)}, which requires docker buildx", "Install buildx")
 
 
 def build_all(wanted: Mapping[Build, Sequence[str]], spec: Spec, docker: Docker) -> Built:
-    """Build each for its platforms. The engine's own comes last: that is what the name means there afterwards."""
+    """Build each image for the platforms in ``wanted``.
+
+    The engine's native platform is built last, so that the image's tag refers to that build afterwards.
+    """
     images = {service.name: service.image for service in spec.services}
     platforms: dict[str, set[str]] = {image: set() for image in images.values()}
     for build in reversed(list(wanted)):
@@ -61,86 +64,96 @@ def build_all(wanted: Mapping[Build, Sequence[str]], spec: Spec, docker: Docker)
         for base in build.bases:
             platforms[images[base]] |= platforms[build.image]
     built: Built = {build.image: [] for build in wanted}
-    for platform in sorted(set().union(*platforms.values()), key=lambda one: (one == docker.platform, one)):
-        for build in {one.image: one for one in wanted if platform in platforms[one.image]}.values():
-            name = _name_for(build.image, platform) if len(platforms[build.image]) > 1 else build.image
+    for platform in sorted(set().union(*platforms.values()), key=lambda other: (other == docker.platform, other)):
+        for build in {other.image: other for other in wanted if platform in platforms[other.image]}.values():
+            name = _platform_tag(build.image, platform) if len(platforms[build.image]) > 1 else build.image
             say(f"building {build.image} for {platform}")
             id = _build(build, command(build, platform, name, images, has_buildx=docker.has_buildx), platform, docker)
-            built[build.image].append(_made(name, id, platform, docker))
+            built[build.image].append(_verify_built(name, id, platform, docker))
     return built
 
 
 def command(build: Build, platform: str, name: str, images: Mapping[str, str], *, has_buildx: bool) -> list[str]:
-    """``name``: a further one for the image. ``images``: by service. An inline Dockerfile is standard input."""
-    words = ["docker", "buildx", "build", "--load"] if has_buildx else ["docker", "build", "--force-rm"]
-    words += [f"--platform={platform}", *(f"--tag={one}" for one in sorted({build.image, name}))]
+    """Return the ``docker`` command line that builds one image for one platform.
+
+    ``name`` is an additional tag, and ``images`` maps service names to images. An inline Dockerfile is read from stdin.
+    """
+    arguments = ["docker", "buildx", "build", "--load"] if has_buildx else ["docker", "build", "--force-rm"]
+    arguments += [f"--platform={platform}", *(f"--tag={tag}" for tag in sorted({build.image, name}))]
     if file := "-" if build.inline else dockerfile(build) or build.dockerfile:
-        words.append(f"--file={file}")
+        arguments.append(f"--file={file}")
     for option in build.options:
-        if has_buildx or option.key not in _OF_BUILDX:
-            words.append(option.flag if option.value is None else f"{option.flag}={option.value}")
+        if has_buildx or option.key not in _BUILDX_ONLY_KEYS:
+            arguments.append(option.flag if option.value is None else f"{option.flag}={option.value}")
     of_services = {OF_SERVICE + service: f"docker-image://{image}" for service, image in images.items()}
-    words += [f"--build-context={key}={of_services.get(source, source)}" for key, source in build.contexts]
+    arguments += [f"--build-context={key}={of_services.get(source, source)}" for key, source in build.contexts]
     for index, (id, declared) in enumerate(build.secrets):
         source = f"src={declared.path}" if declared.path else f"env={_SECRET_VARIABLE}{index}"
-        words.append(f"--secret={_field(f'id={id}')},{_field(source)}")
-    return [*words, build.context]
+        arguments.append(f"--secret={_csv_field(f'id={id}')},{_csv_field(source)}")
+    return [*arguments, build.context]
 
 
-def _field(text: str) -> str:
-    """As a field of CSV, which is how buildx reads the value of ``--secret``."""
+def _csv_field(text: str) -> str:
+    """Quote ``text`` as a CSV field, because buildx parses the value of ``--secret`` as CSV."""
     return '"' + text.replace('"', '""') + '"' if {",", '"'}.intersection(text) else text
 
 
 def _failed_line(text: str, step: int, output: str) -> int | None:
-    """In the Dockerfile ``text``. BuildKit names it, an old one quotes it, and the classic builder counts steps."""
+    """Return the number of the line in the Dockerfile ``text`` at which a build failed, or None if it is unknown.
+
+    BuildKit prints the line number, older BuildKit quotes the instruction, and the classic builder prints the ``step``.
+    """
     if named := _LINE.search(output):
         return int(named[1] or named[2])
     instructions = _instructions(text)
     if quoted := _QUOTED.search(output):
-        patterns = {line: ".*".join(map(re.escape, _VARIABLE.split(one))) for line, one in instructions.items()}
+        patterns = {
+            line: ".*".join(map(re.escape, _VARIABLE.split(instruction))) for line, instruction in instructions.items()
+        }
         lines = [line for line, pattern in patterns.items() if re.fullmatch(pattern, "".join(quoted[1].split()))]
         return lines[0] if len(lines) == 1 else None
     return list(instructions)[step - 1] if 0 < step <= len(instructions) else None
 
 
 def _instructions(text: str) -> dict[int, str]:
-    """Each without its blanks, by the line where it begins."""
+    """Map the starting line number of each instruction in a Dockerfile to the instruction without whitespace."""
     found: dict[int, str] = {}
-    first, goes_on = 0, False
+    first, is_continued = 0, False
     for number, line in enumerate(map(str.strip, text.split("\n")), 1):
         if line and not line.startswith("#"):
-            first, goes_on = first if goes_on else number, line.endswith("\\")
+            first, is_continued = first if is_continued else number, line.endswith("\\")
             found[first] = found.get(first, "") + "".join(line.removesuffix("\\").split())
     return found
 
 
-def _name_for(image: str, platform: str) -> str:
+def _platform_tag(image: str, platform: str) -> str:
     return f"{image}{'-' if ':' in image.rpartition('/')[2] else ':'}{platform.replace('/', '-')}"
 
 
-def _build(build: Build, words: Sequence[str], platform: str, docker: Docker) -> str:
-    """Gives the id of the result as the tool reports it; empty if it does not."""
-    # Not in a directory of its own: Docker from a snap has a private /tmp, and would fail for lack of it.
+def _build(build: Build, arguments: Sequence[str], platform: str, docker: Docker) -> str:
+    """Run a build command, and return the image ID that Docker reports, or "" if it reports none."""
+    # No subdirectory: Docker installed as a snap has a private /tmp, in which that directory would not exist.
     id_file = Path(tempfile.gettempdir(), f"gary-build-{os.urandom(8).hex()}")
     try:
-        _run(build, [*words[:-1], f"--iidfile={id_file}", words[-1]], platform, docker)
+        _run(build, [*arguments[:-1], f"--iidfile={id_file}", arguments[-1]], platform, docker)
         return id_file.read_text().strip() if id_file.exists() else ""
     finally:
         id_file.unlink(missing_ok=True)
 
 
-def _run(build: Build, words: Sequence[str], platform: str, docker: Docker) -> None:
+def _run(build: Build, arguments: Sequence[str], platform: str, docker: Docker) -> None:
     last, step = deque[str](maxlen=_LINES_KEPT), 0
-    # At a terminal buildx draws its own progress, and shows the step that has failed.
+    # In a terminal, buildx draws its own progress and shows the failed step.
     output = sys.stderr if docker.has_buildx and is_watched() else subprocess.PIPE
     with tempfile.TemporaryFile() as inline:
         inline.write(build.inline.encode())
         inline.seek(0)
         environment = {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **os.environ}
-        environment |= {f"{_SECRET_VARIABLE}{index}": one.value or "" for index, (_, one) in enumerate(build.secrets)}
+        environment |= {
+            f"{_SECRET_VARIABLE}{index}": secret.value or "" for index, (_, secret) in enumerate(build.secrets)
+        }
         with subprocess.Popen(
-            words, stdin=inline, stdout=output, stderr=subprocess.STDOUT, errors="replace", env=environment
+            arguments, stdin=inline, stdout=output, stderr=subprocess.STDOUT, errors="replace", env=environment
         ) as process:
             for line in filter(None, map(str.rstrip, process.stdout or ())):
                 say(f"  {line}")
@@ -148,14 +161,17 @@ def _run(build: Build, words: Sequence[str], platform: str, docker: Docker) -> N
                 if (begun := _STEP.match(line)) and int(begun[1]) == step + 1:
                     step += 1
     if process.returncode:
-        hint = f"its output is above; mend the Dockerfile, or build in {build.place.file}:{build.place.line}"
+        hint = f"see the build output above; fix the Dockerfile, or 'build' at {build.place.file}:{build.place.line}"
         if not Capabilities(docker.platform).runs(platform):
-            hint += f". To run steps for {platform} this engine needs QEMU; build.platforms can leave that one out"
-        message = f"the build of {build.service} has failed{_where(build, step, last)}; nothing was deployed"
+            hint += (
+                f". Docker needs QEMU to run build steps for {platform}; you can exclude that platform with "
+                "build.platforms"
+            )
+        message = f"the build of {build.service} failed{_failure_location(build, step, last)}; nothing was deployed"
         raise CommandError(ErrorCode.UNAVAILABLE, message, hint, {"output": list(last)})
 
 
-def _where(build: Build, step: int, output: Iterable[str]) -> str:
+def _failure_location(build: Build, step: int, output: Iterable[str]) -> str:
     file = dockerfile(build)
     text = file.read_text(errors="replace") if file and os.access(file, os.R_OK) else build.inline
     line = _failed_line(text, step, "\n".join(output))
@@ -166,18 +182,21 @@ def _where(build: Build, step: int, output: Iterable[str]) -> str:
     return f" at {file}:{line}" if file else f" at line {line} of its Dockerfile"
 
 
-def _made(name: str, id: str, platform: str, docker: Docker) -> Variant:
+def _verify_built(name: str, id: str, platform: str, docker: Docker) -> Variant:
     pin = docker.look(name)
     if pin is None:
-        message = f"{name} was built, and is not in the engine; nothing was deployed"
-        raise CommandError(ErrorCode.UNAVAILABLE, message, "'docker buildx ls' shows where builds go")
+        message = f"image {name} was built, but is not in the local Docker engine; nothing was deployed"
+        raise CommandError(ErrorCode.UNAVAILABLE, message, "check the active builder with 'docker buildx ls'")
     variant = pin.variants[0]
     if id and not docker.is_known_as(variant, id):
-        message = f"{name} is not the image that was just built, {id[:19]}; nothing was deployed"
-        hint = "another build may have taken the name: deploy again. 'docker buildx ls' shows where builds go"
+        message = f"the tag {name} does not refer to the image that was just built ({id[:19]}); nothing was deployed"
+        hint = (
+            "another build may have overwritten the tag: deploy again, or check the active builder with 'docker "
+            "buildx ls'"
+        )
         raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
     if not Capabilities(platform).runs(variant.platform):
-        message = f"{name} was to be built for {platform}, and is for {variant.platform}; nothing was deployed"
-        hint = f"install docker buildx, and use a base image that there is for {platform}; or set build.platforms"
+        message = f"image {name} was built for {variant.platform} instead of {platform}; nothing was deployed"
+        hint = f"install docker buildx and use a base image that is available for {platform}, or set build.platforms"
         raise CommandError(ErrorCode.UNAVAILABLE, message, hint)
     return variant

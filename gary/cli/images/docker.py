@@ -1,4 +1,7 @@
-"""The user's own engine, by way of the command ``docker``, which knows where that is and how to be let in."""
+"""Inspect and export images of the user's Docker engine by running the ``docker`` command.
+
+The command already knows the engine's address and credentials.
+"""
 
 from __future__ import annotations
 
@@ -20,16 +23,16 @@ from gary.transfer.archives import ArchiveError, survey
 from gary.transfer.image_identity import exact_name, id_in, pin_of
 
 ANSWER_TIMEOUT_S: Final = 15.0
-_LOOKS_AT_ONCE: Final = 8
-_ENGINE_HINT: Final = "start it, or name another in DOCKER_HOST; 'docker version' has to work"
+_PARALLEL_INSPECTS: Final = 8
+_ENGINE_HINT: Final = "start Docker, or set DOCKER_HOST to another engine, so that 'docker version' works"
 
 
 class Docker:
-    """Its methods raise ``CommandError``."""
+    """A wrapper for the ``docker`` command on the user's machine. Its methods raise ``CommandError``."""
 
     def __init__(self) -> None:
         self._engine_ids: dict[str, str] = {}
-        """The engine's ids of the variants that ``look`` has found, by the digests of their configurations."""
+        """Maps the config digest of each image that ``look`` found to Docker's ID for that image."""
 
     @cached_property
     def is_installed(self) -> bool:
@@ -37,41 +40,51 @@ class Docker:
 
     @cached_property
     def has_buildx(self) -> bool:
-        return _ask("buildx", "version").returncode == 0
+        return _run_docker("buildx", "version").returncode == 0
 
     @cached_property
     def platform(self) -> str:
-        """The engine's own."""
-        done = _ask("version", "--format", "{{.Server.Os}}/{{.Server.Arch}}")
+        """Return the Docker engine's native platform, such as ``linux/amd64``."""
+        done = _run_docker("version", "--format", "{{.Server.Os}}/{{.Server.Arch}}")
         if done.returncode:
-            raise CommandError(ErrorCode.UNAVAILABLE, f"no engine can build here: {done.stderr.strip()}", _ENGINE_HINT)
+            raise CommandError(
+                ErrorCode.UNAVAILABLE,
+                f"cannot build images: Docker is not available: {done.stderr.strip()}",
+                _ENGINE_HINT,
+            )
         return done.stdout.strip()
 
     @cached_property
     def _environment(self) -> dict[str, str]:
-        """For commands whose output is read here: it caps the API version, unless the user has chosen one."""
-        done = _ask("version", "--format", "{{.Client.APIVersion}} {{.Server.MinAPIVersion}}")
+        """Return the environment for ``docker`` commands whose output Gary parses.
+
+        It limits the API version to one that Gary supports, unless the user has set ``DOCKER_API_VERSION``.
+        """
+        done = _run_docker("version", "--format", "{{.Client.APIVersion}} {{.Server.MinAPIVersion}}")
         newest, _, oldest = done.stdout.strip().partition(" ")
         try:
             version = api_versions.negotiate({"ApiVersion": newest, "MinAPIVersion": oldest})
-        except ValueError:  # No engine answers, or the command is Podman's, which has no such versions.
+        except ValueError:  # Docker is down, or the command is Podman, which reports no API versions.
             return dict(os.environ)
         return {"DOCKER_API_VERSION": version, **os.environ}
 
     def at_hand(self, names: Collection[str]) -> dict[str, Pin]:
-        """What those of the names mean that the engine has. Who has no engine has none, and needs none to deploy."""
+        """Return the IDs and platforms of those images in ``names`` that exist in the local Docker engine.
+
+        The result is empty if Docker is not installed or fails, because a deploy does not require it.
+        """
         if not self.is_installed:
             return {}
         try:
-            with ThreadPoolExecutor(_LOOKS_AT_ONCE) as pool:
+            with ThreadPoolExecutor(_PARALLEL_INSPECTS) as pool:
                 return {name: pin for name, pin in zip(names, pool.map(self.look, names), strict=True) if pin}
         except CommandError as error:
-            say(f"warning: the images of this machine do not count: {error.message}")
+            say(f"warning: ignoring this machine's local images: {error.message}")
             return {}
 
     def look(self, name: str) -> Pin | None:
-        """What a name or an id means now; None if the engine has no such image, or cannot export it."""
-        done = _ask("image", "inspect", exact_name(name), environment=self._environment)
+        """Resolve an image name or ID in the local engine. Return None if it is missing or cannot be exported."""
+        done = _run_docker("image", "inspect", exact_name(name), environment=self._environment)
         if done.returncode:
             return None
         try:
@@ -79,35 +92,38 @@ class Docker:
             if id := id_in(inspected):
                 pin: Pin | None = pin_of(name, inspected, id)
             else:
-                # In the containerd store only an export shows the digests of the configurations.
-                with self._saved(inspected["Id"]) as stream:
+                # With the containerd image store, only an export reveals the config digests.
+                with self._export(inspected["Id"]) as stream:
                     pin = survey(stream, inspected["Id"]).pin(name, inspected)
         except (ValueError, LookupError, ArchiveError) as error:
-            message = f"what docker says of {name} cannot be read: {error}"
-            raise CommandError(ErrorCode.UNAVAILABLE, message, "build or pull it again") from error
+            message = f"cannot parse Docker's data for image {name}: {error}"
+            raise CommandError(ErrorCode.UNAVAILABLE, message, "build or pull the image again") from error
         if pin is None:
-            say(f"warning: docker cannot export {name}, because it lacks some layers; the members are asked for it")
+            say(
+                f"warning: Docker cannot export {name} because some layers are missing; looking for it on the "
+                "cluster's nodes"
+            )
             return None
         self._engine_ids.update((variant.id, inspected["Id"]) for variant in pin.variants)
         return pin
 
     def is_known_as(self, variant: Variant, id: str) -> bool:
-        """Whether ``id`` is the digest of the configuration of a variant that ``look`` found, or the engine's id."""
+        """Whether ``id`` is the config digest or Docker's image ID of ``variant``, an image that ``look`` found."""
         return f"sha256:{id.removeprefix('sha256:')}" in (variant.id, self._engine_ids[variant.id])
 
     def saved(self, variant: Variant) -> contextlib.AbstractContextManager[IO[bytes]]:
-        """The archive of a variant that ``look`` has found, whatever has become of its name since.
+        """Open the ``docker save`` stream of an image that ``look`` found, even if its tag has moved since.
 
-        It need not be read to its end. If it breaks off, docker tells the user why.
+        The caller may stop reading early. If the export fails, ``docker`` prints the reason on stderr.
         """
-        return self._saved(self._engine_ids[variant.id])
+        return self._export(self._engine_ids[variant.id])
 
     @contextlib.contextmanager
-    def _saved(self, id: str) -> Iterator[IO[bytes]]:
-        """By id, because ``docker save NAME`` exports all tags of that name."""
-        words = ["docker", "save", id]
+    def _export(self, id: str) -> Iterator[IO[bytes]]:
+        """Run ``docker save`` and yield its output. It takes an ID, because a name would export all of its tags."""
+        command = ["docker", "save", id]
         with subprocess.Popen(
-            words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, env=self._environment
+            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, env=self._environment
         ) as process:
             assert process.stdout is not None
             try:
@@ -116,10 +132,10 @@ class Docker:
                 process.kill()
 
 
-def _ask(*words: str, environment: Mapping[str, str] | None = None) -> subprocess.CompletedProcess[str]:
+def _run_docker(*arguments: str, environment: Mapping[str, str] | None = None) -> subprocess.CompletedProcess[str]:
     try:
         return subprocess.run(
-            ["docker", *words],
+            ["docker", *arguments],
             input="",
             capture_output=True,
             errors="replace",
@@ -128,8 +144,8 @@ def _ask(*words: str, environment: Mapping[str, str] | None = None) -> subproces
             env=environment,
         )
     except subprocess.TimeoutExpired as error:
-        message = f"the engine here did not answer within {ANSWER_TIMEOUT_S:g} s"
+        message = f"the local Docker engine did not respond within {ANSWER_TIMEOUT_S:g} s"
         raise CommandError(ErrorCode.TIMEOUT, message, _ENGINE_HINT) from error
     except OSError as error:
-        message = f"docker cannot be run: {error.strerror}"
-        raise CommandError(ErrorCode.UNAVAILABLE, message, "install it again") from error
+        message = f"cannot run docker: {error.strerror}"
+        raise CommandError(ErrorCode.UNAVAILABLE, message, "reinstall Docker") from error

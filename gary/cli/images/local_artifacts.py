@@ -1,4 +1,4 @@
-"""What this machine has for a deploy: the images that it builds or has already, and its logins."""
+"""Collect the local inputs of a deploy: newly built images, existing local images, and registry credentials."""
 
 from __future__ import annotations
 
@@ -28,25 +28,29 @@ def prepared(
     build: bool | None,
     dry_run: bool,
 ) -> LocalArtifacts:
-    """``build``: what ``--build`` or ``--no-build`` says. A dry run checks all, and builds nothing."""
+    """Run the necessary builds, and return the images, files and registry credentials that the deploy can use.
+
+    ``build`` is True for ``--build``, False for ``--no-build``, and otherwise None. A dry run only validates the
+    builds.
+    """
     spec, docker = application.spec, Docker()
-    names = {one.image for one in spec.services if one.image and one.runtime is not RuntimeName.PROCESS}
-    certain = {one.image for one in build_plans.due(application, names, asked=build)}
+    names = {service.image for service in spec.services if service.image and service.runtime is not RuntimeName.PROCESS}
+    certain = {planned.image for planned in build_plans.due(application, names, asked=build)}
     at_hand = docker.at_hand(sorted(names - certain))
     due = build_plans.due(application, at_hand, asked=build)
     if build is False:
         _check_built_before(application, at_hand, agent)
-    built = _built(due, spec, agent, docker, dry_run=dry_run) if due else {}
+    built = _run_builds(due, spec, agent, docker, dry_run=dry_run) if due else {}
     for image, variants in built.items():
         at_hand[image] = Pin(Origin.LOCAL, tuple(sorted(variants, key=lambda variant: variant.platform)))
-    own = frozenset(one.image for one in due)
+    own = frozenset(planned.image for planned in due)
     return LocalArtifacts(
         partial(send, agent.socket_path, docker, artifacts), say, logins(names - own), at_hand, own, blobs
     )
 
 
-def _built(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, dry_run: bool) -> building.Built:
-    with working("looking at what is to be built"):
+def _run_builds(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, dry_run: bool) -> building.Built:
+    with working("checking the build contexts"):
         build_contexts.check(due)
     building.check_tool(due, docker)
     nodes = agent.call("nodes").get("nodes", ())
@@ -54,18 +58,23 @@ def _built(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, d
     if not dry_run:
         return building.build_all(wanted, spec, docker)
     for build, platforms in wanted.items():
-        what = f"{build.image} would be built for {', '.join(platforms) or 'this machine'}"
-        say(f"{what}; if it comes out new, {build.service} changes")
+        plan = f"{build.image} would be built for {', '.join(platforms) or 'this machine'}"
+        say(f"{plan}; {build.service} would be updated if the image changes")
     return {}
 
 
 def _check_built_before(application: Application, at_hand: Container[str], agent: Client) -> None:
-    """An image that the file does not name is in no registry: it is here, or it runs already."""
+    """Check for ``--no-build`` that each service with ``build`` but no ``image`` was built before.
+
+    Such an image is in no registry, so it must exist locally or be deployed already. Raises ``BadInput`` otherwise.
+    """
     lacking = [build for build in application.builds if not build.is_named and build.image not in at_hand]
     running = _images_of(application.spec.name, agent) if lacking else []
     for build in lacking:
         if build.image not in running:
-            raise build_plans.refusal(build, f"has not made the image {build.image} yet", "Leave out --no-build")
+            raise build_plans.refusal(
+                build, f"the image {build.image} has not been built yet", "Deploy without --no-build"
+            )
 
 
 def _images_of(app: str, agent: Client) -> list[str]:

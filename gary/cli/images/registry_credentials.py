@@ -1,4 +1,7 @@
-"""What ``docker login`` has left, found as Docker finds it: a registry's own helper, else the store, else the file."""
+"""Read the registry credentials that ``docker login`` stored.
+
+The order is Docker's: the registry's credential helper, else the credential store, else ``config.json``.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +18,17 @@ from gary.text_files import read_text
 from gary.transfer.base import Login
 
 HELPER_TIMEOUT_S: Final = 60.0
-"""A helper may ask for a passphrase."""
+"""The timeout for a Docker credential helper. It is long because the helper may prompt for a passphrase."""
 DEFAULT_REGISTRY: Final = "https://index.docker.io/v1/"
-"""The key under which Docker keeps the login for images whose names have no host."""
+"""The key under which Docker stores the credentials for Docker Hub, which is used for image names without a host."""
 _FIELDS: Final = ("username", "password", "identitytoken", "registrytoken")
 
 
 def logins(images: Collection[str]) -> dict[str, Login]:
-    """By image. One that cannot be had is a warning, since the image may need none."""
+    """Return the registry credentials for each image that has some.
+
+    Unreadable credentials cause only a warning, because the image may be public.
+    """
     file = Path(os.environ.get("DOCKER_CONFIG") or os.path.expanduser("~/.docker"), "config.json")  # noqa: PTH111
     if not os.access(file, os.F_OK):
         return {}
@@ -32,7 +38,7 @@ def logins(images: Collection[str]) -> dict[str, Login]:
             if fields := _fields(_mapping(json.loads(read_text(file).strip() or "{}")), registry):
                 found[registry] = Login({**fields, "serveraddress": registry})
         except (OSError, ValueError, subprocess.TimeoutExpired) as error:
-            say(f"warning: {file} gives no login for {_host(registry)}: {error}")
+            say(f"warning: cannot get the credentials for registry {_host(registry)} from {file}: {error}")
     return {image: found[registry_of(image)] for image in images if registry_of(image) in found}
 
 
@@ -44,29 +50,29 @@ def registry_of(image: str) -> str:
 
 def _fields(config: Mapping[str, Any], registry: str) -> dict[str, str]:
     helper = _mapping(config.get("credHelpers")).get(registry, config.get("credsStore"))
-    found = _of_helper(f"docker-credential-{helper}", registry) if helper else _of_file(config, registry)
+    found = _from_helper(f"docker-credential-{helper}", registry) if helper else _from_config_file(config, registry)
     return {name: str(found[name]) for name in _FIELDS if found.get(name)}
 
 
-def _of_file(config: Mapping[str, Any], registry: str) -> Mapping[str, Any]:
+def _from_config_file(config: Mapping[str, Any], registry: str) -> Mapping[str, Any]:
     auths = _mapping(config.get("auths"))
     entry = _mapping(auths.get(registry) or next((auths[key] for key in auths if _host(key) == _host(registry)), None))
     if not entry.get("auth"):
         return entry
     username, colon, password = base64.b64decode(str(entry["auth"])).decode().partition(":")
     if not colon:
-        raise ValueError("its auth is not NAME:PASSWORD")
+        raise ValueError("invalid 'auth' value: expected NAME:PASSWORD in base64")
     return {**entry, "username": username, "password": password}
 
 
-def _of_helper(program: str, registry: str) -> Mapping[str, Any]:
+def _from_helper(program: str, registry: str) -> Mapping[str, Any]:
     done = subprocess.run(
         [program, "get"], input=registry, stdout=subprocess.PIPE, text=True, timeout=HELPER_TIMEOUT_S, check=False
     )
     if done.returncode and "credentials not found" in done.stdout:
         return {}
     if done.returncode:
-        raise ValueError(f"{program} has failed: {done.stdout.strip()[:200]}")
+        raise ValueError(f"credential helper {program} failed: {done.stdout.strip()[:200]}")
     answer = _mapping(json.loads(done.stdout))
     if answer.get("Username") == "<token>":
         return {"identitytoken": answer.get("Secret")}
@@ -81,5 +87,5 @@ def _mapping(value: object) -> Mapping[str, Any]:
     if value is None:
         return {}
     if not isinstance(value, Mapping):
-        raise ValueError("something else stands where a JSON object should")
+        raise ValueError("expected a JSON object")
     return value

@@ -1,4 +1,4 @@
-"""The wait until enough members have each large file, and each image that no public registry has."""
+"""Wait after a deploy until enough nodes have a copy of each large file and each image that is not public."""
 
 from __future__ import annotations
 
@@ -21,33 +21,36 @@ def wait_for_copies(
     clock: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> None:
-    """``deployed``: what the deploy has answered. Raises ``NotConverged`` with the reasons, early if they stay the
-    same."""
+    """Poll the status until the deploy's images and large files are stored on enough nodes.
+
+    ``deployed`` is the agent's response to the deploy. Raises ``NotConverged`` with the reasons after ``timeout_s``, or
+    earlier if copying makes no progress.
+    """
     app, started = str(deployed.get("name")), clock()
     watch = Watch(deployed.get("generation"), timeout_s, started, deployed.get("stamp"))
-    told: list[str] = []
+    printed: list[str] = []
     stored: list[object] = []
-    hopeful_at = started
+    progressed_at = started
     while True:
         status = status_or_error(client, app)
         if not isinstance(status, GaryError):
-            scarce = under_replicated(status)
-            if not scarce and (watch.is_awaited(status) or watch.is_later(status.get("generation"))):
+            lacking = under_replicated(status)
+            if not lacking and (watch.is_awaited(status) or watch.is_later(status.get("generation"))):
                 return
-            lines = list(map(replication_line, scarce))
-            if lines != told or arrived(status) != stored or not all(image.get("reason") for image in scarce):
-                hopeful_at, stored = clock(), arrived(status)
+            lines = list(map(replication_line, lacking))
+            if lines != printed or arrived(status) != stored or not all(image.get("reason") for image in lacking):
+                progressed_at, stored = clock(), arrived(status)
             if clock() - started >= PATIENCE_S:
-                for line in (line for line in lines if line not in told):
+                for line in (line for line in lines if line not in printed):
                     say(wrapped(line))
-                told = lines
-        if clock() - started >= timeout_s or clock() - hopeful_at >= SETTLE_S:
+                printed = lines
+        if clock() - started >= timeout_s or clock() - progressed_at >= SETTLE_S:
             break
         sleep(POLL_INTERVAL_S)
     if isinstance(status, GaryError):
-        raise why_unknown(app, status, clock() - hopeful_at)
+        raise why_unknown(app, status, clock() - progressed_at)
     if not lines:
-        raise NotConverged(f"{app}: this change is not in effect; what is, and where it came from: gary events {app}")
-    head = f"{app}: too few members have its images or files after {clock() - started:.0f} s."
-    tail = f"It stays deployed, and they go on trying: gary status {app} --watch"
+        raise NotConverged(f"{app}: this deploy is not in effect; to see which one is, run: gary events {app}")
+    head = f"{app}: too few nodes have a copy of its images or files after {clock() - started:.0f} s."
+    tail = f"The application stays deployed, and the nodes keep retrying. To follow it: gary status {app} --watch"
     raise NotConverged("\n".join([head, *(wrapped(f"  {line}") for line in lines), tail]))

@@ -1,1 +1,1 @@
-"""What ``gary deploy`` takes along: secrets, configs, and what lies beside the Compose file."""
+"""The files that ``gary deploy`` uploads: secrets, configs, and bind mounts with a relative path."""

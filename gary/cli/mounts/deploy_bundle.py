@@ -1,4 +1,4 @@
-"""A spec with all that goes along with it, ready for a deploy."""
+"""Bundle an application's spec with the secrets, configs and relative bind mounts that ``gary deploy`` uploads."""
 
 from __future__ import annotations
 
@@ -30,14 +30,20 @@ _LIMIT_DEFAULT: Final = "1g"
 
 @dataclass(frozen=True, slots=True)
 class DeployBundle:
-    """``notes``: by ``Mount.beside``; those about no path under the empty text."""
+    """An application's spec, the large files to upload with it, and notes for the user.
+
+    ``notes`` is keyed by a mount's relative path (``Mount.beside``). General notes have the key "".
+    """
 
     spec: Spec
     blobs: tuple[Blob, ...] = ()
     notes: Mapping[str, list[str]] = field(default_factory=dict)
 
     def told(self, answer: Answer) -> Answer:
-        """``answer`` with these notes, but for the paths that the cluster has left to the hosts."""
+        """Return the agent's response to a deploy with this bundle's notes added.
+
+        Notes are omitted for paths that the cluster mounts from the hosts instead of from an upload.
+        """
         answer = {**answer, "has_large_files": True} if self.blobs else answer
         paths = sorted(self.notes.keys() - set(answer.get("host_paths", ())))
         notes = [f"{written(path)} {note}" if path else note for path in paths for note in self.notes[path]]
@@ -47,82 +53,100 @@ class DeployBundle:
 def gathered(
     application: Application, agent: Client, arguments: Mapping[str, object], artifacts: PayloadSpool
 ) -> DeployBundle:
-    """``arguments``: those of the deploy, without the spec. Raises ``BadInput`` and what ``agent`` raises."""
+    """Read the application's secrets and configs, pack its relative bind mounts, and return the bundle to deploy.
+
+    ``arguments`` are the deploy request's other fields, for dry runs. Raises ``BadInput`` and the errors of ``Client``.
+    """
     spec = with_values(application, artifacts)
-    notes = {"": sorted(set(_of_values(spec))) if arguments["dry_run"] else []}
-    if not _beside(spec) and not application.creatable_paths:
+    notes = {"": sorted(set(_secret_notes(spec))) if arguments["dry_run"] else []}
+    if not _relative_mounts(spec) and not application.creatable_paths:
         return DeployBundle(*artifacts.stowed(spec), notes)
     settled = agent.call("version").get("settled", FIRST)
     if settled >= NEW_DIRECTORIES_SINCE:
         spec = replace(spec, new_directories=tuple(map(NewDirectory, application.creatable_paths)))
     elif application.creatable_paths:
-        notes[""].append("absolute paths have to exist on the hosts: Gary creates none until the upgrade has ended")
-    if not _beside(spec):
+        notes[""].append(
+            "absolute bind mount paths must exist on the hosts: Gary does not create them until 'gary upgrade --finish'"
+        )
+    if not _relative_mounts(spec):
         return DeployBundle(*artifacts.stowed(spec), notes)
     if settled <= FIRST:
-        notes[""].append("what lies beside the Compose file has to be on the hosts until the upgrade has ended")
+        notes[""].append(
+            "relative bind mounts must exist on the hosts: Gary does not upload them until 'gary upgrade --finish'"
+        )
         return DeployBundle(*artifacts.stowed(with_host_paths(replace(application, spec=spec))), notes)
 
     def planned(draft: Spec) -> Answer:
         return agent.call("deploy", **{**arguments, "spec": to_json(draft), "dry_run": True})
 
-    beside = RelativeMounts(spec, artifacts, _limit_bytes())
-    with working("looking at what lies beside the Compose file"):
-        spec = _packed(spec, beside, planned)
-    notes |= beside.notes
+    relative_mounts = RelativeMounts(spec, artifacts, _limit_bytes())
+    with working("scanning relative bind mounts"):
+        spec = _pack_mounts(spec, relative_mounts, planned)
+    notes |= relative_mounts.notes
     if arguments["dry_run"]:
-        notes |= {path: [plan, *notes.get(path, ())] for path, plan in beside.plans.items()}
+        notes |= {path: [plan, *notes.get(path, ())] for path, plan in relative_mounts.plans.items()}
     return DeployBundle(*artifacts.stowed(spec), notes)
 
 
 def with_host_paths(application: Application) -> Spec:
-    """Its spec as Gary 0.1 read it: each bind mount is a path of the host."""
+    """Return the application's spec as Gary 0.1 read it, with every bind mount as a host path and nothing uploaded."""
 
     def plain(service: Service) -> Service:
-        service = replace(service, mounts=tuple(one.of_the_host() for one in service.mounts))
+        service = replace(service, mounts=tuple(mount.of_the_host() for mount in service.mounts))
         is_as_before = service.name in application.with_partition or sources(service)
         return service if is_as_before else replace(service, partition=Partition.HEAL)
 
     return revised(application.spec, plain)
 
 
-def _packed(spec: Spec, beside: RelativeMounts, planned: Callable[[Spec], Answer]) -> Spec:
-    """What the cluster can do without is no obstacle, and no seed is made of it."""
-    spec = revised(spec, beside.looked_at)
-    seeds = {one.beside for one in _beside(spec) if one.imprint not in ("", UNKNOWN)}
-    if not seeds and not beside.obstacles:
+def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], Answer]) -> Spec:
+    """Return ``spec`` with archives of the relative bind mounts that must be uploaded.
+
+    ``planned`` runs a dry run, which reports the paths that the cluster does not need. Those paths cause no error, and
+    writable ones are not packed. Raises ``BadInput`` if a required path cannot be uploaded.
+    """
+    spec = revised(spec, mounts.looked_at)
+    writable = {mount.beside for mount in _relative_mounts(spec) if mount.imprint not in ("", UNKNOWN)}
+    if not writable and not mounts.obstacles:
         return spec
-    answer = planned(revised(spec, lambda one: _as_if_packed(one, beside.obstacles)))
+    answer = planned(revised(spec, lambda service: _as_if_packed(service, mounts.obstacles)))
     at_hosts = set(answer.get("host_paths", ()))
-    wanted = seeds - at_hosts - set(answer.get("seeds_needless", ()))
-    spec = revised(spec, lambda one: beside.seeded(one, wanted))
-    if paths := sorted(beside.obstacles.keys() - at_hosts):
-        problems = tuple(_refusal(path, beside.obstacles[path]) for path in paths)
-        hint = "or put it on the hosts yourself, and write its absolute path"
-        raise BadInput(f"{', '.join(map(written, paths))} cannot go along; nothing was deployed", problems, hint)
+    wanted = writable - at_hosts - set(answer.get("seeds_needless", ()))
+    spec = revised(spec, lambda service: mounts.seeded(service, wanted))
+    if paths := sorted(mounts.obstacles.keys() - at_hosts):
+        problems = tuple(_upload_error(path, mounts.obstacles[path]) for path in paths)
+        hint = "or copy the files to the hosts and mount them by absolute path"
+        raise BadInput(f"cannot upload {', '.join(map(written, paths))}; nothing was deployed", problems, hint)
     return spec
 
 
 def _as_if_packed(service: Service, obstacles: Mapping[str, CannotUpload]) -> Service:
-    mounts = (replace(one, payload=Payload.of(b"")) if one.beside in obstacles else one for one in service.mounts)
+    mounts = (
+        replace(mount, payload=Payload.of(b"")) if mount.beside in obstacles else mount for mount in service.mounts
+    )
     return replace(service, mounts=tuple(mounts))
 
 
-def _refusal(path: str, obstacle: CannotUpload) -> str:
+def _upload_error(path: str, obstacle: CannotUpload) -> str:
     if obstacle.is_too_large:
         limit = format_size(_limit_bytes())
-        return f"{written(path)} is larger than {limit}. Mount less of it, or set {LIMIT_VARIABLE} to more, as in 20g"
-    return f"{written(path)} {obstacle}. Deploy as a user who may read it, while nothing writes there"
+        return (
+            f"{written(path)} is larger than the upload limit of {limit}. Mount a smaller directory, or raise the "
+            f"limit, as in {LIMIT_VARIABLE}=20g"
+        )
+    return f"{written(path)} {obstacle}. Deploy as a user who can read it, while nothing is writing to it"
 
 
-def _beside(spec: Spec) -> list[Mount]:
-    return [one for service in spec.services for one in service.mounts if one.beside]
+def _relative_mounts(spec: Spec) -> list[Mount]:
+    return [mount for service in spec.services for mount in service.mounts if mount.beside]
 
 
-def _of_values(spec: Spec) -> Iterator[str]:
-    """Not how large they are: that is the length of a password."""
-    for one in (one for service in spec.services for one in service.files if not one.external):
-        yield f"the {one.kind} {one.name} goes along, to {one.target}"
+def _secret_notes(spec: Spec) -> Iterator[str]:
+    """Yield a dry-run note for each secret and config to upload. Sizes are omitted: they would reveal a password's
+    length.
+    """
+    for file in (file for service in spec.services for file in service.files if not file.external):
+        yield f"the {file.kind} {file.name} would be uploaded and mounted at {file.target}"
 
 
 def _limit_bytes() -> int:

@@ -1,4 +1,4 @@
-"""The bytes that go along with one deploy: small ones in the spec, the others as blobs that wait to be asked for."""
+"""Buffer the files that a deploy uploads. Small ones are embedded in the spec, and large ones are sent as blobs."""
 
 from __future__ import annotations
 
@@ -17,24 +17,30 @@ from gary.spec.limits import INLINE_BYTES_MAX, SIZE_BYTES_MAX
 from gary.transfer.base import Blob
 
 INLINE_TOTAL_BYTES_MAX: Final = 128 * 1024
-"""Each generation in a document has them anew."""
+"""The limit for all files embedded in one spec. It is low because each stored version of the spec repeats them."""
 
 
 class PayloadSpool:
-    """Its temporary files have no names, and go when ``files`` is closed."""
+    """Temporary storage for the secrets, configs and tar archives of one deploy, keyed by digest.
+
+    Its temporary files have no names, and are deleted when ``files`` is closed.
+    """
 
     def __init__(self, files: ExitStack) -> None:
         self._files = files
-        self._kept: dict[str, tuple[str, IO[bytes]]] = {}
+        self._entries: dict[str, tuple[str, IO[bytes]]] = {}
 
     def add_value(self, title: str, data: bytes) -> Payload:
-        """It stays in memory. ``title``: what people call it."""
+        """Store a secret's or config's value in memory, and return a reference to it. ``title`` is for messages."""
         payload = replace(Payload.of(data), data=None)
-        self._kept[payload.digest] = title, io.BytesIO(data)
+        self._entries[payload.digest] = title, io.BytesIO(data)
         return payload
 
     def add_archive(self, title: str, chunks: Iterable[bytes]) -> Payload:
-        """Raises ``BadInput`` if there is no room for it."""
+        """Store an archive, in a temporary file if it is large, and return a reference to it.
+
+        Raises ``BadInput`` if the temporary file cannot be written.
+        """
         hashed = hashlib.sha256()
         try:
             file = self._files.enter_context(tempfile.SpooledTemporaryFile(INLINE_BYTES_MAX))  # noqa: SIM115
@@ -43,33 +49,38 @@ class PayloadSpool:
                 file.write(chunk)
             file.flush()
         except OSError as error:
-            message = f"{title} cannot be packed: {error.strerror}; nothing was deployed"
-            raise BadInput(message, hint="make room for temporary files, or set TMPDIR") from error
+            message = f"cannot pack {title} for upload: {error.strerror}; nothing was deployed"
+            raise BadInput(message, hint="free up space for temporary files, or set TMPDIR") from error
         payload = Payload(f"sha256:{hashed.hexdigest()}", file.tell())
-        self._kept[payload.digest] = title, file
+        self._entries[payload.digest] = title, file
         return payload
 
     def opened(self, digest: str) -> tuple[str, IO[bytes]]:
-        """Its title, and its bytes from the first."""
-        title, file = self._kept[digest]
+        """Return the title of the stored file with this digest, and the file positioned at its start."""
+        title, file = self._entries[digest]
         file.seek(0)
         return title, file
 
     def stowed(self, spec: Spec) -> tuple[Spec, tuple[Blob, ...]]:
-        """``spec`` with as much inline as fits, values and small things first; and the rest."""
-        values = [one.payload for service in spec.services for one in service.files if one.payload]
-        uses = Counter(values + [one.payload for service in spec.services for one in service.mounts if one.payload])
-        room_bytes = min(INLINE_TOTAL_BYTES_MAX, (SIZE_BYTES_MAX - len(encode(spec))) // 4)
+        """Embed as many files in ``spec`` as fit, and return it with the remaining files, which are uploaded as blobs.
+
+        Secrets and configs are embedded first, then mounts, each in order of size.
+        """
+        values = [file.payload for service in spec.services for file in service.files if file.payload]
+        uses = Counter(
+            values + [mount.payload for service in spec.services for mount in service.mounts if mount.payload]
+        )
+        free_bytes = min(INLINE_TOTAL_BYTES_MAX, (SIZE_BYTES_MAX - len(encode(spec))) // 4)
         inline: dict[Payload | None, Payload] = {}
-        for one in sorted(uses, key=lambda one: (one not in values, one.size_bytes, one.digest)):
-            if one.size_bytes <= min(INLINE_BYTES_MAX, room_bytes // uses[one]):
-                room_bytes -= one.size_bytes * uses[one]
-                inline[one] = replace(one, data=self.opened(one.digest)[1].read())
+        for payload in sorted(uses, key=lambda payload: (payload not in values, payload.size_bytes, payload.digest)):
+            if payload.size_bytes <= min(INLINE_BYTES_MAX, free_bytes // uses[payload]):
+                free_bytes -= payload.size_bytes * uses[payload]
+                inline[payload] = replace(payload, data=self.opened(payload.digest)[1].read())
 
         def filled(service: Service) -> Service:
-            files = tuple(replace(one, payload=inline.get(one.payload, one.payload)) for one in service.files)
-            mounts = tuple(replace(one, payload=inline.get(one.payload, one.payload)) for one in service.mounts)
+            files = tuple(replace(file, payload=inline.get(file.payload, file.payload)) for file in service.files)
+            mounts = tuple(replace(mount, payload=inline.get(mount.payload, mount.payload)) for mount in service.mounts)
             return replace(service, files=files, mounts=mounts)
 
-        blobs = tuple(Blob(one.digest, one.size_bytes) for one in uses if one not in inline)
+        blobs = tuple(Blob(payload.digest, payload.size_bytes) for payload in uses if payload not in inline)
         return replace(spec, services=tuple(map(filled, spec.services))), blobs

@@ -1,4 +1,4 @@
-"""What becomes of each path beside the Compose file that a service mounts."""
+"""Decide for each bind mount with a relative path whether it is uploaded or mounted from the host, and pack it."""
 
 from __future__ import annotations
 
@@ -21,17 +21,20 @@ _NAMED_MAX = 3
 
 
 class RelativeMounts:
-    """Looks at each path once. What it has to tell is kept by ``Mount.beside``.
+    """Scans and packs the relative bind mounts of one deploy, reading each path only once.
 
-    ``plans``: what a dry run says. ``notes``: what every deploy says. ``obstacles``: why a read-only path
-    cannot go along.
+    Three attributes collect messages by relative path (``Mount.beside``). ``plans`` are shown in a dry run, ``notes``
+    in every deploy, and ``obstacles`` explain why a read-only path cannot be uploaded.
     """
 
     def __init__(self, spec: Spec, artifacts: PayloadSpool, size_bytes_max: int) -> None:
         self._artifacts = artifacts
         self._size_bytes_max = size_bytes_max
         self._written = {
-            one.source: one.beside for service in spec.services for one in service.mounts if is_seeded(service, one)
+            mount.source: mount.beside
+            for service in spec.services
+            for mount in service.mounts
+            if is_seeded(service, mount)
         }
         self._payloads: dict[object, Payload] = {}
         self._content_hashes: dict[str, str] = {}
@@ -40,11 +43,15 @@ class RelativeMounts:
         self.obstacles: dict[str, CannotUpload] = {}
 
     def looked_at(self, service: Service) -> Service:
-        """With the payloads of what it only reads, and the imprints of what it writes."""
-        return replace(service, mounts=tuple(self._looked_at(service, one) for one in service.mounts))
+        """Return ``service`` with an archive for each read-only relative mount and a content hash for each writable
+        one.
+        """
+        return replace(service, mounts=tuple(self._scan_mount(service, mount) for mount in service.mounts))
 
     def seeded(self, service: Service, wanted: Container[str]) -> Service:
-        """With the payloads of those that it writes, and that are ``wanted``."""
+        """Return ``service`` with archives of the initial contents of its writable mounts whose paths are in
+        ``wanted``.
+        """
 
         def filled(mount: Mount) -> Mount:
             if not mount.imprint or mount.beside not in wanted:
@@ -54,11 +61,11 @@ class RelativeMounts:
 
         return replace(service, mounts=tuple(map(filled, service.mounts)))
 
-    def _looked_at(self, service: Service, mount: Mount) -> Mount:
+    def _scan_mount(self, service: Service, mount: Mount) -> Mount:
         if not mount.beside:
             return mount
         if _is_special(mount.source):
-            return self._of_the_host(mount, "is a socket, a fifo or a device")
+            return self._use_host_path(mount, "is a socket, FIFO or device")
         if is_seeded(service, mount):
             if mount.source not in self._content_hashes:
                 self._content_hashes[mount.source] = imprint(Path(mount.source), self._size_bytes_max)
@@ -66,39 +73,45 @@ class RelativeMounts:
         if not mount.read_only:
             return mount.of_the_host()
         if outer := [beside for source, beside in self._written.items() if lies_in(mount.source, source)]:
-            self.plans[mount.beside] = f"is read where a service writes {written(outer[0])}"
+            self.plans[mount.beside] = (
+                f"is inside the writable mount {written(outer[0])}, so it shows the data that a service writes there"
+            )
             return mount
         if _is_missing(mount.source):
-            return self._of_the_host(mount, "is missing here")
+            return self._use_host_path(mount, "does not exist on this machine")
         return replace(mount, payload=self._payload(mount, _mount_points(service, mount)))
 
-    def _of_the_host(self, mount: Mount, reason: str) -> Mount:
-        self.notes[mount.beside] = [f"{reason}, so nothing goes along: it means {mount.source} of the service's host"]
+    def _use_host_path(self, mount: Mount, reason: str) -> Mount:
+        self.notes[mount.beside] = [
+            f"{reason}, so it is not uploaded; the container mounts {mount.source} from its own host"
+        ]
         return mount.of_the_host()
 
     def _payload(self, mount: Mount, mount_points: Mapping[str, bool]) -> Payload | None:
         key = mount.source, *sorted(mount_points.items())
         if key in self._payloads or mount.beside in self.obstacles:
             return self._payloads.get(key)
-        data = [one for one in self._written if mount.read_only and lies_in(one, mount.source)]
+        data = [source for source in self._written if mount.read_only and lies_in(source, mount.source)]
         try:
             tree = survey(Path(mount.source), self._size_bytes_max, data)
-            with working(f"packing {written(mount.beside)} ({_extent(tree)})"):
+            with working(f"packing {written(mount.beside)} ({_size_summary(tree)})"):
                 self._payloads[key] = self._artifacts.add_archive(written(mount.beside), packed(tree, mount_points))
         except CannotUpload as obstacle:
             if mount.read_only:
                 self.obstacles[mount.beside] = obstacle
-            else:  # The cluster knows whether a host has it.
-                self.notes[mount.beside] = [f"does not go along: it {obstacle}"]
+            else:  # Not an error yet: a host may already have the data.
+                self.notes[mount.beside] = [f"is not uploaded: it {obstacle}"]
             return None
-        self.notes[mount.beside] = list(_notes(tree, [os.path.relpath(one, mount.source) for one in data]))
+        self.notes[mount.beside] = list(_notes(tree, [os.path.relpath(source, mount.source) for source in data]))
         if mount.read_only:
-            self.plans[mount.beside] = f"({_extent(tree)}) goes along, read-only, to each host that needs it"
+            self.plans[mount.beside] = (
+                f"({_size_summary(tree)}) would be uploaded to each host that needs it, and mounted read-only"
+            )
         return self._payloads[key]
 
 
 def _is_special(path: str) -> bool:
-    # Unlike the methods of Path these do not raise in a directory that is closed to us.
+    # Unlike the methods of Path, these functions do not raise for a directory without permission.
     return os.path.exists(path) and not os.path.isfile(path) and not os.path.isdir(path)  # noqa: PTH110, PTH112, PTH113
 
 
@@ -111,33 +124,36 @@ def _is_missing(path: str) -> bool:
 
 
 def _mount_points(service: Service, outer: Mount) -> dict[str, bool]:
-    """What else is mounted within ``outer``, and whether that is a directory. A host's path is judged by this host."""
+    """Return the mount points inside the mount ``outer``, as relative paths, and whether each is a directory.
+
+    The type of a host path is taken from this machine.
+    """
     targets = {
-        posixpath.normpath(one.target): one.type is not MountType.BIND or not _is_no_directory(one.source)
-        for one in service.mounts
-    } | {one.target: False for one in service.files}
+        posixpath.normpath(mount.target): mount.type is not MountType.BIND or not _is_non_directory(mount.source)
+        for mount in service.mounts
+    } | {file.target: False for file in service.files}
     top = posixpath.normpath(outer.target)
-    return {posixpath.relpath(one, top): targets[one] for one in targets if one != top and lies_in(one, top)}
+    return {posixpath.relpath(path, top): targets[path] for path in targets if path != top and lies_in(path, top)}
 
 
-def _is_no_directory(path: str) -> bool:
+def _is_non_directory(path: str) -> bool:
     return os.path.isfile(path) or _is_special(path)  # noqa: PTH113
 
 
-def _extent(tree: Tree) -> str:
-    files = sum(one.isreg() for one in tree.entries.values())
+def _size_summary(tree: Tree) -> str:
+    files = sum(entry.isreg() for entry in tree.entries.values())
     return (f"{files} file{'' if files == 1 else 's'}, " if tree.is_directory else "") + format_size(tree.size_bytes)
 
 
 def _notes(tree: Tree, data: Sequence[str]) -> Iterator[str]:
     if tree.left_out:
-        yield f"goes along without its sockets, fifos and devices: {_some(tree.left_out)}"
+        yield f"is uploaded without its sockets, FIFOs and devices: {_first_names(tree.left_out)}"
     if data:
-        yield f"goes along without what services write in it: {_some(data)}"
+        yield f"is uploaded without the paths that services mount as writable: {_first_names(data)}"
     if links := tree.leading_outside:
-        yield f"has links that lead outside, and what they lead to does not go along: {_some(links)}"
+        yield f"has symlinks that point outside it, and their targets are not uploaded: {_first_names(links)}"
 
 
-def _some(names: Sequence[str]) -> str:
+def _first_names(names: Sequence[str]) -> str:
     more = f" and {len(names) - _NAMED_MAX} more" if names[_NAMED_MAX:] else ""
     return ", ".join(map(repr, sorted(names)[:_NAMED_MAX])) + more

@@ -1,4 +1,4 @@
-"""The values of secrets and configs, read where the command is given. No error quotes one."""
+"""Read the values of secrets and configs on the machine that runs ``gary deploy``. Errors never include a value."""
 
 from __future__ import annotations
 
@@ -21,48 +21,55 @@ VALUE_BYTES_MAX: Final = 16 << 20
 
 
 def with_values(application: Application, artifacts: PayloadSpool) -> Spec:
-    """Only those that a service uses are read. Raises ``BadInput`` with all that is wrong."""
+    """Return the application's spec with the values of the secrets and configs that its services use.
+
+    Raises ``BadInput`` with all errors at once.
+    """
     problems, declarations = Problems(), application.declarations
-    used = {(one.kind, one.name) for service in application.spec.services for one in service.files if not one.external}
+    used = {
+        (file.kind, file.name) for service in application.spec.services for file in service.files if not file.external
+    }
     payloads = {
         key: artifacts.add_value(" ".join(key), problems.read(value, declarations[key], b"")) for key in sorted(used)
     }
     if problems.errors:
-        raise BadInput("a secret or config has no value; nothing was deployed", tuple(map(str, problems.errors)))
+        raise BadInput(
+            "cannot read the value of a secret or config; nothing was deployed", tuple(map(str, problems.errors))
+        )
 
     def filled(file: File) -> File:
         key = file.kind, file.name
-        # Compose mounts the file itself, so a script stays one.
+        # Docker Compose bind-mounts the file, so an executable file stays executable.
         is_script = file.mode == 0o444 and os.access(declarations[key].path, os.X_OK)
         return replace(file, payload=payloads.get(key), mode=0o555 if is_script else file.mode)
 
-    return revised(application.spec, lambda one: replace(one, files=tuple(map(filled, one.files))))
+    return revised(application.spec, lambda service: replace(service, files=tuple(map(filled, service.files))))
 
 
 def value(declared: Declared) -> bytes:
-    """Raises ``Wrong``."""
+    """Return the value of a secret or config from its file, variable or inline content. Raises ``Wrong``."""
     if declared.path:
-        return _of_file(Path(declared.path), declared)
+        return _read_file(Path(declared.path), declared)
     if declared.value is None:
-        # It is not quoted: with "environment: $NAME" it is the value.
-        hint = "Set it, or put it into .env; write its name here without $"
-        raise Wrong(declared.place, "names a variable that is not set", hint)
+        # Do not print the variable's name: with "environment: $NAME" it would be the secret value.
+        hint = "Set the variable or add it to .env, and write its name without $"
+        raise Wrong(declared.place, "refers to an environment variable that is not set", hint)
     return declared.value.encode(errors="surrogateescape")
 
 
-def _of_file(path: Path, declared: Declared) -> bytes:
-    instead = "Mount it read-only, with volumes"
+def _read_file(path: Path, declared: Declared) -> bytes:
+    instead = "Use a read-only bind mount under 'volumes' instead"
     try:
         mode = path.stat().st_mode
         if stat.S_ISDIR(mode):
             raise Wrong(declared.place, f"{path} is a directory", instead)
         if not stat.S_ISREG(mode) and str(path) != os.devnull:
-            raise Wrong(declared.place, f"{path} is no plain file", "Name a file, or use environment")
+            raise Wrong(declared.place, f"{path} is not a regular file", "Specify a regular file, or use 'environment'")
         with path.open("rb") as file:
             data = file.read(VALUE_BYTES_MAX + 1)
     except OSError as error:
         reason = f"the file {path} cannot be read: {error.strerror}"
-        raise Wrong(declared.place, reason, "It has to be where gary deploy is given") from error
+        raise Wrong(declared.place, reason, "The file must be on the machine that runs 'gary deploy'") from error
     if len(data) > VALUE_BYTES_MAX:
         raise Wrong(declared.place, f"the file {path} is larger than {format_size(VALUE_BYTES_MAX)}", instead)
     return data

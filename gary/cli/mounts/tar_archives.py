@@ -1,4 +1,7 @@
-"""What lies at a path, as a tar that depends on names, contents, modes, owners and links, and on nothing else."""
+"""Pack a file or directory into a reproducible tar archive.
+
+The archive depends only on names, contents, modes, owners and symlinks, and not on timestamps.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ _TYPES: Final = {stat.S_IFREG: tarfile.REGTYPE, stat.S_IFDIR: tarfile.DIRTYPE, s
 
 
 class CannotUpload(Exception):
-    """Its text says why, as a sentence about the path without its subject."""
+    """A bind mount's source cannot be uploaded. The message is meant to follow the path, as in "is too large"."""
 
     def __init__(self, reason: str, *, is_too_large: bool = False) -> None:
         super().__init__(reason)
@@ -26,7 +29,11 @@ class CannotUpload(Exception):
 
 @dataclass(slots=True)
 class Tree:
-    """``entries``: by their names, of which that of ``root`` is ``.``. ``left_out``: sockets, fifos and devices."""
+    """The listing of a file or directory that will be packed into a tar archive.
+
+    ``entries`` is keyed by relative path, with ``.`` for ``root``. ``left_out`` lists skipped sockets, FIFOs and
+    devices.
+    """
 
     root: Path
     entries: dict[str, tarfile.TarInfo] = field(default_factory=dict)
@@ -39,14 +46,18 @@ class Tree:
 
     @property
     def leading_outside(self) -> list[str]:
-        """The links whose targets are not in it."""
-        links = (one for one in self.entries.values() if one.issym())
-        ends = {one.name: posixpath.join(posixpath.dirname(one.name), one.linkname) for one in links}
+        """Return the names of the symlinks that point outside the directory."""
+        links = (entry for entry in self.entries.values() if entry.issym())
+        ends = {entry.name: posixpath.join(posixpath.dirname(entry.name), entry.linkname) for entry in links}
         return sorted(name for name, end in ends.items() if posixpath.normpath(end).partition("/")[0] in ("", ".."))
 
 
 def survey(root: Path, size_bytes_max: int, without: Container[str] = ()) -> Tree:
-    """Reads no file. Of links only ``root`` is followed. ``without``: absolute paths. Raises ``CannotUpload``."""
+    """List the files under ``root`` without reading them, skipping the absolute paths in ``without``.
+
+    Symlinks are not followed, except ``root`` itself. Raises ``CannotUpload`` if the total exceeds ``size_bytes_max``
+    or a directory is unreadable.
+    """
     tree, pending = Tree(root), [(str(root), ".")]
     while pending:
         path, name = pending.pop()
@@ -55,7 +66,7 @@ def survey(root: Path, size_bytes_max: int, without: Container[str] = ()) -> Tre
             if entry is not None and entry.isdir():
                 prefix = "" if name == "." else f"{name}/"
                 with os.scandir(path) as listing:
-                    pending += ((one.path, prefix + one.name) for one in listing if one.path not in without)
+                    pending += ((child.path, prefix + child.name) for child in listing if child.path not in without)
         except OSError as error:
             raise _unreadable(name, error) from error
         if entry is None:
@@ -69,10 +80,10 @@ def survey(root: Path, size_bytes_max: int, without: Container[str] = ()) -> Tre
 
 
 def packed(tree: Tree, mount_points: Mapping[str, bool]) -> Iterator[bytes]:
-    """The tar, in pieces. Raises ``CannotUpload``.
+    """Yield the tar archive of ``tree`` in chunks. Raises ``CannotUpload``.
 
-    ``mount_points``: names that have to be there, and whether each is a directory. An engine cannot make them in what
-    is read-only.
+    ``mount_points`` maps the paths of nested mounts to whether each is a directory. Missing ones are added to the
+    archive, because Docker cannot create them inside a read-only mount.
     """
     entries = dict(tree.entries)
     for point, is_directory in sorted(mount_points.items()):
@@ -83,7 +94,7 @@ def packed(tree: Tree, mount_points: Mapping[str, bool]) -> Iterator[bytes]:
                     entries[name].type, entries[name].mode = tarfile.DIRTYPE, 0o755
             if not entries[name].isdir():
                 break
-    for name in sorted(entries, key=lambda one: [] if one == "." else one.split("/")):
+    for name in sorted(entries, key=lambda path: [] if path == "." else path.split("/")):
         yield entries[name].tobuf(tarfile.PAX_FORMAT, "utf-8")
         if size_bytes := entries[name].size:
             yield from _contents(tree.root, name, size_bytes)
@@ -103,7 +114,7 @@ def _entry(path: str, name: str) -> tarfile.TarInfo | None:
 
 
 def _contents(root: Path, name: str, left_bytes: int) -> Iterator[bytes]:
-    # What has become a link or a fifo since the survey is neither followed nor waited for.
+    # If the file has become a symlink or a FIFO since it was listed, do not follow it or block on it.
     flags = os.O_RDONLY | os.O_NONBLOCK | (0 if name == "." else os.O_NOFOLLOW)
     try:
         with io.FileIO(os.open(root if name == "." else f"{root}/{name}", flags)) as file:
@@ -111,7 +122,7 @@ def _contents(root: Path, name: str, left_bytes: int) -> Iterator[bytes]:
                 left_bytes -= len(chunk)
                 yield chunk
             if left_bytes or file.read(1):
-                raise CannotUpload(_about(name, "changed while it was read"))
+                raise CannotUpload(_about(name, "changed while it was being read"))
     except OSError as error:
         raise _unreadable(name, error) from error
 
@@ -120,5 +131,5 @@ def _unreadable(name: str, error: OSError) -> CannotUpload:
     return CannotUpload(_about(name, f"cannot be read: {error.strerror}"))
 
 
-def _about(name: str, words: str) -> str:
-    return words if name == "." else f"has {name!r}, which {words}"
+def _about(name: str, problem: str) -> str:
+    return problem if name == "." else f"contains {name!r}, which {problem}"

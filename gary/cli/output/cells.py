@@ -46,6 +46,7 @@ _ID_SHOWN = 12
 
 
 def rows_of(answer: Answer, key: str) -> list[Answer]:
+    """Return the JSON objects in the list ``answer[key]``, or an empty list if the response has no such list."""
     rows = answer.get(key)
     return [row for row in rows if isinstance(row, Mapping)] if isinstance(rows, list) else []
 
@@ -59,7 +60,10 @@ def as_strings(value: object) -> Iterable[str]:
 
 
 def cell(value: object) -> str:
-    """Plain text: what other hosts say can neither move the cursor nor, as rich markup, change colours."""
+    """Convert a value to the text of a table cell, replacing control characters with spaces.
+
+    Values come from other hosts, so they must not be able to move the cursor or change colours.
+    """
     if value is None:
         return ""
     text = f"{value:g}" if isinstance(value, float) else str(value)
@@ -70,18 +74,20 @@ def styled_state(value: object) -> Text:
     return Text(cell(value), _STYLES.get(cell(value), ""))
 
 
-def state_counts(assessments: Iterable[object]) -> Text:
-    """How many say what, such as ``2 kept, 1 unknown``."""
-    counts = Counter(map(cell, assessments))
-    return Text(", ").join(Text(f"{count} ").append_text(styled_state(said)) for said, count in sorted(counts.items()))
+def state_counts(states: Iterable[object]) -> Text:
+    """Count how often each state occurs, and return coloured text such as ``2 kept, 1 unknown``."""
+    counts = Counter(map(cell, states))
+    return Text(", ").join(
+        Text(f"{count} ").append_text(styled_state(state)) for state, count in sorted(counts.items())
+    )
 
 
-def ratio(part: object, whole: object) -> str:
-    return "" if part is None and whole is None else f"{cell(part)}/{cell(whole)}"
+def ratio(part: object, total: object) -> str:
+    return "" if part is None and total is None else f"{cell(part)}/{cell(total)}"
 
 
 def healthy_ratio(count: object, row: Answer) -> str:
-    """Such as ``2/2``, or ``1/2, 1 exited``."""
+    """Format healthy and desired replica counts, such as ``2/2`` or ``1/2, 1 exited``."""
     return ratio(count, row.get("wanted")) + (f", {cell(row['exited'])} exited" if row.get("exited") else "")
 
 
@@ -96,7 +102,7 @@ def short_id(value: object) -> str:
 
 
 def local_time(value: object) -> str:
-    """Seconds since 1970 as local time."""
+    """Format a Unix timestamp as local date and time. Return ``-`` if the value is not a number."""
     return datetime.fromtimestamp(value).strftime("%Y-%m-%d %H:%M:%S") if isinstance(value, int | float) else "-"
 
 

@@ -11,18 +11,18 @@ if TYPE_CHECKING:
 
 
 def change_lines(answer: Answer) -> list[str]:
-    """What a deploy changes, one line a service; nothing for services that stay as they are."""
+    """Return a line for each service that a deploy adds (``+``), removes (``-``) or changes (``~``)."""
     signs = {"add": "+", "remove": "-"}
     lines = []
     for row in rows_of(answer, "changes"):
         action = cell(row.get("action"))
         if action != "keep":
-            # Without a service it concerns the whole application.
-            whose = f"{cell(row['service'])}: " if row.get("service") else ""
-            lines.append(f"{signs.get(action, '~')} {whose}{cell(row.get('detail') or action)}")
+            # A change without a service applies to the whole application.
+            prefix = f"{cell(row['service'])}: " if row.get("service") else ""
+            lines.append(f"{signs.get(action, '~')} {prefix}{cell(row.get('detail') or action)}")
     return lines
 
 
 def warning_lines(answer: Answer) -> list[str]:
-    """What a deploy says will not fit or not move."""
+    """Return the agent's warnings about a deploy, such as replicas that do not fit on any node."""
     return [f"warning: {warning}" for warning in as_strings(answer.get("warnings"))]

@@ -19,7 +19,10 @@ _ADDRESSES_SHOWN = 10
 
 
 def progress_page(answer: Answer, height: int) -> RenderableType:
-    """A status while it changes, for a terminal of ``height`` lines: how far it is, the slots, and what is wrong."""
+    """Return the live view of a deployment: a summary line, the table of replicas, and any problems.
+
+    The table is shortened to fit a terminal of ``height`` lines.
+    """
     wanted = sum(row.get("wanted", 0) for row in rows_of(answer, "services"))
     healthy = sum(row.get("healthy", 0) for row in rows_of(answer, "services"))
     head = Text.assemble(
@@ -28,16 +31,16 @@ def progress_page(answer: Answer, height: int) -> RenderableType:
     updated = sum(row.get("updated", 0) for row in rows_of(answer, "services"))
     if any(row.get("node") and not row.get("current") for row in displayed_slots(answer)):
         head.append(f", {updated} updated")
-    untold = [row for row in displayed_slots(answer) if has_long_reason(row) or not row.get("node")]
-    names = {cell(row.get("slot")) for row in untold}
-    asked = [row for row in rows_of(answer, "missing") if cell(row.get("slot")) in names]
-    lines = problem_lines({"slots": untold, "missing": asked, "unlisted": answer.get("unlisted")})
-    # Seven lines are around the rows, and a reason may take three.
+    needs_explanation = [row for row in displayed_slots(answer) if has_long_reason(row) or not row.get("node")]
+    names = {cell(row.get("slot")) for row in needs_explanation}
+    missing = [row for row in rows_of(answer, "missing") if cell(row.get("slot")) in names]
+    lines = problem_lines({"slots": needs_explanation, "missing": missing, "unlisted": answer.get("unlisted")})
+    # Headings and margins take seven lines, and each problem may wrap to three.
     return Group(head, slots_table(answer, max(ALIKE_SHOWN, height - 7 - 3 * len(lines))), *map(indented, lines))
 
 
 def service_summaries(answer: Answer) -> list[str]:
-    """For each service how many replicas are healthy, and how many of those an update has not reached."""
+    """Return a line for each service with the number of healthy replicas, and how many still run the old version."""
     healthy = (row for row in displayed_slots(answer) if row.get("state") == "healthy")
     old = Counter(cell(row.get("service")) for row in healthy if not row.get("current"))
     jobs = [slot for slot in displayed_slots(answer) if slot.get("job")]
@@ -47,13 +50,16 @@ def service_summaries(answer: Answer) -> list[str]:
         if states := [slot["state"] for slot in jobs if slot.get("service") == name]:
             lines.append(f"{name}: {state_counts(states).plain}")
             continue
-        before = f", {old[name]} still as before the change" if old[name] else ""
+        before = f", {old[name]} still on the old version" if old[name] else ""
         lines.append(f"{name}: {cell(row.get('healthy'))} of {cell(row.get('wanted'))} healthy{before}")
     return lines
 
 
-def address_lines(status: Answer, found: Answer) -> list[str]:
-    """Where an application is reached. ``found``: the answer about its endpoints."""
+def address_lines(status: Answer, endpoints: Answer) -> list[str]:
+    """Return lines with the hosts and ports at which an application's published ports can be reached.
+
+    ``endpoints`` is the agent's response to the ``endpoints`` operation.
+    """
     hosts = listed([cell(row.get("name")) for row in rows_of(status, "members") if row.get("status") == "alive"])
     lines = [
         f"{cell(row.get('service'))} on {'its entry nodes' if row.get('entries') else hosts} at port {_port(row)}"
@@ -61,7 +67,7 @@ def address_lines(status: Answer, found: Answer) -> list[str]:
     ]
     lines += [
         f"{cell(row.get('slot'))} on {cell(row.get('node_name'))} at {cell(row.get('address'))}:{_port(row)}"
-        for row in rows_of(found, "endpoints")
+        for row in rows_of(endpoints, "endpoints")
     ]
     if len(lines) <= _ADDRESSES_SHOWN:
         return lines

@@ -15,16 +15,16 @@ if TYPE_CHECKING:
     from gary.core.commands.doctor.findings import Finding
 
 _SIGNS = {"ok": ("✓", GOOD), "warning": ("!", PENDING), "problem": ("✗", BAD)}
-"""How the verdicts of ``gary doctor`` are shown."""
+"""The symbol and colour for each severity of a ``gary doctor`` check."""
 
 
-def findings_table(found: Iterable[Finding]) -> RenderableType:
-    """What ``gary doctor`` has found; below each problem, why it matters and what to do."""
+def findings_table(findings: Iterable[Finding]) -> RenderableType:
+    """Return the table of check results. Each warning or problem is followed by its impact and a fix."""
     table = TextTable("", "CHECK", "FOUND", prose=("FOUND",))
-    for finding in found:
+    for finding in findings:
         sign, style = _SIGNS[finding.verdict]
-        words = Text(cell(finding.what))
+        text = Text(cell(finding.what))
         if finding.verdict != "ok":
-            words.append("".join(f"\n{cell(line)}" for line in (finding.why, finding.remedy) if line), DIM)
-        table.add(Text(f"{sign} {finding.verdict.value}", style), cell(finding.check), words)
+            text.append("".join(f"\n{cell(line)}" for line in (finding.why, finding.remedy) if line), DIM)
+        table.add(Text(f"{sign} {finding.verdict.value}", style), cell(finding.check), text)
     return table

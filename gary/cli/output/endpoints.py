@@ -29,11 +29,14 @@ def endpoints_table(answer: Answer) -> RenderableType:
 
 
 def dns_table(answer: Answer) -> RenderableType:
-    """What each name resolves to. A shared network has a column of applications in place of that of networks."""
+    """Return the table of DNS names and the addresses that they resolve to.
+
+    For a shared network, the second column shows applications instead of networks.
+    """
     rows = rows_of(answer, "names")
     is_shared = any("applications" in row for row in rows)
     table = TextTable("NAME", "APPLICATION" if is_shared else "NETWORK", "ADDRESSES", prose=("ADDRESSES",))
     for row in rows:
-        whose = ", ".join(as_strings(row.get("applications"))) if is_shared else cell(row.get("network"))
-        table.add(cell(row.get("name")), whose or "-", ", ".join(as_strings(row.get("addresses"))) or "-")
+        scope = ", ".join(as_strings(row.get("applications"))) if is_shared else cell(row.get("network"))
+        table.add(cell(row.get("name")), scope or "-", ", ".join(as_strings(row.get("addresses"))) or "-")
     return table

@@ -11,10 +11,10 @@ if TYPE_CHECKING:
 
 
 def event_line(item: Answer) -> str:
-    """One line: local time, node, kind, what it concerns, message."""
+    """Format an event as one line: local time, node, kind, deployment and replica, and message."""
     if "lost" in item:
-        return f"({item['lost']} events were lost on the way)"
+        return f"({item['lost']} events were dropped in transit)"
     stamp = local_time(item.get("at"))
-    concerns = "/".join(str(part) for part in (item.get("deployment"), item.get("slot")) if part)
-    words = [stamp, cell(item.get("node_name") or short_id(item.get("node"))), cell(item.get("kind")), concerns]
-    return "  ".join(word for word in words if word) + f": {cell(item.get('message'))}"
+    subject = "/".join(str(part) for part in (item.get("deployment"), item.get("slot")) if part)
+    fields = [stamp, cell(item.get("node_name") or short_id(item.get("node"))), cell(item.get("kind")), subject]
+    return "  ".join(field for field in fields if field) + f": {cell(item.get('message'))}"

@@ -14,20 +14,23 @@ if TYPE_CHECKING:
 
 
 def images_table(answer: Answer) -> RenderableType:
-    """What each name stands for, and who has it. Engines may give one image different ids; each id has a row."""
+    """Return the table of a deployment's images, with their IDs and the nodes that have them.
+
+    Docker engines may report different IDs for the same image. Each ID gets its own row.
+    """
     table = TextTable(
         *("IMAGE", "ID", "PLATFORM", "ORIGIN", "HELD BY"), prose=("IMAGE", "HELD BY"), spare=("ORIGIN", "PLATFORM")
     )
     pins = {cell(row.get("image")): as_mapping(row["pin"]) for row in rows_of(answer, "services") if row.get("pin")}
     for row in rows_of(answer, "images"):
         pin = pins.get(cell(row.get("name")), {})
-        ids = [pin["digest"]] if pin.get("digest") else [one.get("id") for one in rows_of(pin, "variants")]
-        platforms = [cell(one.get("platform")) for one in rows_of(pin, "variants")]
+        ids = [pin["digest"]] if pin.get("digest") else [variant.get("id") for variant in rows_of(pin, "variants")]
+        platforms = [cell(variant.get("platform")) for variant in rows_of(pin, "variants")]
         pinned = ids, [f"{len(platforms)} platforms"] if len(platforms) > max(1, len(ids)) else platforms
         holders: dict[tuple[str, str], list[str]] = {}
         for name in list(as_strings(row.get("held_by"))) or ["-"]:
-            own = as_mapping(as_mapping(row.get("engine_ids")).get(name))
-            shown_ids, shown_platforms = (list(own.values()), list(own)) if own else pinned
+            engine_ids = as_mapping(as_mapping(row.get("engine_ids")).get(name))
+            shown_ids, shown_platforms = (list(engine_ids.values()), list(engine_ids)) if engine_ids else pinned
             short = "\n".join(cell(id).removeprefix("sha256:")[:12] for id in shown_ids)
             holders.setdefault((short, "\n".join(map(cell, shown_platforms))), []).append(name)
         for cells, names in holders.items():
@@ -36,7 +39,7 @@ def images_table(answer: Answer) -> RenderableType:
 
 
 def under_replicated(answer: Answer) -> list[Answer]:
-    """The images and large files that fewer members have than should."""
+    """Return the images and large files that are stored on fewer nodes than required."""
     named = [{**row, "name": f"image {cell(row.get('name'))}"} for row in rows_of(answer, "images")]
     counted = [row for row in (*named, *rows_of(answer, "large_files")) if isinstance(row.get("wanted"), int)]
     return [row for row in counted if len(list(as_strings(row.get("held_by")))) < row["wanted"]]
@@ -44,4 +47,4 @@ def under_replicated(answer: Answer) -> list[Answer]:
 
 def replication_line(image: Answer) -> str:
     copies = f"{len(list(as_strings(image.get('held_by'))))} of {cell(image.get('wanted'))} copies"
-    return f"{cell(image.get('name'))}: {copies}: {cell(image.get('reason')) or 'more are on their way'}"
+    return f"{cell(image.get('name'))}: {copies}: {cell(image.get('reason')) or 'copying to more nodes'}"

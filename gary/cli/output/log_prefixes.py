@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 _COLOURS = (36, 33, 32, 35, 34, 96, 93, 92, 95, 94)
-"""SGR codes that can be read on dark and on light ground; red is left for what is wrong."""
+"""ANSI colour codes that are readable on dark and light backgrounds. Red is reserved for errors."""
 
 
 class Prefixes:
-    """The column widens when a longer name comes. Slots get their colours in the order in which they appear."""
+    """Builds the ``web/1 | `` prefixes of log lines.
+
+    The prefix column widens when a longer name appears. Replicas get their colours in order of appearance.
+    """
 
     def __init__(self, *, coloured: bool) -> None:
         self._coloured = coloured

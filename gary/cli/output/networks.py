@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def shared_networks_table(answer: Answer) -> RenderableType:
-    """The networks that applications share."""
+    """Return the table of ``gary network ls``: the networks that several applications can share."""
     table = TextTable("NAME", "CONTAINERS", "SERVICES", "HELD BY", prose=("SERVICES", "HELD BY"), spare=("HELD BY",))
     for row in rows_of(answer, "deployments"):
         if network := as_mapping(row.get("network")):
@@ -27,7 +27,7 @@ def shared_networks_table(answer: Answer) -> RenderableType:
 
 
 def network_containers_table(answer: Answer) -> RenderableType:
-    """The containers in a network that applications share."""
+    """Return the table of the containers that are attached to a shared network."""
     table = TextTable("APPLICATION", "SERVICE", "ADDRESS", "NODE", "HEALTHY")
     for row in rows_of(as_mapping(answer.get("network")), "containers"):
         node = cell(row.get("node_name") or short_id(row.get("node")))
@@ -37,7 +37,7 @@ def network_containers_table(answer: Answer) -> RenderableType:
 
 
 def application_networks_table(answer: Answer) -> RenderableType:
-    """The networks that an application's containers are in."""
+    """Return the table of an application's networks, with their address ranges and attached services."""
     table = TextTable("NETWORK", "RANGE", "KIND", "SERVICES", prose=("KIND", "SERVICES"))
     for row in rows_of(answer, "networks"):
         kinds = ["internal"] if row.get("internal") else []
@@ -48,11 +48,11 @@ def application_networks_table(answer: Answer) -> RenderableType:
 
 
 def network_warnings(answer: Answer) -> list[str]:
-    """What a deploy or a status says of hosts without private networks."""
+    """Return a warning if some of a deployment's hosts have no private networking, or else an empty list."""
     hosts = list(as_strings(answer.get("without_network")))
     if not hosts:
         return []
     return [
-        f"warning: there are no private networks on {listed(hosts)}: what runs there finds no service by name, "
-        "and is not found; 'gary doctor' there says what is missing, unless network_port is 0"
+        f"warning: no private networks on {listed(hosts)}: containers there cannot reach services by name or be "
+        "reached by name; unless network_port is 0, run 'gary doctor' there to find the cause"
     ]

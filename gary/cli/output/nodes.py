@@ -25,10 +25,10 @@ def nodes_table(answer: Answer) -> RenderableType:
     for node in rows_of(answer, "nodes"):
         status = styled_state(node.get("status"))
         if node.get("status") == "alive" and node.get("accepting") is False:
-            status.append(", not accepting", DIM)
+            status.append(", not accepting containers", DIM)
         missed_by = len(list(as_strings(node.get("missed_by"))))
         if missed_by:
-            status.append(f", missed by {missed_by}", DIM)
+            status.append(f", unreachable from {missed_by}", DIM)
         table.add(
             node_label(node),
             status,
@@ -45,19 +45,22 @@ def nodes_table(answer: Answer) -> RenderableType:
 
 
 def _capability_lines(nodes: Sequence[Answer]) -> list[str]:
-    """What some nodes run and others do not; one line for all that are alike."""
+    """Return the lines below the table that list each node's platform, emulation, GPUs and declined features.
+
+    Nodes with the same capabilities share a line. The platform is shown only if the cluster has several.
+    """
     is_mixed = len({cell(node["platform"]) for node in nodes if node.get("platform")}) > 1
-    alike: dict[str, list[str]] = {}
+    names_by_capabilities: dict[str, list[str]] = {}
     for node in nodes:
         directories = ", ".join(as_strings(node.get("bind_dirs")))
         declined = [
-            f"{what} outside {directories}" if what == "bind-mounts" and directories else what
-            for what in as_strings(node.get("declines"))
+            f"{feature} outside {directories}" if feature == "bind-mounts" and directories else feature
+            for feature in as_strings(node.get("declines"))
         ]
-        said = [cell(node["platform"])] if is_mixed and node.get("platform") else []
-        said += [f"emulates {platform}" for platform in as_strings(node.get("emulates"))]
-        said += ["has GPUs"] if node.get("gpus") else []
-        said += [f"declines {', '.join(declined)}"] if declined else []
-        if said:
-            alike.setdefault("; ".join(said), []).append(cell(node.get("name")))
-    return [f"{', '.join(names)}: {said}" for said, names in alike.items()]
+        capabilities = [cell(node["platform"])] if is_mixed and node.get("platform") else []
+        capabilities += [f"emulates {platform}" for platform in as_strings(node.get("emulates"))]
+        capabilities += ["has GPUs"] if node.get("gpus") else []
+        capabilities += [f"declines {', '.join(declined)}"] if declined else []
+        if capabilities:
+            names_by_capabilities.setdefault("; ".join(capabilities), []).append(cell(node.get("name")))
+    return [f"{', '.join(names)}: {capabilities}" for capabilities, names in names_by_capabilities.items()]

@@ -14,12 +14,16 @@ if TYPE_CHECKING:
 
 
 def promises_table(answer: Answer) -> RenderableType:
+    """Return the table of which node runs each replica, with a column for each member's view of its health.
+
+    In a narrow terminal, one column with counts replaces the members' columns.
+    """
     rows = rows_of(answer, "promises")
     assessors = sorted({name for row in rows for name in as_mapping(row.get("assessments"))})
     first, last = ("SLOT", "PROMISED BY", "STATE", "CLAIM"), "REASON"
     narrow = TextTable(*first, "MEMBERS SAY", last, prose=("MEMBERS SAY", last), spare=("CLAIM",))
-    says = (f"{cell(name)} SAYS" for name in assessors)
-    table = TextTable(*first, *says, last, prose=(last,), spare=("CLAIM",), narrow=narrow)
+    member_headings = (f"{cell(name)} SAYS" for name in assessors)
+    table = TextTable(*first, *member_headings, last, prose=(last,), spare=("CLAIM",), narrow=narrow)
     for row in rows:
         assessments = as_mapping(row.get("assessments"))
         promise = (

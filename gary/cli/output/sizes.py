@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 def format_size(value: object) -> str:
-    """Bytes with a binary unit, three digits at most."""
+    """Format a byte count with a binary unit and three significant digits. Return "" if it is not a number."""
     if not isinstance(value, int | float):
         return ""
     amount = float(value)

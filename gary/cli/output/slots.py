@@ -16,19 +16,22 @@ if TYPE_CHECKING:
     from gary.cli.client import Answer
 
 REASON_LENGTH_MAX = 36
-"""A longer reason is not squeezed into a column, but said once below the table."""
+"""A reason with more characters is printed once below the table instead of in the REASON column."""
 ALIKE_SHOWN = 3
 _UNASSIGNED_SHOWN = 5
 
 
 def slots_table(answer: Answer, rows_max: int | None = None) -> RenderableType:
-    """If there are too many, those that need no attention are the first to be left out, and a line counts them."""
+    """Return the table of a deployment's replicas, with at most ``rows_max`` rows.
+
+    Healthy replicas are omitted first. A line below the table counts the omitted replicas by state.
+    """
     rows = displayed_slots(answer)
     unkept = [index for index, row in enumerate(rows) if row.get("state") == "unkept"]
     chosen = set(range(len(rows))).difference(unkept[_UNASSIGNED_SHOWN:])
     chosen = set(sorted(chosen, key=lambda index: (_sort_key(rows[index]), index))[:rows_max])
-    rest = Counter(cell(row.get("state")) for index, row in enumerate(rows) if index not in chosen)
-    rest += Counter(unkept=sum(unlisted_counts(answer).values()))
+    omitted = Counter(cell(row.get("state")) for index, row in enumerate(rows) if index not in chosen)
+    omitted += Counter(unkept=sum(unlisted_counts(answer).values()))
     table = TextTable(
         *("SLOT", "STATE", "NODE", "CURRENT", "RESTARTS", "PORTS", "REASON"),
         prose=("PORTS",),
@@ -49,12 +52,12 @@ def slots_table(answer: Answer, rows_max: int | None = None) -> RenderableType:
             ", ".join(ports),
             "see below" if has_long_reason(row) else cell(row.get("reason")),
         )
-    counts = ", ".join(f"{count} {state}" for state, count in sorted(rest.items()))
-    return Group(table, Text(f"and {counts}; --json lists all", DIM)) if rest else table
+    counts = ", ".join(f"{count} {state}" for state, count in sorted(omitted.items()))
+    return Group(table, Text(f"and {counts}; use --json to list all replicas", DIM)) if omitted else table
 
 
 def slot_line(slot: Answer) -> str:
-    """A slot in one line, for output that is read line by line."""
+    """Format one replica as a line for logs and pipes, such as ``web/1 healthy on node-1``."""
     slot = _displayed(slot)
     node = cell(slot.get("node_name"))
     old = "" if slot.get("current", True) or not slot.get("node") else ", not updated yet"
@@ -63,27 +66,33 @@ def slot_line(slot: Answer) -> str:
 
 
 def problem_lines(answer: Answer) -> list[str]:
-    """The slots that are not as they should be, with all that is known about why; one line for all that are alike."""
-    alike: dict[tuple[str, str], list[Answer]] = {}
-    asked_about = {cell(row.get("slot")): row for row in rows_of(answer, "missing")}
+    """Return lines that list the replicas that are not healthy or not updated, with the reasons.
+
+    Replicas with the same state and reason share a line.
+    """
+    groups: dict[tuple[str, str], list[Answer]] = {}
+    missing_by_slot = {cell(row.get("slot")): row for row in rows_of(answer, "missing")}
     for row in displayed_slots(answer):
-        asked = asked_about.pop(cell(row.get("slot")), {})
+        missing = missing_by_slot.pop(cell(row.get("slot")), {})
         is_held_back = row.get("reason") and not row.get("current")
         if (
             row.get("state") not in ("healthy", "completed", "withdrawn")
-            or asked
+            or missing
             or is_held_back
             or has_long_reason(row)
         ):
-            alike.setdefault((cell(row.get("state")), _explanation(row.get("reason"), asked)), []).append(row)
-    for row in asked_about.values():
-        alike.setdefault(("missing", _explanation("", row)), []).append(row)
+            groups.setdefault((cell(row.get("state")), _explanation(row.get("reason"), missing)), []).append(row)
+    for row in missing_by_slot.values():
+        groups.setdefault(("missing", _explanation("", row)), []).append(row)
     lines = []
-    for (state, why), rows in alike.items():
+    for (state, why), rows in groups.items():
         names = listed(list(dict.fromkeys(cell(row.get("slot")) for row in rows)), ALIKE_SHOWN)
         hosts = listed(sorted({cell(row["node_name"]) for row in rows if row.get("node_name")}), ALIKE_SHOWN)
         lines.append(f"{names} {state}" + (f" on {hosts}" if hosts else "") + (f": {why}" if why else ""))
-    return lines + [f"{count} further slots of {cell(name)} unkept" for name, count in unlisted_counts(answer).items()]
+    return lines + [
+        f"{count} more replicas of {cell(name)} are not assigned to a node"
+        for name, count in unlisted_counts(answer).items()
+    ]
 
 
 def displayed_slots(answer: Answer) -> list[Answer]:
@@ -95,12 +104,12 @@ def has_long_reason(slot: Answer) -> bool:
 
 
 def unlisted_counts(answer: Answer) -> dict[str, int]:
-    """For each service, how many unkept slots the agent has left out."""
+    """Return, for each service, how many unassigned replicas the agent omitted from a brief status."""
     return {name: count for name, count in as_mapping(answer.get("unlisted")).items() if isinstance(count, int)}
 
 
 def _displayed(slot: Answer) -> Answer:
-    """A job shows how far it is, in place of the state of its promise. So does a paused container."""
+    """Return a replica's status for display: a job shows its progress as the state, a paused container ``paused``."""
     if slot.get("paused"):
         return {**slot, "state": "paused", "reason": ""}
     job = slot.get("job")
@@ -108,17 +117,19 @@ def _displayed(slot: Answer) -> Answer:
 
 
 def _sort_key(slot: Answer) -> tuple[bool, bool]:
+    """Return a key that sorts unhealthy replicas first, then outdated ones, then the rest."""
     is_healthy = slot.get("state") in ("healthy", "completed")
     return is_healthy, is_healthy and bool(slot.get("current"))
 
 
-def _explanation(reason: object, asked: Answer) -> str:
-    declined = as_mapping(asked.get("declined"))
-    said, detail = cell(reason), cell(asked.get("detail"))
-    why = [said] if said else []
+def _explanation(reason: object, missing: Answer) -> str:
+    """Combine a replica's reason with its entry in the status's ``missing`` list, without repeating any part."""
+    declined = as_mapping(missing.get("declined"))
+    said, detail = cell(reason), cell(missing.get("detail"))
+    parts = [said] if said else []
     if declined:
-        counts = ", ".join(f"{cell(words)} ({cell(count)})" for words, count in sorted(declined.items()))
+        counts = ", ".join(f"{cell(cause)} ({cell(count)})" for cause, count in sorted(declined.items()))
         total = sum(count for count in declined.values() if isinstance(count, int))
-        why.append(f"{total} of {cell(asked.get('asked'))} nodes declined: {counts}")
-    why += [part for part in detail.split("; ") if part not in said]
-    return "; ".join(why)
+        parts.append(f"{total} of {cell(missing.get('asked'))} nodes declined: {counts}")
+    parts += [part for part in detail.split("; ") if part not in said]
+    return "; ".join(parts)

@@ -40,7 +40,7 @@ def status_page(answer: Answer) -> RenderableType:
         "  ",
         styled_state(answer.get("state")),
         f"  generation {cell(answer.get('generation'))}",
-        f"  held by {cell(resilience.get('have'))}, wanted {cell(resilience.get('wanted'))} or more",
+        f"  stored on {cell(resilience.get('have'))} of {cell(resilience.get('wanted'))} required nodes",
     )
     table = slots_table(answer, _SLOTS_SHOWN if unlisted_counts(answer) else None)
     content = [network_containers_table(answer)] if answer.get("network") else [services_table(answer), "", table]
@@ -54,7 +54,7 @@ def status_page(answer: Answer) -> RenderableType:
     if lines := _service_labels(answer):
         parts += ["", Text("Labels"), *map(indented, lines)]
     if keys := list(as_strings(answer.get("operators"))):
-        parts += ["", Text("Commanded through other nodes by"), *(Text(f"  {key}") for key in keys)]
+        parts += ["", Text("Operator keys with access through any node"), *(Text(f"  {key}") for key in keys)]
     if lines := _upgrade_waits(answer):
         parts += ["", Text("Waiting for an upgrade", PENDING), *(Text(f"  {line}") for line in lines)]
     if lines := updates.lines(answer):
@@ -89,7 +89,7 @@ def _members_table(answer: Answer) -> RenderableType:
 
 
 def _data_table(answer: Answer) -> RenderableType:
-    """Where the data of services are."""
+    """Return the table that shows which node stores each volume or data directory of a replica."""
     table = TextTable("DATA", "OF", "NODE", "SIZE", prose=("DATA",))
     for row in rows_of(answer, "data"):
         table.add(
@@ -110,12 +110,13 @@ def _service_labels(answer: Answer) -> list[str]:
 
 
 def _upgrade_waits(answer: Answer) -> list[str]:
-    """What is not there yet because some nodes have an older Gary."""
+    """Return lines about deploys and nodes that are blocked until nodes with an older Gary version are upgraded."""
     lines = [
-        f"what was deployed on {cell(row.get('node_name'))} waits for {', '.join(as_strings(row.get('nodes')))}, "
-        f"which cannot read {', '.join(as_strings(row.get('needs')))}"
+        f"the deploy from {cell(row.get('node_name'))} is waiting for an upgrade of "
+        f"{', '.join(as_strings(row.get('nodes')))} to a Gary version that supports "
+        f"{', '.join(as_strings(row.get('needs')))}"
         for row in rows_of(answer, "waiting")
     ]
     if older := list(as_strings(answer.get("cannot_read"))):
-        lines.append(f"{', '.join(older)} cannot take part before")
+        lines.append(f"{', '.join(older)} cannot run this deployment until upgraded to a newer Gary version")
     return lines

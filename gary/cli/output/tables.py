@@ -1,4 +1,4 @@
-"""Tables that stay legible in a narrow terminal: the least important columns are left out, and no cell is cut."""
+"""Table layout for narrow terminals: wrap text and hide the least important columns, but never truncate a cell."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from rich.table import Table
 from rich.text import Text
 
 GAP = 3
-"""Columns of the terminal between two of the table."""
+"""The number of characters between two table columns."""
 PROSE_WIDTH_MIN = 16
 
 
 class TextTable:
-    """Rows of cells under headings. If there is room, each column is as wide as its widest cell.
+    """A table that adapts to the terminal's width. If it fits, each column is as wide as its widest cell.
 
-    If not, columns in ``prose`` are wrapped between words, and columns in ``spare`` are left out, the first named
-    first. A line below says which. If that is still too wide, ``narrow`` is shown instead of the whole table.
+    Otherwise the columns in ``prose`` are word-wrapped, and those in ``spare`` are hidden in the order given. A line
+    below the table names the hidden columns. If the table is still too wide, the table ``narrow`` is shown instead.
     """
 
     def __init__(
@@ -38,30 +38,33 @@ class TextTable:
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[RenderableType]:
         wanted = [self._width(index) for index in range(len(self._headings))]
-        least = [
+        minimum = [
             min(width, max(PROSE_WIDTH_MIN, cell_len(heading))) if heading in self._prose else width
             for heading, width in zip(self._headings, wanted, strict=True)
         ]
         shown = [index for index, heading in enumerate(self._headings) if heading not in self._spare]
-        room = options.max_width + GAP - sum(least[index] + GAP for index in shown)
-        if room < 0 and self._narrow is not None:
+        free_width = options.max_width + GAP - sum(minimum[index] + GAP for index in shown)
+        if free_width < 0 and self._narrow is not None:
             yield self._narrow
             return
         for index in map(self._headings.index, reversed(self._spare)):
-            if least[index] + GAP <= room:
+            if minimum[index] + GAP <= free_width:
                 shown.append(index)
-                room -= least[index] + GAP
+                free_width -= minimum[index] + GAP
         shown.sort()
-        yield self._grid(shown, None if room < 0 else _widened(least, wanted, shown, room))
+        yield self._grid(shown, None if free_width < 0 else _widened(minimum, wanted, shown, free_width))
         if left_out := [heading for index, heading in enumerate(self._headings) if index not in shown]:
-            yield Text(f"(no room for {', '.join(left_out)})", "dim")
+            yield Text(f"(terminal too narrow for {', '.join(left_out)})", "dim")
 
     def _width(self, index: int) -> int:
         lines = (line for row in self._rows for line in row[index].split())
         return max(cell_len(self._headings[index]), *(line.cell_len for line in lines), 1)
 
     def _grid(self, shown: Sequence[int], widths: Sequence[int] | None) -> Table:
-        """``widths`` None: even the columns that are never left out are too wide, so their cells are folded."""
+        """Build the Rich table from the columns whose indexes are in ``shown``.
+
+        ``widths`` is None if even the mandatory columns do not fit. Rich then breaks their cells across lines.
+        """
         grid = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, header_style="bold")
         for index in shown:
             grid.add_column(Text(self._headings[index]), overflow="fold", width=widths[index] if widths else None)
@@ -70,10 +73,13 @@ class TextTable:
         return grid
 
 
-def _widened(least: Sequence[int], wanted: Sequence[int], shown: Sequence[int], room: int) -> list[int]:
-    """``least``, widened by ``room`` in all: step by step, always the narrowest column that is not as ``wanted``."""
-    widths = list(least)
-    while room > 0 and (hungry := [index for index in shown if widths[index] < wanted[index]]):
-        widths[min(hungry, key=widths.__getitem__)] += 1
-        room -= 1
+def _widened(minimum: Sequence[int], wanted: Sequence[int], shown: Sequence[int], free_width: int) -> list[int]:
+    """Widen the columns from ``minimum`` towards ``wanted`` by ``free_width`` characters in total.
+
+    Each extra character goes to the narrowest column that still needs more.
+    """
+    widths = list(minimum)
+    while free_width > 0 and (too_narrow := [index for index in shown if widths[index] < wanted[index]]):
+        widths[min(too_narrow, key=widths.__getitem__)] += 1
+        free_width -= 1
     return widths

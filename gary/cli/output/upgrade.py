@@ -22,13 +22,14 @@ def upgrade_table(answer: Answer) -> RenderableType:
 
 
 def upgrade_step(answer: Answer) -> str:
-    """How far it is, and what comes next."""
+    """Return a line that summarizes the progress of the cluster's upgrade and names the next step."""
     nodes = list(rows_of(answer, "nodes"))
     older = [cell(node.get("name")) for node in nodes if not node.get("is_upgraded")]
     if older:
-        return f"{len(nodes) - len(older)} of {len(nodes)} nodes are upgraded; to be upgraded: {', '.join(older)}"
+        return f"{len(nodes) - len(older)} of {len(nodes)} nodes are upgraded; still to upgrade: {', '.join(older)}"
     if answer.get("has_ended"):
-        return "the upgrade has ended"
+        return "the upgrade is finished"
     return (
-        "all nodes are upgraded, and each can go back; 'gary upgrade --finish' ends that and lets them use what is new"
+        "all nodes are upgraded and can still be downgraded; 'gary upgrade --finish' enables the new features and "
+        "rules out a downgrade"
     )

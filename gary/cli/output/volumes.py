@@ -15,10 +15,10 @@ if TYPE_CHECKING:
 
 
 def volumes_table(answer: Answer) -> RenderableType:
-    """The volumes of one host."""
+    """Return the table of this host's volumes, with the replica that each belongs to, its state and its size."""
     table = TextTable("VOLUME", "OF", "STATE", "SIZE", prose=("VOLUME",), spare=("SIZE",))
     for row in rows_of(answer, "volumes"):
-        of = "/".join(cell(row[key]) for key in ("deployment", "slot") if row.get(key))
+        owner = "/".join(cell(row[key]) for key in ("deployment", "slot") if row.get(key))
         state = "in use" if row.get("in_use") else "kept" if row.get("needed_by") else "left"
-        table.add(cell(row.get("name")), of, state, format_size(row.get("size_bytes")))
+        table.add(cell(row.get("name")), owner, state, format_size(row.get("size_bytes")))
     return table

@@ -89,7 +89,7 @@ def test_what_runs_under_its_own_name_is_not_started_again_for_a_variable(
 
 
 def test_the_way_back_names_all_files_and_profiles() -> None:
-    assert " ".join(Choice([Path("a"), Path("b")], [], ["p"], None).words()) == "-f a -f b --profile p"
+    assert " ".join(Choice([Path("a"), Path("b")], [], ["p"], None).arguments()) == "-f a -f b --profile p"
 
 
 def test_commands_take_a_service_as_its_file_calls_it() -> None:
