@@ -13,6 +13,7 @@ import typer
 
 from gary.cli.terminal import print_json, say
 from gary.errors import CommandError, ConfigError, ErrorCode, GaryError
+from gary.reasons import describe
 
 FAILED = 1
 """The exit code for an operation that failed, or a deployment that did not become healthy."""
@@ -92,7 +93,9 @@ def reports_errors(command: Callable[P, None]) -> Callable[P, None]:
             if isinstance(error, BadInput | ConfigError):
                 for problem in error.problems:
                     say(str(problem))
-            fail(code, reported.message, reported.hint)
+            # An agent's error may quote a stored reason. The CLI's own errors may quote logs, which must stay intact.
+            message = describe(reported.message) if isinstance(error, CommandError) else reported.message
+            fail(code, message, reported.hint)
         except KeyboardInterrupt:
             raise typer.Exit(INTERRUPTED) from None
         except BrokenPipeError:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from gary.cli.exits import AgentUnreachable
 from gary.errors import CommandError, ErrorCode
+from gary.reasons import describe
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer, Client
@@ -31,9 +32,8 @@ def heading(failure: Answer) -> str:
     generation = f" (generation {failure['generation']})" if "generation" in failure else ""
     at = failure.get("at")
     when = f" at {datetime.fromtimestamp(at):%Y-%m-%d %H:%M:%S}" if isinstance(at, float) and 0 < at < 2**35 else ""
-    return printable(
-        f"{failure.get('slot')}{generation} failed on {failure.get('node_name')}{when}: {failure.get('reason')}"
-    )
+    reason = describe(str(failure.get("reason")))
+    return printable(f"{failure.get('slot')}{generation} failed on {failure.get('node_name')}{when}: {reason}")
 
 
 def lines(failure: Answer) -> Iterator[Answer]:

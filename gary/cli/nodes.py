@@ -13,6 +13,7 @@ from gary.cli.exits import AgentUnreachable, BadInput, NotConverged, reports_err
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, say, show, working, wrapped
 from gary.config import DEFAULT_PORT, join_address, split_address
+from gary.reasons import describe
 from gary.text_files import TextFileError, decoded, read_text
 
 TOKEN_FILE_BYTES_MAX = 65_536
@@ -201,7 +202,7 @@ def leave(
         if as_json:
             print_json(item)
         elif "message" in item and not left:
-            say(str(item["message"]))
+            say(describe(str(item["message"])))
     if not left:
         raise NotConverged(
             "the agent closed the connection before the node had left the cluster; check with 'gary nodes' on "

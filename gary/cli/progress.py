@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING, Protocol
 from gary.cli import failures, updates
 from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exits import PASSING_ERRORS, AgentUnreachable, JobFailed, NotConverged
+from gary.cli.output.cells import reason_cell
 from gary.cli.output.deploy_progress import progress_page, service_summaries
 from gary.cli.output.networks import network_warnings
-from gary.cli.output.slots import REASON_LENGTH_MAX, problem_lines, slot_line
+from gary.cli.output.slots import REASON_LENGTH_MAX, problem_lines, reason_code, slot_line
 from gary.cli.terminal import is_watched, say, talk_console, wrapped
 from gary.errors import CommandError, ErrorCode, GaryError
-from gary.reasons import ReasonCode, code_of
+from gary.reasons import ReasonCode
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -106,19 +107,14 @@ def _is_settled(status: Answer) -> bool:
     if updates.are_under_way(status):
         return False
     slots = status.get("slots", ())
-    if any(_reason_code(slot) == ReasonCode.WAITING_FOR_CONTENT for slot in slots):
+    if any(reason_code(slot) == ReasonCode.WAITING_FOR_CONTENT for slot in slots):
         return False
     states = [
-        slot.get("job") or slot.get("state") for slot in slots if _reason_code(slot) != ReasonCode.WAITING_FOR_SLOT
+        slot.get("job") or slot.get("state") for slot in slots if reason_code(slot) != ReasonCode.WAITING_FOR_SLOT
     ]
     # A replica that waits for another one counts as in progress unless some replica has a problem, because a job may
     # run for a long time.
     return _SETTLED_STATES.issuperset(states) and (len(states) == len(slots) or not _PROBLEM_STATES.isdisjoint(states))
-
-
-def _reason_code(slot: Answer) -> str:
-    """Return a replica's reason code. Agents before 0.5 send none, so it is then derived from ``reason``."""
-    return str(slot.get("reason_code") or code_of(str(slot.get("reason") or "")))
 
 
 class ProgressView(Protocol):
@@ -144,7 +140,7 @@ class ProgressLines:
             )
             if self._shown.get(slot.get("slot")) != current:
                 self._shown[slot.get("slot")] = current
-                reason = str(slot.get("reason") or "")
+                reason = reason_cell(slot.get("reason"))
                 is_repeated = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
                 self._reasons.add(reason)
                 say(slot_line({**slot, "reason": "as above"} if is_repeated else slot))

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from gary.cli.client import Answer
+from gary.reasons import describe
 
 
 def lines(status: Answer) -> list[str]:
     """Return a line for each service's rolling update, with its state and the reason."""
     return [
-        f"{update.get('service')} {update.get('state')}" + (f": {update['reason']}" if update.get("reason") else "")
+        f"{update.get('service')} {update.get('state')}"
+        + (f": {describe(str(update['reason']))}" if update.get("reason") else "")
         for update in _entries(status)
     ]
 

@@ -11,6 +11,8 @@ from rich.console import RenderableType
 from rich.padding import Padding
 from rich.text import Text
 
+from gary.reasons import describe
+
 if TYPE_CHECKING:
     from gary.cli.client import Answer
 
@@ -68,6 +70,11 @@ def cell(value: object) -> str:
         return ""
     text = f"{value:g}" if isinstance(value, float) else str(value)
     return text if text.isprintable() else "".join(char if char.isprintable() else " " for char in text)
+
+
+def reason_cell(value: object) -> str:
+    """Convert a reason or an event message to the text of a cell, rewording the fixed sentences that agents store."""
+    return describe(cell(value))
 
 
 def styled_state(value: object) -> Text:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from gary.cli.output.cells import cell, local_time, short_id
+from gary.cli.output.cells import cell, local_time, reason_cell, short_id
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -17,4 +17,4 @@ def event_line(item: Answer) -> str:
     stamp = local_time(item.get("at"))
     subject = "/".join(str(part) for part in (item.get("deployment"), item.get("slot")) if part)
     fields = [stamp, cell(item.get("node_name") or short_id(item.get("node"))), cell(item.get("kind")), subject]
-    return "  ".join(field for field in fields if field) + f": {cell(item.get('message'))}"
+    return "  ".join(field for field in fields if field) + f": {reason_cell(item.get('message'))}"

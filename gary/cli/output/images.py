@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
-from gary.cli.output.cells import as_mapping, as_strings, cell, rows_of
+from gary.cli.output.cells import as_mapping, as_strings, cell, reason_cell, rows_of
 from gary.cli.output.tables import TextTable
 
 if TYPE_CHECKING:
@@ -47,4 +47,4 @@ def under_replicated(answer: Answer) -> list[Answer]:
 
 def replication_line(image: Answer) -> str:
     copies = f"{len(list(as_strings(image.get('held_by'))))} of {cell(image.get('wanted'))} copies"
-    return f"{cell(image.get('name'))}: {copies}: {cell(image.get('reason')) or 'copying to more nodes'}"
+    return f"{cell(image.get('name'))}: {copies}: {reason_cell(image.get('reason')) or 'copying to more nodes'}"

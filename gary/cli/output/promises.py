@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from rich.console import RenderableType
 
-from gary.cli.output.cells import as_mapping, cell, rows_of, short_id, state_counts, styled_state
+from gary.cli.output.cells import as_mapping, cell, reason_cell, rows_of, short_id, state_counts, styled_state
 from gary.cli.output.tables import TextTable
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ def promises_table(answer: Answer) -> RenderableType:
             styled_state(row.get("state")),
             cell(row.get("claim")),
         )
-        reason = cell(row.get("reason"))
+        reason = reason_cell(row.get("reason"))
         table.add(*promise, *(styled_state(assessments.get(name, "")) for name in assessors), reason)
         narrow.add(*promise, state_counts(assessments.values()), reason)
     return table

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING
 from rich.console import Group, RenderableType
 from rich.text import Text
 
-from gary.cli.output.cells import DIM, as_mapping, cell, rows_of, short_id, styled_state
+from gary.cli.output.cells import DIM, as_mapping, cell, reason_cell, rows_of, short_id, styled_state
 from gary.cli.output.tables import TextTable
 from gary.core.commands.node_names import listed
+from gary.reasons import ReasonCode, code_of
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -108,12 +109,22 @@ def unlisted_counts(answer: Answer) -> dict[str, int]:
     return {name: count for name, count in as_mapping(answer.get("unlisted")).items() if isinstance(count, int)}
 
 
+def reason_code(slot: Answer) -> str:
+    """Return a replica's reason code. Agents before 0.5 send none, so it is then derived from ``reason``."""
+    return str(slot.get("reason_code") or code_of(str(slot.get("reason") or "")))
+
+
 def _displayed(slot: Answer) -> Answer:
-    """Return a replica's status for display: a job shows its progress as the state, a paused container ``paused``."""
+    """Return a replica's status for display, with the reason reworded for users.
+
+    A job shows its progress as its state, and a paused container shows ``paused``.
+    """
     if slot.get("paused"):
         return {**slot, "state": "paused", "reason": ""}
-    job = slot.get("job")
-    return {**slot, "state": job, "reason": "" if slot.get("reason") == job else slot.get("reason")} if job else slot
+    reason = reason_cell(slot.get("reason"))
+    if slot.get("job") == "completed" and reason_code(slot) == ReasonCode.COMPLETED:
+        reason = reason.partition("; ")[2]  # The first part only repeats the state. Engine errors may follow.
+    return {**slot, "state": slot.get("job") or slot.get("state"), "reason": reason}
 
 
 def _sort_key(slot: Answer) -> tuple[bool, bool]:
@@ -125,11 +136,12 @@ def _sort_key(slot: Answer) -> tuple[bool, bool]:
 def _explanation(reason: object, missing: Answer) -> str:
     """Combine a replica's reason with its entry in the status's ``missing`` list, without repeating any part."""
     declined = as_mapping(missing.get("declined"))
-    said, detail = cell(reason), cell(missing.get("detail"))
-    parts = [said] if said else []
+    reason, detail = cell(reason), reason_cell(missing.get("detail"))
+    parts = [reason] if reason else []
     if declined:
-        counts = ", ".join(f"{cell(cause)} ({cell(count)})" for cause, count in sorted(declined.items()))
+        counts = ", ".join(f"{reason_cell(cause)} ({cell(count)})" for cause, count in sorted(declined.items()))
         total = sum(count for count in declined.values() if isinstance(count, int))
         parts.append(f"{total} of {cell(missing.get('asked'))} nodes declined: {counts}")
-    parts += [part for part in detail.split("; ") if part not in said]
+    # The detail of a failing replica repeats its reason, whatever the wording, and may add advice.
+    parts += [part for part in detail.split("; ") if part not in reason]
     return "; ".join(parts)
