@@ -8,20 +8,36 @@ from typing import Annotated
 import typer
 
 from gary import __version__
-from gary.cli import (
+from gary.cli import demo
+from gary.cli.commands import (
     agent,
     completion,
-    demo,
-    deployments,
+    deploy,
     doctor,
+    endpoints,
     events,
-    networks,
+    expel,
+    grant,
+    invite,
+    join,
+    key,
+    leave,
+    logs,
+    network,
     nodes,
-    operators,
-    secrets,
+    promises,
+    ps,
+    release,
+    remove,
+    restart,
+    rotate,
+    scale,
+    secret,
     simulate,
-    trust,
+    status,
     upgrade,
+    version,
+    volumes,
 )
 from gary.cli.suggestions import Commands
 
@@ -61,7 +77,7 @@ def gary(
             ),
         ),
     ] = None,
-    version: Annotated[
+    show_version: Annotated[
         bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Print the version and exit.")
     ] = False,
 ) -> None:
@@ -70,12 +86,28 @@ def gary(
 
 agent.add_to(app)
 nodes.add_to(app)
-trust.add_to(app)
+join.add_to(app)
+leave.add_to(app)
+volumes.add_to(app)
+version.add_to(app)
+invite.add_to(app)
+expel.add_to(app)
+rotate.add_to(app)
 upgrade.add_to(app)
-deployments.add_to(app)
-networks.add_to(app)
-secrets.add_to(app)
-operators.add_to(app)
+deploy.add_to(app)
+ps.add_to(app)
+status.add_to(app)
+promises.add_to(app)
+endpoints.add_to(app)
+scale.add_to(app)
+restart.add_to(app)
+release.add_to(app)
+remove.add_to(app)
+logs.add_to(app)
+network.add_to(app)
+secret.add_to(app)
+key.add_to(app)
+grant.add_to(app)
 events.add_to(app)
 doctor.add_to(app)
 completion.add_to(app)

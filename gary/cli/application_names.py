@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from gary.cli.client import Client, brief_status
+from gary.cli.client import Answer, Client, brief_status
 from gary.cli.exits import BadInput
 from gary.core.commands.node_names import listed
 from gary.errors import CommandError, ErrorCode
@@ -61,3 +61,9 @@ def telling_services_apart(agent: Client, name: str, command: str) -> Iterator[N
 def applications(agent: Client) -> list[str]:
     rows = agent.call("ps").get("deployments", ())
     return [row["name"] for row in rows if not row.get("network") and not row.get("secret")]
+
+
+def query_application(agent: Client, operation: str, app: str | None) -> Answer:
+    name = application(agent, app)
+    with telling_services_apart(agent, name, f"gary {operation} APP"):
+        return agent.call(operation, app=name)

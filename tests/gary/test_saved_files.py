@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from gary.cli.commands.join import _token
 from gary.cli.exits import BadInput
 from gary.cli.key_file import UnusableKey, load_key
-from gary.cli.nodes import _token
 from gary.compose import ComposeErrors, load
 from gary.config import resolve
 from gary.errors import ConfigError

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Final
 
 from gary.cli.client import Answer, Client
 from gary.cli.exits import BadInput
@@ -13,9 +11,10 @@ from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.mounts.relative_mounts import RelativeMounts
 from gary.cli.mounts.secret_values import with_values
 from gary.cli.mounts.tar_archives import CannotUpload
+from gary.cli.mounts.upload_size_limit import LIMIT_VARIABLE, upload_limit_bytes
 from gary.cli.output.sizes import format_size
 from gary.cli.terminal import working
-from gary.compose import Application, values
+from gary.compose import Application
 from gary.formats import FIRST
 from gary.spec import Mount, NewDirectory, Partition, Payload, Service, Spec, sources, to_json
 from gary.spec.data import UNKNOWN
@@ -23,9 +22,6 @@ from gary.spec.files import written
 from gary.spec.formats import NEW_DIRECTORIES_SINCE
 from gary.spec.revisions import revised
 from gary.transfer.base import Blob
-
-LIMIT_VARIABLE: Final = "GARY_FILES_MAX"
-_LIMIT_DEFAULT: Final = "1g"
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +75,7 @@ def gathered(
     def planned(draft: Spec) -> Answer:
         return agent.call("deploy", **{**arguments, "spec": to_json(draft), "dry_run": True})
 
-    relative_mounts = RelativeMounts(spec, artifacts, _limit_bytes())
+    relative_mounts = RelativeMounts(spec, artifacts, upload_limit_bytes())
     with working("scanning relative bind mounts"):
         spec = _pack_mounts(spec, relative_mounts, planned)
     notes |= relative_mounts.notes
@@ -129,7 +125,7 @@ def _as_if_packed(service: Service, obstacles: Mapping[str, CannotUpload]) -> Se
 
 def _upload_error(path: str, obstacle: CannotUpload) -> str:
     if obstacle.is_too_large:
-        limit = format_size(_limit_bytes())
+        limit = format_size(upload_limit_bytes())
         return (
             f"{written(path)} is larger than the upload limit of {limit}. Mount a smaller directory, or raise the "
             f"limit, as in {LIMIT_VARIABLE}=20g"
@@ -147,10 +143,3 @@ def _secret_notes(spec: Spec) -> Iterator[str]:
     """
     for file in (file for service in spec.services for file in service.files if not file.external):
         yield f"the {file.kind} {file.name} would be uploaded and mounted at {file.target}"
-
-
-def _limit_bytes() -> int:
-    try:
-        return values.size_bytes(os.environ.get(LIMIT_VARIABLE) or _LIMIT_DEFAULT)
-    except ValueError as error:
-        raise BadInput(f"{LIMIT_VARIABLE} {error}") from error

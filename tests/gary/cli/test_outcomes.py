@@ -90,7 +90,7 @@ def test_the_live_table_fits_the_screen_and_shows_what_a_starting_slot_waits_for
 def test_watching_shows_changes_and_outages_until_the_application_is_gone(
     agent: AgentDouble, commands: PreparedCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gary.cli.watching.INTERVAL_S", 0.0)
+    monkeypatch.setattr("gary.cli.output.status_watch.INTERVAL_S", 0.0)
     away, gone = CommandError(ErrorCode.UNAVAILABLE, "away"), CommandError(ErrorCode.NOT_FOUND, "gone")
     commands.answers = {"status": [WHOLE, WHOLE, away, away, WHOLE, gone]}
     result = gary(agent, "status", "shop", "--watch")

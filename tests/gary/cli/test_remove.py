@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.cli import remove
+from gary.cli.commands import remove
 from gary.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import gary
@@ -15,7 +15,7 @@ BOTH = {"here": True, "removal": [{"service": "db", "waits_for": ["web"]}, {"ser
 @pytest.fixture(autouse=True)
 def _at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(remove, "QUIET_S", 0.0)
-    monkeypatch.setattr(remove, "LOOK_AGAIN_S", 0.0)
+    monkeypatch.setattr(remove, "POLL_INTERVAL_S", 0.0)
 
 
 @pytest.mark.parametrize("end", [{"holders": []}, {"here": True}, CommandError(ErrorCode.UNAVAILABLE, "all are away")])

@@ -158,7 +158,7 @@ def test_an_agent_that_is_closed_to_the_user_is_found_and_named(
 def test_tab_offers_what_fits_there(
     agent: AgentDouble, commands: PreparedCommands, monkeypatch: pytest.MonkeyPatch, typed: str, offered: str
 ) -> None:
-    monkeypatch.setattr("gary.cli.completion.PATIENCE_S", 120.0)
+    monkeypatch.setattr("gary.cli.commands.completion.REQUEST_TIMEOUT_S", 120.0)
     nodes = [{"name": name, "status": "alive"} for name in ("node-a", "two words")]
     commands.answers = {"ps": ONE, "status": WHOLE, "nodes": {"nodes": nodes}}
     result = gary(agent, "complete", "--", *typed.split(" "))

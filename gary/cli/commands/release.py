@@ -7,8 +7,12 @@ from typing import Annotated
 import typer
 
 from gary.cli.exits import reports_errors
-from gary.cli.options import AsJson, Yes, client, split_slot
+from gary.cli.options import AsJson, Yes, client, example, split_slot
 from gary.cli.terminal import confirm, print_json, say, wrapped
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary release shop/db/1", "gary release shop/db/1 --to node-3"))(release)
 
 
 @reports_errors

@@ -9,7 +9,7 @@ import typer
 
 from gary.cli.client import Client
 from gary.cli.exits import reports_errors
-from gary.cli.options import App, AsJson, client
+from gary.cli.options import App, AsJson, client, example
 from gary.cli.terminal import print_json, say, working
 from gary.errors import CommandError, ErrorCode
 
@@ -17,9 +17,13 @@ if TYPE_CHECKING:
     from gary.cli.client import Answer
 
 WAIT_TIMEOUT_S = 300.0
-LOOK_AGAIN_S = 0.2
+POLL_INTERVAL_S = 0.2
 QUIET_S = 1.0
 """No progress is printed for a removal that finishes within this time."""
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary remove shop"))(remove)
 
 
 @reports_errors
@@ -60,7 +64,7 @@ def _follow(agent: Client, app: str, timeout_s: float) -> None:
             return
         if progress != printed and waited_s >= QUIET_S:
             say(printed := progress)
-        time.sleep(LOOK_AGAIN_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def _holders(agent: Client, app: str) -> Answer:

@@ -18,7 +18,7 @@ from gary.cli.key_file import default_key_file
 from gary.cli.options import example
 from gary.config import default_socket
 
-PATIENCE_S = 3.0
+REQUEST_TIMEOUT_S = 3.0
 """The timeout for requests during completion, so that a hung agent does not block the shell."""
 FILES = ":files"
 """Printed instead of candidates to make the shell complete a file name."""
@@ -155,7 +155,7 @@ def _candidates(cursor: _Cursor, prefix: str) -> list[str]:
 def _values(parameter: Any, cursor: _Cursor, prefix: str) -> list[str]:
     """Return the possible values of an option or argument, chosen by its metavar, such as APP or NODE."""
     kind = (parameter.metavar or "").removeprefix("[").rstrip("]")
-    agent = Client(cursor.socket or default_socket(os.environ), default_key_file(os.environ), PATIENCE_S)
+    agent = Client(cursor.socket or default_socket(os.environ), default_key_file(os.environ), REQUEST_TIMEOUT_S)
     if kind in ("FILE", "PATH", "DIR"):
         return [FILES]
     if kind.startswith("APP"):

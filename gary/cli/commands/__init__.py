@@ -1,0 +1,5 @@
+"""The subcommands of ``gary``, one module each, with their arguments and help texts.
+
+``gary demo`` is in ``gary.cli.demo``. Modules import what is slow to load inside the command, so that ``gary`` starts
+fast.
+"""

@@ -1,0 +1,168 @@
+"""``gary deploy``: deploy or update an application from its Compose files."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from gary.cli.deploy_steps import (
+    INTERRUPTED_CHANGE,
+    WAIT_TIMEOUT_S,
+    Timeout,
+    explain_ctrl_c,
+    print_changes,
+    wait_and_report,
+    wait_for_replication,
+    warn_about_networks,
+)
+from gary.cli.exits import NotConverged, reports_errors
+from gary.cli.options import AsJson, client, example
+from gary.cli.terminal import say, working
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(
+        epilog=example(
+            "gary deploy",
+            "gary deploy app.yaml --dry-run",
+            "gary deploy --no-build",
+            "gary deploy app.yaml --name shop-test",
+            "gary deploy -f compose.yaml -f production.yaml --profile metrics",
+        )
+    )(deploy)
+
+
+@reports_errors
+def deploy(
+    context: typer.Context,
+    file: Annotated[
+        Path | None,
+        typer.Argument(
+            metavar="[FILE]",
+            help="Compose file, or - for standard input. Default: the files that docker compose would use.",
+            show_default=False,
+        ),
+    ] = None,
+    files: Annotated[
+        list[Path] | None,
+        typer.Option(
+            "--file", "-f", metavar="FILE", help="Compose file that is merged over the previous ones; repeatable."
+        ),
+    ] = None,
+    profiles: Annotated[
+        list[str] | None,
+        typer.Option("--profile", metavar="PROFILE", help="Also run the services of this Compose profile; repeatable."),
+    ] = None,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show what would change without changing anything.")
+    ] = False,
+    detach: Annotated[
+        bool,
+        typer.Option(
+            "--detach",
+            "-d",
+            help=(
+                "Exit as soon as the deployment, its images and its files are stored on enough nodes, without "
+                "waiting for healthy containers."
+            ),
+        ),
+    ] = False,
+    build: Annotated[
+        bool | None,
+        typer.Option(
+            "--build/--no-build",
+            help=(
+                "Build the images of all services that have 'build', or of none. Default: build them unless "
+                "pull_policy says otherwise."
+            ),
+            show_default=False,
+        ),
+    ] = None,
+    name: Annotated[str | None, typer.Option(help="Application name. Overrides the name in the Compose file.")] = None,
+    env_files: Annotated[
+        list[Path] | None,
+        typer.Option(
+            "--env-file",
+            metavar="FILE",
+            help="File with variables for interpolation, which take precedence over .env; repeatable.",
+        ),
+    ] = None,
+    timeout_s: Timeout = WAIT_TIMEOUT_S,
+    replace: Annotated[
+        bool,
+        typer.Option(
+            "--replace", help="Update the deployment with this name even if it was deployed from a different file."
+        ),
+    ] = False,
+    no_way_back: Annotated[
+        bool,
+        typer.Option(
+            "--no-way-back",
+            help=(
+                "Use features of the new Gary version before 'gary upgrade --finish'. The nodes that run this "
+                "application can then no longer be downgraded."
+            ),
+        ),
+    ] = False,
+    as_json: AsJson = False,
+) -> None:
+    """Deploy or update an application from a Compose file.
+
+    Builds images if necessary, starts the containers on the cluster's nodes, and waits until they are healthy. Secrets,
+    configs and bind mounts with a relative path are uploaded to the nodes. GARY_FILES_MAX sets the upload size limit
+    for each path (default: 1g).
+
+    On success the state is 'whole': all replicas are healthy and up to date. See 'gary status --help' for the other
+    states.
+    """
+    from gary.cli.compose_files import Choice, chosen
+    from gary.cli.images.local_artifacts import prepared
+    from gary.cli.mounts.deploy_bundle import gathered
+    from gary.cli.mounts.payload_spool import PayloadSpool
+    from gary.spec import to_json
+
+    choice = Choice(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
+    found = chosen(choice, client(context))
+    body = {"dry_run": dry_run, "replace": replace}
+    if no_way_back:
+        body["no_way_back"] = True  # Sent only if set, because older agents reject the field.
+    outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
+    with contextlib.ExitStack() as temporary_files:
+        artifacts, app = PayloadSpool(temporary_files), found.spec.name
+        bundle = gathered(found, client(context), body, artifacts)
+        local_artifacts = prepared(found, client(context), artifacts, bundle.blobs, build=build, dry_run=dry_run)
+        with working(f"deploying {app}"), explain_ctrl_c(outcome, app):
+            answer = bundle.told(client(context).deploy({"spec": to_json(bundle.spec), **body}, local_artifacts))
+    print_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
+    if answer.get("waits_for"):
+        _wait_for_upgrade(answer, detach=detach)
+    elif not dry_run and not detach:
+        flags = {"--replace": replace, "--build": build, "--no-build": build is False}
+        redeploy = shlex.join(["gary", "deploy", *choice.arguments(), *filter(flags.get, flags)])
+        advice = (
+            "To retry, fix the file and run"
+            if answer.get("created")
+            else "To roll back, restore the previous file and run"
+        )
+        wait_and_report(client(context), answer, timeout_s, as_json, f"{advice}: {redeploy}")
+    else:
+        if not dry_run:
+            wait_for_replication(client(context), answer, timeout_s)
+        warn_about_networks(answer)
+
+
+def _wait_for_upgrade(answer: Answer, *, detach: bool) -> None:
+    """Report that a deploy is postponed until other nodes are upgraded. Raises ``NotConverged`` unless ``detach``."""
+    nodes, needs = (", ".join(map(str, answer.get(key, ()))) for key in ("waits_for", "needs"))
+    name = answer.get("name")
+    message = f"{name}: the deploy is waiting for an upgrade of {nodes} to a Gary version that supports {needs}"
+    if not detach:
+        raise NotConverged(f"{message}.\nUntil then {name} keeps running unchanged; see: gary status {name}")
+    say(message)

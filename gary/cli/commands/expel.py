@@ -1,0 +1,37 @@
+"""``gary expel``: remove a node from the cluster permanently."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from gary.cli.exits import reports_errors
+from gary.cli.options import AsJson, Yes, client, example
+from gary.cli.terminal import confirm, print_json, working
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary expel node-3"))(expel)
+
+
+@reports_errors
+def expel(
+    context: typer.Context,
+    node: Annotated[str, typer.Argument(metavar="NODE", help="Name or ID prefix of the node.")],
+    yes: Yes = False,
+    as_json: AsJson = False,
+) -> None:
+    """Remove a node from the cluster permanently.
+
+    All nodes reject its connections from then on, and its replicas are replaced on other nodes. The host can rejoin
+    only as a new node, with an empty state directory and a new token.
+    """
+    if not (yes or as_json):
+        confirm(f"Remove {node} from the cluster permanently? It can rejoin only as a new node.")
+    with working(f"expelling {node}"):
+        answer = client(context).call("expel", node=node)
+    if as_json:
+        print_json(answer)
+    else:
+        print(f"expelled {answer.get('name')} ({answer.get('expelled')})")

@@ -1,0 +1,46 @@
+"""``gary key``: print the user's public operator key, or the credential for one application."""
+
+from __future__ import annotations
+
+import os
+from typing import Annotated
+
+import typer
+
+from gary.cli.exits import reports_errors
+from gary.cli.key_file import default_key_file, load_key
+from gary.cli.options import AsJson, client, example
+from gary.cli.terminal import print_json
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary key", "gary key shop"))(key)
+
+
+@reports_errors
+def key(
+    context: typer.Context,
+    app: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="[APP]",
+            help="Print the credential that 'gary grant' needs for this application.",
+            show_default=False,
+        ),
+    ] = None,
+    as_json: AsJson = False,
+) -> None:
+    """Print your public operator key, creating the key if necessary.
+
+    The key identifies you when you manage an application through a node that does not store it.
+
+    With APP, the output is a credential of the form KEY:WATCHWORD. A user who has access to the application passes it
+    to 'gary grant'. The watchword is a secret with which your commands verify the application's nodes, so send the
+    credential privately.
+    """
+    public = load_key(default_key_file(os.environ)).public.hex()
+    credential = client(context).credential(app) if app else ""
+    if as_json:
+        print_json({"key": public, **({"credential": credential} if app else {})})
+    else:
+        print(credential or public)

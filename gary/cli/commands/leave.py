@@ -1,0 +1,53 @@
+"""``gary leave``: drain this node's containers to other nodes, and leave the cluster."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from gary.cli.exits import NotConverged, reports_errors
+from gary.cli.options import AsJson, client, example
+from gary.cli.terminal import print_json, say
+from gary.reasons import describe
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary leave --timeout 300"))(leave)
+
+
+@reports_errors
+def leave(
+    context: typer.Context,
+    timeout_s: Annotated[
+        float,
+        typer.Option(
+            "--timeout",
+            metavar="SECONDS",
+            help="Maximum time to wait for the containers to move. After a timeout the node stays in the cluster.",
+        ),
+    ] = 120.0,
+    abandon_data: Annotated[
+        bool,
+        typer.Option(
+            "--abandon-data", help="Leave even if services have data on this node. They start EMPTY on other nodes."
+        ),
+    ] = False,
+    as_json: AsJson = False,
+) -> None:
+    """Drain this node's containers to other nodes and leave the cluster."""
+    left = False
+    options = {"abandon_data": True} if abandon_data else {}
+    for item in client(context).stream("leave", timeout_s=timeout_s, **options):
+        left = bool(item.get("left", left))
+        if as_json:
+            print_json(item)
+        elif "message" in item and not left:
+            say(describe(str(item["message"])))
+    if not left:
+        raise NotConverged(
+            "the agent closed the connection before the node had left the cluster; check with 'gary nodes' on "
+            "another node"
+        )
+    if not as_json:
+        print("left the cluster")

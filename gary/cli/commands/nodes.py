@@ -1,0 +1,46 @@
+"""``gary nodes``: list the nodes of the cluster. The table is in ``gary.cli.output.nodes``."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import typer
+
+from gary.cli.exits import reports_errors
+from gary.cli.options import AsJson, client, example
+from gary.cli.terminal import print_json, say, show, wrapped
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary nodes"))(nodes)
+
+
+@reports_errors
+def nodes(context: typer.Context, as_json: AsJson = False) -> None:
+    """List the nodes of the cluster, as seen from this node.
+
+    STATUS is one of:
+
+      \b
+      alive     the node responds
+      suspect   the node has stopped responding, and may soon be declared dead
+      dead      the node is down or unreachable
+      left      the node left with 'gary leave'
+      expelled  the node was removed with 'gary expel'
+    """
+    answer = client(context).call("nodes")
+    if as_json:
+        print_json(answer)
+        return
+    from gary.cli.output.nodes import nodes_table
+
+    show(nodes_table(answer))
+    names = Counter(node.get("name") for node in answer.get("nodes", ()) if node.get("status") == "alive")
+    for name, count in names.items():
+        if count > 1:
+            warn_about_duplicate_name(f"{count} nodes are named {name!r}")
+
+
+def warn_about_duplicate_name(problem: str) -> None:
+    fix = "give each node a unique name ('name' in gary.toml, or --name) and restart its agent"
+    say(wrapped(f"warning: {problem}, so tables and placement constraints cannot tell them apart; {fix}"))

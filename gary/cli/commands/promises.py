@@ -1,0 +1,36 @@
+"""``gary promises``: show which node runs each replica, and how the other nodes see its health."""
+
+from __future__ import annotations
+
+import typer
+
+from gary.cli.application_names import query_application
+from gary.cli.exits import reports_errors
+from gary.cli.options import AppInView, AsJson, client, example
+from gary.cli.terminal import print_json, show, working
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary promises shop"))(promises)
+
+
+@reports_errors
+def promises(context: typer.Context, app: AppInView = None, as_json: AsJson = False) -> None:
+    """Show which node runs each replica, as each node sees it.
+
+    A promise is a node's commitment to run a replica (SLOT). If two nodes promise the same replica at the same version,
+    the lower CLAIM wins. Each node that stores the deployment (a member) reports one of these for each promise:
+
+      \b
+      kept      the replica is healthy
+      not kept  the replica is failing, or its node is unreachable
+      unknown   the replica's health is not known yet, or the member did not respond
+    """
+    with working("querying the deployment's nodes"):
+        answer = query_application(client(context), "promises", app)
+    if as_json:
+        print_json(answer)
+        return
+    from gary.cli.output.promises import promises_table
+
+    show(promises_table(answer))

@@ -1,0 +1,55 @@
+"""``gary ps``: list the deployed applications. The table is in ``gary.cli.output.ps``."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from gary.cli.commands.status import status
+from gary.cli.exits import reports_errors
+from gary.cli.options import AsJson, client, example
+from gary.cli.terminal import print_json, say, show
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary ps"))(ps)
+
+
+@reports_errors
+def ps(
+    context: typer.Context,
+    app: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="[APP]", help="Show this application in detail, like 'gary status'.", show_default=False
+        ),
+    ] = None,
+    as_json: AsJson = False,
+) -> None:
+    """List the deployed applications.
+
+    HEALTHY counts healthy and desired replicas. MEMBERS are the nodes that store the deployment. STATE is one of:
+
+      \b
+      whole       all replicas are healthy and up to date
+      converging  replicas are starting, updating or stopping
+      degraded    a replica is failing or has no node
+    """
+    if app is not None:
+        status(context, app, as_json=as_json)
+        return
+    answer = client(context).call("ps")
+    if as_json:
+        print_json(answer)
+        return
+    from gary.cli.output.ps import ps_table
+
+    show(ps_table(answer))
+    if unanswered := answer.get("unanswered"):
+        say(f"{len(unanswered)} more not shown: their nodes did not respond in time")
+    if withheld := answer.get("withheld"):
+        say(
+            f"{len(withheld)} more {'deployment is' if len(withheld) == 1 else 'deployments are'} not shown: your "
+            "operator key has no access"
+        )

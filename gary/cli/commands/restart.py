@@ -1,0 +1,56 @@
+"""``gary restart``: recreate the containers of an application or a service in a rolling restart."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from gary.cli.application_names import telling_services_apart
+from gary.cli.deploy_steps import (
+    INTERRUPTED_CHANGE,
+    WAIT_TIMEOUT_S,
+    Detach,
+    Timeout,
+    explain_ctrl_c,
+    print_changes,
+    wait_and_report,
+)
+from gary.cli.exits import BadInput, reports_errors
+from gary.cli.options import AsJson, client, example, split_source
+from gary.cli.terminal import working
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary restart shop", "gary restart shop/web"))(restart)
+
+
+@reports_errors
+def restart(
+    context: typer.Context,
+    target: Annotated[str, typer.Argument(metavar="APP[/SERVICE]", help="Application or single service to restart.")],
+    detach: Detach = False,
+    timeout_s: Timeout = WAIT_TIMEOUT_S,
+    as_json: AsJson = False,
+) -> None:
+    """Recreate containers, one replica of each service at a time.
+
+    As in a rolling update, each replica waits until the previous one is healthy. Different services restart in
+    parallel. A finished job runs again only if you name its service.
+    """
+    app, service, index = split_source(target)
+    agent, app = client(context), app.lower()
+    if index is not None:
+        raise BadInput(
+            "cannot restart a single replica",
+            hint=f"to restart all replicas of the service, one at a time, run: gary restart {app}/{service}",
+        )
+    with (
+        working(f"restarting {target}"),
+        explain_ctrl_c(INTERRUPTED_CHANGE, app),
+        telling_services_apart(agent, app, f"gary restart APP/{app}"),
+    ):
+        answer = agent.call("restart", app=app, service=service)
+    print_changes(answer, as_json, dry_run=False)
+    if not detach:
+        wait_and_report(agent, answer, timeout_s, as_json, "")

@@ -1,0 +1,56 @@
+"""``gary rotate``: replace the root key of the cluster's certificate authority (CA)."""
+
+from __future__ import annotations
+
+import datetime
+from typing import Annotated
+
+import typer
+
+from gary.cli.durations import seconds
+from gary.cli.exits import reports_errors
+from gary.cli.options import AsJson, Yes, client, example
+from gary.cli.terminal import confirm, print_json, say, working
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary rotate", "gary rotate --no-overlap"))(rotate)
+
+
+@reports_errors
+def rotate(
+    context: typer.Context,
+    overlap: Annotated[
+        str, typer.Option(metavar="DURATION", help="How long the old root key stays trusted, such as 1h or 7d.")
+    ] = "7d",
+    no_overlap: Annotated[
+        bool,
+        typer.Option(
+            "--no-overlap",
+            help=(
+                "Trust the old root key only for the 30 seconds that running nodes need to switch. Use this if "
+                "the key was stolen."
+            ),
+        ),
+    ] = False,
+    yes: Yes = False,
+    as_json: AsJson = False,
+) -> None:
+    """Replace the root key of the cluster's certificate authority.
+
+    Every node gets a new certificate automatically. A node that is down for longer than the overlap needs a new token
+    from 'gary invite' to rejoin. Expel any nodes that you do not recognize first.
+    """
+    overlap_s = float(seconds(overlap))
+    if not (yes or as_json):
+        when = "now" if no_overlap else f"for more than {overlap}"
+        confirm(f"Replace the cluster's root key? Nodes that are down {when} will need a new invitation.")
+    with working("creating a new root key"):
+        answer = client(context).call("rotate", overlap_s=overlap_s, urgent=no_overlap)
+    if as_json:
+        print_json(answer)
+        return
+    until = datetime.datetime.fromtimestamp(int(answer.get("until", 0))).strftime("%Y-%m-%d %H:%M:%S")
+    print(f"the cluster's root key is now {answer.get('root')}; the old key is trusted until {until}")
+    if away := answer.get("away"):
+        say(f"these nodes are unreachable, and need a new invitation unless they are back by then: {', '.join(away)}")

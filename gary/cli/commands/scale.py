@@ -1,0 +1,46 @@
+"""``gary scale``: set the number of replicas of services."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from gary.cli.deploy_steps import (
+    INTERRUPTED_CHANGE,
+    WAIT_TIMEOUT_S,
+    Detach,
+    Timeout,
+    explain_ctrl_c,
+    print_changes,
+    wait_and_report,
+)
+from gary.cli.exits import reports_errors
+from gary.cli.options import App, AsJson, client, example, split_replicas
+from gary.cli.terminal import working
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary scale shop web=5 worker=2"))(scale)
+
+
+@reports_errors
+def scale(
+    context: typer.Context,
+    app: App,
+    services: Annotated[
+        list[str], typer.Argument(metavar="SERVICE=N…", help="Service name and its new number of replicas.")
+    ],
+    detach: Detach = False,
+    timeout_s: Timeout = WAIT_TIMEOUT_S,
+    as_json: AsJson = False,
+) -> None:
+    """Set the number of replicas of one or more services."""
+    replicas = split_replicas(services)
+    with working(f"scaling {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
+        answer = client(context).call("scale", app=app.lower(), services=replicas)
+    print_changes(answer, as_json, dry_run=False)
+    if not detach:
+        before = [f"{name}={count}" for name, count in answer.get("replicas_before", {}).items() if name in replicas]
+        rollback_plan = f"To undo this, run: gary scale {app} {' '.join(before)}" if before else ""
+        wait_and_report(client(context), answer, timeout_s, as_json, rollback_plan)

@@ -1,0 +1,74 @@
+"""``gary status``: show an application's replicas and their health, once or with ``--watch``."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from gary.cli.application_names import application, telling_services_apart
+from gary.cli.client import brief_status
+from gary.cli.deploy_steps import warn_about_networks
+from gary.cli.exits import reports_errors
+from gary.cli.options import AppInView, AsJson, client, example
+from gary.cli.terminal import print_json, say, show
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary status shop", "gary status --watch"))(status)
+
+
+@reports_errors
+def status(
+    context: typer.Context,
+    app: AppInView = None,
+    watch: Annotated[
+        bool, typer.Option("--watch", "-w", help="Refresh the status whenever it changes, until Ctrl-C.")
+    ] = False,
+    as_json: AsJson = False,
+) -> None:
+    """Show an application's replicas, and why any are not healthy.
+
+    The application's state is 'whole' if all replicas are healthy and up to date, 'degraded' if a replica is failing or
+    has no node, and 'converging' otherwise. The generation is the version number of the deployment.
+
+    A SLOT is one replica, such as web/1. CURRENT shows whether it runs the latest version. Its STATE is one of:
+
+      \b
+      starting   the container is not healthy yet
+      healthy    the container is running and passes its health check, if any
+      failing    the container exited, is unhealthy or cannot start
+      paused     the container was paused with 'docker pause'
+      unkept     no node is assigned to the replica
+      held       the replica is reserved for a node that is down, usually
+                 because its data is there; see 'gary release'
+      withdrawn  the node has given up the replica
+
+    Jobs show 'running', 'completed' or 'failed'. A MEMBER is a node that stores the deployment: a 'runner' also runs
+    replicas, a 'witness' only stores a copy. HELD BY lists the nodes that have an image.
+    """
+    agent = client(context)
+    name = application(agent, app)
+
+    def fetch_status() -> Answer:
+        with telling_services_apart(agent, name, "gary status APP"):
+            return agent.call("status", app=name) if as_json else brief_status(agent, name)
+
+    if watch:
+        from gary.cli.output import status_watch
+
+        status_watch.watch(status_watch.statuses(fetch_status), as_json=as_json)
+        return
+    answer = fetch_status()
+    if as_json:
+        print_json(answer)
+        return
+    from gary.cli.output.status import status_page
+
+    show(status_page(answer))
+    warn_about_networks(answer)
+    if answer.get("upgrade_has_ended") is False:
+        say("the cluster's upgrade to a new Gary version is not finished; see 'gary upgrade'")

@@ -1,0 +1,35 @@
+"""``gary version``: print the versions of the CLI and the agent."""
+
+from __future__ import annotations
+
+import typer
+
+from gary.cli.exits import AgentUnreachable, reports_errors
+from gary.cli.options import AsJson, client, example
+from gary.cli.terminal import print_json, say
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary version"))(version)
+
+
+@reports_errors
+def version(context: typer.Context, as_json: AsJson = False) -> None:
+    """Show the versions of the CLI and of the agent."""
+    from gary import __version__
+
+    try:
+        answer = client(context).call("version")
+    except AgentUnreachable as error:
+        if as_json:
+            print_json({"version": __version__})
+        else:
+            print(f"gary {__version__}")
+            say(error.message)
+        return
+    if as_json:
+        print_json(answer)
+        return
+    print(f"gary {__version__}")
+    print(f"agent {answer.get('version')}, protocol {answer.get('protocol')}, node {answer.get('name')}")
+    print(f"node id {answer.get('node')}")

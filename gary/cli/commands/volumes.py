@@ -1,0 +1,55 @@
+"""``gary volumes``: list or remove the volumes on this host."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from gary.cli.exits import reports_errors
+from gary.cli.options import AsJson, client, example
+from gary.cli.terminal import print_json, say, show, working
+
+
+def add_to(app: typer.Typer) -> None:
+    app.command(epilog=example("gary volumes --sizes", "gary volumes --remove shop_data"))(volumes)
+
+
+@reports_errors
+def volumes(
+    context: typer.Context,
+    sizes: Annotated[
+        bool, typer.Option("--sizes", help="Show the size of each volume, which may take a while.")
+    ] = False,
+    remove: Annotated[
+        str | None,
+        typer.Option(metavar="VOLUME", help="Delete this volume and its data. Refused if a service still needs it."),
+    ] = None,
+    as_json: AsJson = False,
+) -> None:
+    """List or remove the volumes of services on this host.
+
+    OF is the replica that the volume belongs to. STATE is one of:
+
+      \b
+      in use  a container uses the volume
+      kept    no container uses it now, but a deployed service still needs it
+      left    no service needs it; delete it with --remove
+    """
+    if remove is not None:
+        answer = client(context).call("remove_volume", volume=remove)
+        if as_json:
+            print_json(answer)
+        else:
+            print(f"removed {remove}")
+        return
+    with working("listing volumes"):
+        answer = client(context).call("volumes", sizes=sizes)
+    if as_json:
+        print_json(answer)
+        return
+    from gary.cli.output.volumes import volumes_table
+
+    show(volumes_table(answer))
+    for runtime, reason in answer.get("failures", {}).items():
+        say(f"cannot list the volumes of the {runtime} engine: {reason}")

@@ -1,0 +1,109 @@
+"""The steps that ``gary deploy``, ``scale`` and ``restart`` share: print changes, wait, and report the result."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from gary.cli.client import Client
+from gary.cli.exits import AgentUnreachable
+from gary.cli.terminal import print_json, say, wrapped
+from gary.errors import CommandError
+
+if TYPE_CHECKING:
+    from gary.cli.client import Answer
+
+WAIT_TIMEOUT_S = 300.0
+INTERRUPTED_CHANGE = "interrupted; the change may have been applied anyway"
+Detach = Annotated[
+    bool, typer.Option("--detach", "-d", help="Do not wait for containers to become healthy or for jobs to finish.")
+]
+Timeout = Annotated[
+    float,
+    typer.Option(
+        "--timeout", metavar="SECONDS", help="Maximum time to wait for containers to become healthy and jobs to finish."
+    ),
+]
+
+
+def print_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
+    if as_json:
+        print_json(answer)
+        return
+    from gary.cli.output.deploy_plan import change_lines, warning_lines
+
+    lines = change_lines(answer)
+    name = answer.get("name")
+    verb = "would be " if dry_run else ""
+    outcome = f"{verb}{'created' if answer.get('created') else 'changed'}"
+    print(f"{name}: {outcome if lines else 'nothing to change'}")
+    for line in lines:
+        print(f"  {line}")
+    for note in answer.get("notes", ()):
+        say(wrapped(f"note: {note}"))
+    if not lines:
+        return
+    for warning in warning_lines(answer):
+        say(wrapped(warning))
+    if not dry_run and (durable_on := answer.get("durable_on")):
+        say(f"saved on {', '.join(map(str, durable_on))}")
+
+
+def warn_about_networks(answer: Answer) -> None:
+    from gary.cli.output.networks import network_warnings
+
+    for line in network_warnings(answer):
+        say(line)
+
+
+@contextlib.contextmanager
+def explain_ctrl_c(message: str, app: str) -> Iterator[None]:
+    """Print ``message`` and a hint to check the status of ``app`` if Ctrl-C interrupts the ``with`` block."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        say(f"{message}; check with: gary status {app}")
+        raise
+
+
+def wait_for_replication(client: Client, answer: Answer, timeout_s: float) -> None:
+    from gary.cli.images.replication_wait import wait_for_copies
+
+    if answer.get("has_large_files") or any(image.get("origin") != "public" for image in answer.get("images", ())):
+        with explain_ctrl_c("interrupted; the deploy continues in the cluster", str(answer.get("name"))):
+            wait_for_copies(client, answer, timeout_s)
+
+
+def wait_and_report(client: Client, answer: Answer, timeout_s: float, as_json: bool, rollback_plan: str) -> None:
+    from gary.cli.progress import wait_until_whole
+
+    started, name = time.monotonic(), str(answer.get("name"))
+    with explain_ctrl_c("interrupted; the deploy continues in the cluster", name):
+        status = wait_until_whole(
+            client, name, answer.get("generation"), timeout_s, stamp=answer.get("stamp"), rollback_plan=rollback_plan
+        )
+    wait_for_replication(client, answer, timeout_s - (time.monotonic() - started))
+    warn_about_networks(status)
+    healthy = sum(int(service.get("healthy", 0)) for service in status.get("services", ()))
+    completed = sum(slot.get("job") == "completed" for slot in status.get("slots", ()))
+    counts = f"{healthy - completed} healthy" + (f", {completed} completed" if completed else "")
+    if not as_json:
+        print(f"{name}: whole, {counts} after {time.monotonic() - started:.1f} s")
+        _print_addresses(client, name, status)
+
+
+def _print_addresses(client: Client, app: str, status: Answer) -> None:
+    from gary.cli.output.deploy_progress import address_lines
+
+    has_ports = any(slot.get("ports") for slot in status.get("slots", ()))
+    try:
+        found = client.call("endpoints", app=app) if has_ports else {}
+    except (CommandError, AgentUnreachable) as error:
+        say(f"cannot list the published ports ({error.message}); try: gary endpoints {app}")
+        return
+    for line in address_lines(status, found):
+        print(f"  {line}")
