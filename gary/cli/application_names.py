@@ -29,7 +29,7 @@ def application(agent: Client, typed: str | None) -> str:
     return names[0]
 
 
-def owners(agent: Client, service: str) -> list[str]:
+def applications_with_service(agent: Client, service: str) -> list[str]:
     """Return the applications that have a service with this name, or an empty list if an application has the name."""
     names = applications(agent)
     if service in names or len(names) > SEARCHED_MAX:
@@ -38,7 +38,7 @@ def owners(agent: Client, service: str) -> list[str]:
 
 
 @contextlib.contextmanager
-def telling_services_apart(agent: Client, name: str, command: str) -> Iterator[None]:
+def hint_if_service_name(agent: Client, name: str, command: str) -> Iterator[None]:
     """Add a hint to a "not found" error in the ``with`` block if ``name`` is a service rather than an application.
 
     The hint suggests ``command``, with APP replaced by the application that has the service.
@@ -49,7 +49,7 @@ def telling_services_apart(agent: Client, name: str, command: str) -> Iterator[N
         if error.code is not ErrorCode.NOT_FOUND:
             raise
         try:
-            found = owners(agent, name)
+            found = applications_with_service(agent, name)
         except CommandError as other:
             raise error from other
         if not found:
@@ -65,5 +65,5 @@ def applications(agent: Client) -> list[str]:
 
 def query_application(agent: Client, operation: str, app: str | None) -> Answer:
     name = application(agent, app)
-    with telling_services_apart(agent, name, f"gary {operation} APP"):
+    with hint_if_service_name(agent, name, f"gary {operation} APP"):
         return agent.call(operation, app=name)

@@ -43,12 +43,12 @@ R = TypeVar("R")
 class Client:
     """A client that sends commands to the local agent at ``socket_path``, and through it to other nodes.
 
-    Commands for other nodes are signed with the operator key in ``key_file``. ``patience_s`` overrides the default
+    Commands for other nodes are signed with the operator key in ``key_file``. ``response_timeout_s`` overrides the default
     response timeout. Every method may raise ``CommandError``, ``AgentUnreachable`` or ``UnusableKey``.
     """
 
-    def __init__(self, socket_path: Path, key_file: Path, patience_s: float | None = None) -> None:
-        self._patience_s = patience_s
+    def __init__(self, socket_path: Path, key_file: Path, response_timeout_s: float | None = None) -> None:
+        self._response_timeout_s = response_timeout_s
         self.socket_path = socket_path
         self._operator = Operator(lambda: load_key(key_file), os.urandom, time.time, self._request_local, _parallel_map)
 
@@ -83,7 +83,7 @@ class Client:
             url += "?" + urlencode({name: "1" if value is True else value for name, value in query.items()})
         body = {field.name: arguments[field.name] for field in route.body if arguments.get(field.name) is not None}
         content = json.dumps(body).encode() if route.body else None
-        timeout_s = self._patience_s or (None if route.streams else ANSWER_TIMEOUT_S)
+        timeout_s = self._response_timeout_s or (None if route.streams else ANSWER_TIMEOUT_S)
         with self._request(route.method, url, content, timeout_s) as response:
             if route.streams:
                 yield from (_checked(_decoded(line)) for line in _lines(response))

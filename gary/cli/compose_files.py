@@ -13,7 +13,7 @@ from gary.cli.client import Client
 from gary.cli.exits import BadInput
 from gary.cli.mounts.deploy_bundle import with_host_paths
 from gary.cli.output.deploy_plan import change_lines
-from gary.cli.terminal import say
+from gary.cli.terminal import print_stderr
 from gary.compose import Application, ComposeError, ComposeErrors, Source, read
 from gary.compose.errors import Problems
 from gary.compose.interpolation import Lookup
@@ -25,7 +25,7 @@ _STANDARD_INPUT = Path("-")
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
+class ComposeSelection:
     """The command-line arguments that select an application: Compose files, env files, profiles and name."""
 
     files: Sequence[Path]
@@ -46,7 +46,7 @@ class Choice:
         return [str(self.files[0]), *arguments] if is_single else arguments
 
 
-def chosen(choice: Choice, agent: Client) -> Application:
+def read_application(choice: ComposeSelection, agent: Client) -> Application:
     """Read the selected Compose files and return the application. Raises ``BadInput`` with all errors at once."""
     warnings: list[ComposeError] = []
     try:
@@ -73,10 +73,10 @@ def _read_stdin() -> bytes:
 
 def _print_warnings(warnings: Sequence[ComposeError]) -> None:
     for warning in warnings:
-        say(f"warning: {warning}")
+        print_stderr(f"warning: {warning}")
 
 
-def _files(choice: Choice) -> tuple[Sequence[Path], Lookup]:
+def _files(choice: ComposeSelection) -> tuple[Sequence[Path], Lookup]:
     if choice.files.count(_STANDARD_INPUT) > 1:
         raise BadInput(
             "standard input can be read only once", hint="separate the Compose files in it with a '---' line"
@@ -91,7 +91,7 @@ def _files(choice: Choice) -> tuple[Sequence[Path], Lookup]:
     if not files:
         message = f"no Compose file found in this directory or its parents (looked for {', '.join(DEFAULT_FILES)})"
         raise BadInput(message, hint="specify the file: gary deploy FILE")
-    say(f"reading {', '.join(map(str, files))}")
+    print_stderr(f"reading {', '.join(map(str, files))}")
     return files, lookup
 
 
@@ -111,5 +111,5 @@ def _named_by_variable(found: Application, agent: Client) -> Spec:
     has_files = any(service.files for service in found.spec.services)
     if has_files or change_lines(agent.call("deploy", spec=as_before, dry_run=True, replace=True)):
         raise BadInput(message, hint=hint)
-    say(f"warning: {message}: {hint}")
+    print_stderr(f"warning: {message}: {hint}")
     return replace(found.spec, name=old)

@@ -11,7 +11,7 @@ import typer
 
 from gary.cli.client import Client
 from gary.cli.exits import AgentUnreachable
-from gary.cli.terminal import print_json, say, wrapped
+from gary.cli.terminal import print_json, print_stderr, wrap_line
 from gary.errors import CommandError
 
 if TYPE_CHECKING:
@@ -44,20 +44,20 @@ def print_changes(answer: Answer, as_json: bool, *, dry_run: bool) -> None:
     for line in lines:
         print(f"  {line}")
     for note in answer.get("notes", ()):
-        say(wrapped(f"note: {note}"))
+        print_stderr(wrap_line(f"note: {note}"))
     if not lines:
         return
     for warning in warning_lines(answer):
-        say(wrapped(warning))
+        print_stderr(wrap_line(warning))
     if not dry_run and (durable_on := answer.get("durable_on")):
-        say(f"saved on {', '.join(map(str, durable_on))}")
+        print_stderr(f"saved on {', '.join(map(str, durable_on))}")
 
 
 def warn_about_networks(answer: Answer) -> None:
     from gary.cli.output.networks import network_warnings
 
     for line in network_warnings(answer):
-        say(line)
+        print_stderr(line)
 
 
 @contextlib.contextmanager
@@ -66,7 +66,7 @@ def explain_ctrl_c(message: str, app: str) -> Iterator[None]:
     try:
         yield
     except KeyboardInterrupt:
-        say(f"{message}; check with: gary status {app}")
+        print_stderr(f"{message}; check with: gary status {app}")
         raise
 
 
@@ -103,7 +103,7 @@ def _print_addresses(client: Client, app: str, status: Answer) -> None:
     try:
         found = client.call("endpoints", app=app) if has_ports else {}
     except (CommandError, AgentUnreachable) as error:
-        say(f"cannot list the published ports ({error.message}); try: gary endpoints {app}")
+        print_stderr(f"cannot list the published ports ({error.message}); try: gary endpoints {app}")
         return
     for line in address_lines(status, found):
         print(f"  {line}")

@@ -9,7 +9,7 @@ from gary.cli.exits import BadInput
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 
 
-def seconds(text: str) -> int:
+def parse_duration_s(text: str) -> int:
     """Parse a duration such as ``30m`` or ``2d``, and return it in seconds."""
     found = re.fullmatch(r"([0-9]{1,6})([smhd])", text.strip())
     if found is None:

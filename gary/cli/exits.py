@@ -11,7 +11,7 @@ from typing import NoReturn, ParamSpec
 
 import typer
 
-from gary.cli.terminal import print_json, say
+from gary.cli.terminal import print_json, print_stderr
 from gary.errors import CommandError, ConfigError, ErrorCode, GaryError
 from gary.reasons import describe
 
@@ -22,7 +22,7 @@ UNREACHABLE = 3
 NOT_FOUND = 4
 REFUSED = 5
 INTERRUPTED = 128 + signal.SIGINT
-READER_GONE = 128 + signal.SIGPIPE
+BROKEN_PIPE = 128 + signal.SIGPIPE
 
 EXIT_CODES = {
     ErrorCode.BAD_REQUEST: BAD_INPUT,
@@ -37,7 +37,7 @@ EXIT_CODES = {
 }
 
 
-PASSING_ERRORS = frozenset({ErrorCode.UNAVAILABLE, ErrorCode.TIMEOUT, ErrorCode.NOT_FOUND})
+TRANSIENT_ERRORS = frozenset({ErrorCode.UNAVAILABLE, ErrorCode.TIMEOUT, ErrorCode.NOT_FOUND})
 """A status request is retried after these errors: the deployment's nodes are unreachable, or it was just created."""
 
 
@@ -92,7 +92,7 @@ def reports_errors(command: Callable[P, None]) -> Callable[P, None]:
                 print_json(reported.to_json())
             if isinstance(error, BadInput | ConfigError):
                 for problem in error.problems:
-                    say(str(problem))
+                    print_stderr(str(problem))
             # An agent's error may quote a stored reason. The CLI's own errors may quote logs, which must stay intact.
             message = describe(reported.message) if isinstance(error, CommandError) else reported.message
             fail(code, message, reported.hint)
@@ -101,7 +101,7 @@ def reports_errors(command: Callable[P, None]) -> Callable[P, None]:
         except BrokenPipeError:
             # The reader closed the pipe. Redirect stdout, or Python's flush at exit would fail again.
             os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-            raise typer.Exit(READER_GONE) from None
+            raise typer.Exit(BROKEN_PIPE) from None
 
     return run
 
@@ -128,7 +128,7 @@ def _exit_code_and_error(error: GaryError) -> tuple[int, CommandError]:
 
 
 def fail(code: int, message: str, hint: str = "") -> NoReturn:
-    say(f"gary: {message}")
+    print_stderr(f"gary: {message}")
     if hint:
-        say(f"      {hint}")
+        print_stderr(f"      {hint}")
     raise typer.Exit(code)

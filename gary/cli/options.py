@@ -15,7 +15,7 @@ from gary.identity import plain_name
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
 App = Annotated[str, typer.Argument(metavar="APP", help="Name of the deployed application.")]
-AppInView = Annotated[
+OptionalApp = Annotated[
     str | None,
     typer.Argument(
         metavar="[APP]", help="Name of the deployed application. Optional if there is only one.", show_default=False

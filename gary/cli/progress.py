@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Protocol
 
 from gary.cli import failures, updates
 from gary.cli.client import Answer, Client, brief_status
-from gary.cli.exits import PASSING_ERRORS, AgentUnreachable, JobFailed, NotConverged
+from gary.cli.exits import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, NotConverged
 from gary.cli.output.cells import reason_cell
 from gary.cli.output.deploy_progress import progress_page, service_summaries
 from gary.cli.output.networks import network_warnings
 from gary.cli.output.slots import REASON_LENGTH_MAX, problem_lines, reason_code, slot_line
-from gary.cli.terminal import is_watched, say, talk_console, wrapped
+from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal, wrap_line
 from gary.errors import CommandError, ErrorCode, GaryError
 from gary.reasons import ReasonCode
 
@@ -30,7 +30,7 @@ SETTLE_S = 15.0
 
 This is longer than one round of finding nodes for replicas, and short enough for a user to wait.
 """
-AGENT_AWAY_S = 5.0
+AGENT_DOWN_TIMEOUT_S = 5.0
 """How long the CLI keeps polling an unreachable agent. A restarted agent responds within this time."""
 
 _PROBLEM_STATES = frozenset({"failing", "unkept", "held"})
@@ -81,7 +81,7 @@ class Watch:
     def is_awaited(self, status: Answer) -> bool:
         """Whether ``status`` describes the deploy that is being waited for, or the rollback of that deploy."""
         if self._stamp and status.get("stamp"):
-            return status["stamp"] == self._stamp or updates.has_gone_back(status, self._stamp)
+            return status["stamp"] == self._stamp or updates.was_rolled_back(status, self._stamp)
         return status.get("generation") == self._generation
 
     def is_later(self, generation: object) -> bool:
@@ -94,17 +94,17 @@ def _jobs(status: Answer, progress: str) -> list[Answer]:
 
 def _snapshot(status: Answer) -> object:
     keys = ("slot", "state", "node", "current", "reason")
-    return [tuple(slot.get(key) for key in keys) for slot in status.get("slots", ())], arrived(status)
+    return [tuple(slot.get(key) for key in keys) for slot in status.get("slots", ())], transferred_bytes(status)
 
 
-def arrived(status: Answer) -> list[object]:
+def transferred_bytes(status: Answer) -> list[object]:
     """Return the bytes stored so far of each image and large file. The result changes while transfers make progress."""
     return [row.get("stored_bytes") for key in ("images", "large_files") for row in status.get(key, ())]
 
 
 def _is_settled(status: Answer) -> bool:
     """Whether nothing is in progress, so that no replica will change its state without an outside event."""
-    if updates.are_under_way(status):
+    if updates.are_in_progress(status):
         return False
     slots = status.get("slots", ())
     if any(reason_code(slot) == ReasonCode.WAITING_FOR_CONTENT for slot in slots):
@@ -143,7 +143,7 @@ class ProgressLines:
                 reason = reason_cell(slot.get("reason"))
                 is_repeated = len(reason) > REASON_LENGTH_MAX and reason in self._reasons
                 self._reasons.add(reason)
-                say(slot_line({**slot, "reason": "as above"} if is_repeated else slot))
+                print_stderr(slot_line({**slot, "reason": "as above"} if is_repeated else slot))
 
     def close(self) -> None:
         pass
@@ -189,7 +189,7 @@ def wait_until_whole(
     """
     started = clock()
     watch = Watch(generation, timeout_s, started, stamp)
-    view: ProgressView = ProgressTable(talk_console()) if is_watched() else ProgressLines()
+    view: ProgressView = ProgressTable(stderr_console()) if stderr_is_terminal() else ProgressLines()
     try:
         while True:
             answer = status_or_error(client, app)
@@ -197,19 +197,19 @@ def wait_until_whole(
             if status is not None:
                 view.update(status)
             progress = watch.judge(status, clock())
-            if status is not None and progress is Progress.WHOLE and not updates.has_gone_back(status, stamp):
+            if status is not None and progress is Progress.WHOLE and not updates.was_rolled_back(status, stamp):
                 return status
             unchanged_s = clock() - watch.unchanged_since
-            is_agent_down = isinstance(answer, AgentUnreachable) and unchanged_s >= AGENT_AWAY_S
+            is_agent_down = isinstance(answer, AgentUnreachable) and unchanged_s >= AGENT_DOWN_TIMEOUT_S
             if progress is not Progress.GOING_ON or is_agent_down:
                 break
             sleep(POLL_INTERVAL_S)
     finally:
         view.close()
     if isinstance(answer, GaryError):
-        raise why_unknown(app, answer, unchanged_s)
-    if updates.has_gone_back(answer, stamp):
-        raise NotConverged(updates.what_has_gone_back(app, answer, failures.evidence(client, app, answer)))
+        raise status_unavailable_error(app, answer, unchanged_s)
+    if updates.was_rolled_back(answer, stamp):
+        raise NotConverged(updates.rollback_message(app, answer, failures.evidence(client, app, answer)))
     if not watch.is_awaited(answer):
         raise NotConverged(_superseded_message(app, generation, answer, progress))
     waited_s, evidence = clock() - started, failures.evidence(client, app, answer)
@@ -230,12 +230,12 @@ def status_or_error(client: Client, app: str) -> Answer | AgentUnreachable | Com
     except AgentUnreachable as error:
         return error
     except CommandError as error:
-        if error.code in PASSING_ERRORS:
+        if error.code in TRANSIENT_ERRORS:
             return error
         raise
 
 
-def why_unknown(app: str, error: GaryError, silent_s: float) -> GaryError:
+def status_unavailable_error(app: str, error: GaryError, silent_s: float) -> GaryError:
     """Return the error to report when a deployment's status has been unavailable for ``silent_s`` seconds."""
     if isinstance(error, AgentUnreachable):
         hint = f"the deploy continues without this agent; run 'gary status {app}' on another node"
@@ -265,7 +265,7 @@ def _not_converged_message(
         why = f"job {_jobs(status, 'failed')[0].get('slot')} failed"
     details = [f"  {line}" for line in (*updates.lines(status), *problem_lines(status))]
     details += ["Running replicas:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
-    lines = [f"{app} did not converge: {why}.", *map(wrapped, details), *evidence]
+    lines = [f"{app} did not converge: {why}.", *map(wrap_line, details), *evidence]
     failing = [
         slot.get("slot")
         for slot in status.get("slots", ())

@@ -22,13 +22,13 @@ if TYPE_CHECKING:
 
 WIDE = 10_000
 """The line width for output to a file or a pipe, large enough that nothing is wrapped."""
-PATIENCE_S = 1.0
+PROGRESS_DELAY_S = 1.0
 """A progress message is printed only when an operation takes longer than this."""
 _CONTROL = re.compile("[\x7f-\x9f]")
 """Matches the control characters that JSON does not escape. Some terminals interpret them."""
 
 
-def say(text: str) -> None:
+def print_stderr(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
@@ -50,22 +50,22 @@ def show(*renderables: RenderableType) -> None:
         print(line.rstrip())
 
 
-def talk_console() -> Console:
+def stderr_console() -> Console:
     from rich.console import Console
 
     return Console(file=sys.stderr, highlight=False)
 
 
-def is_watched() -> bool:
+def stderr_is_terminal() -> bool:
     """Whether stderr is a terminal, so that live progress can be shown."""
     return sys.stderr.isatty()
 
 
-def wrapped(line: str) -> str:
+def wrap_line(line: str) -> str:
     """Word-wrap a line to the terminal's width. Return it unchanged if stderr is not a terminal."""
-    if not is_watched():
+    if not stderr_is_terminal():
         return line
-    width = talk_console().width
+    width = stderr_console().width
     return textwrap.fill(line, width, subsequent_indent="    ", break_long_words=False, break_on_hyphens=False)
 
 
@@ -76,15 +76,15 @@ def confirm(question: str) -> None:
     """
     if not all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr)):
         return
-    print(wrapped(f"{question} [y/N]"), end=" ", file=sys.stderr, flush=True)
+    print(wrap_line(f"{question} [y/N]"), end=" ", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
         raise CommandError(ErrorCode.REFUSED, "cancelled; nothing was changed")
 
 
 @contextlib.contextmanager
-def working(message: str) -> Iterator[None]:
-    """Print ``message`` on stderr if the ``with`` block takes longer than ``PATIENCE_S``."""
-    timer = threading.Timer(PATIENCE_S, say, [f"{message} …"])
+def progress_message(message: str) -> Iterator[None]:
+    """Print ``message`` on stderr if the ``with`` block takes longer than ``PROGRESS_DELAY_S``."""
+    timer = threading.Timer(PROGRESS_DELAY_S, print_stderr, [f"{message} …"])
     timer.daemon = True
     timer.start()
     try:

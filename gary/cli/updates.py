@@ -17,17 +17,17 @@ def lines(status: Answer) -> list[str]:
     ]
 
 
-def are_under_way(status: Answer) -> bool:
+def are_in_progress(status: Answer) -> bool:
     """Whether a rolling update is in progress, including while it waits for a delay or monitors a new container."""
     return any(update.get("under_way") for update in _entries(status))
 
 
-def has_gone_back(status: Answer, stamp: object) -> bool:
+def was_rolled_back(status: Answer, stamp: object) -> bool:
     """Whether the deploy identified by ``stamp`` failed and was rolled back."""
     return bool(stamp) and status.get("rolled_back_from") == stamp
 
 
-def what_has_gone_back(app: str, status: Answer, evidence: Sequence[str] = ()) -> str:
+def rollback_message(app: str, status: Answer, evidence: Sequence[str] = ()) -> str:
     """Return the error message for an update that was rolled back. ``evidence`` holds the failed containers' logs."""
     details = (f"  {line}" for line in lines(status))
     fix = (

@@ -21,7 +21,7 @@ from gary.cli.deploy_steps import (
 )
 from gary.cli.exits import NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import say, working
+from gary.cli.terminal import print_stderr, progress_message
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -122,24 +122,26 @@ def deploy(
     On success the state is 'whole': all replicas are healthy and up to date. See 'gary status --help' for the other
     states.
     """
-    from gary.cli.compose_files import Choice, chosen
-    from gary.cli.images.local_artifacts import prepared
-    from gary.cli.mounts.deploy_bundle import gathered
+    from gary.cli.compose_files import ComposeSelection, read_application
+    from gary.cli.images.local_artifacts import prepare_artifacts
+    from gary.cli.mounts.deploy_bundle import create_bundle
     from gary.cli.mounts.payload_spool import PayloadSpool
     from gary.spec import to_json
 
-    choice = Choice(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
-    found = chosen(choice, client(context))
+    choice = ComposeSelection(([file] if file else []) + (files or []), env_files or (), profiles or (), name)
+    found = read_application(choice, client(context))
     body = {"dry_run": dry_run, "replace": replace}
     if no_way_back:
         body["no_way_back"] = True  # Sent only if set, because older agents reject the field.
     outcome = "interrupted; the dry run changed nothing" if dry_run else INTERRUPTED_CHANGE
     with contextlib.ExitStack() as temporary_files:
         artifacts, app = PayloadSpool(temporary_files), found.spec.name
-        bundle = gathered(found, client(context), body, artifacts)
-        local_artifacts = prepared(found, client(context), artifacts, bundle.blobs, build=build, dry_run=dry_run)
-        with working(f"deploying {app}"), explain_ctrl_c(outcome, app):
-            answer = bundle.told(client(context).deploy({"spec": to_json(bundle.spec), **body}, local_artifacts))
+        bundle = create_bundle(found, client(context), body, artifacts)
+        local_artifacts = prepare_artifacts(
+            found, client(context), artifacts, bundle.blobs, build=build, dry_run=dry_run
+        )
+        with progress_message(f"deploying {app}"), explain_ctrl_c(outcome, app):
+            answer = bundle.with_notes(client(context).deploy({"spec": to_json(bundle.spec), **body}, local_artifacts))
     print_changes(answer, as_json, dry_run=dry_run or bool(answer.get("waits_for")))
     if answer.get("waits_for"):
         _wait_for_upgrade(answer, detach=detach)
@@ -165,4 +167,4 @@ def _wait_for_upgrade(answer: Answer, *, detach: bool) -> None:
     message = f"{name}: the deploy is waiting for an upgrade of {nodes} to a Gary version that supports {needs}"
     if not detach:
         raise NotConverged(f"{message}.\nUntil then {name} keeps running unchanged; see: gary status {name}")
-    say(message)
+    print_stderr(message)

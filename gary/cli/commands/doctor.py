@@ -13,7 +13,7 @@ import typer
 from gary.cli.client import Answer, UnixConnection
 from gary.cli.exits import FAILED, AgentUnreachable, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, show, working
+from gary.cli.terminal import print_json, progress_message, show
 from gary.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ def doctor(context: typer.Context, as_json: AsJson = False) -> None:
     from gary.core.commands.doctor.findings import Severity, finding_from, worst
 
     agent = client(context)
-    with working("checking this host and contacting other nodes"):
+    with progress_message("checking this host and contacting other nodes"):
         try:
             answer = agent.call("doctor")
         except AgentUnreachable as error:

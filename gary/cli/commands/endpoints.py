@@ -6,7 +6,7 @@ import typer
 
 from gary.cli.application_names import query_application
 from gary.cli.exits import reports_errors
-from gary.cli.options import AppInView, AsJson, client, example
+from gary.cli.options import AsJson, OptionalApp, client, example
 from gary.cli.terminal import print_json, show
 
 
@@ -15,7 +15,7 @@ def add_to(app: typer.Typer) -> None:
 
 
 @reports_errors
-def endpoints(context: typer.Context, app: AppInView = None, as_json: AsJson = False) -> None:
+def endpoints(context: typer.Context, app: OptionalApp = None, as_json: AsJson = False) -> None:
     """List an application's published ports and DNS names.
 
     Only the ports of healthy replicas are listed. A SLOT is one replica, such as web/1.

@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exits import reports_errors
 from gary.cli.options import AsJson, Yes, client, example
-from gary.cli.terminal import confirm, print_json, working
+from gary.cli.terminal import confirm, print_json, progress_message
 
 
 def add_to(app: typer.Typer) -> None:
@@ -29,7 +29,7 @@ def expel(
     """
     if not (yes or as_json):
         confirm(f"Remove {node} from the cluster permanently? It can rejoin only as a new node.")
-    with working(f"expelling {node}"):
+    with progress_message(f"expelling {node}"):
         answer = client(context).call("expel", node=node)
     if as_json:
         print_json(answer)

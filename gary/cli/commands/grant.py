@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exits import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, working
+from gary.cli.terminal import print_json, progress_message
 
 
 def add_to(app: typer.Typer) -> None:
@@ -48,11 +48,11 @@ def grant(
     if cluster is not None:
         if app or operator or revoke:
             raise BadInput("--cluster cannot be combined with APP, KEY or --revoke; cluster access cannot be revoked")
-        with working("granting access to the cluster"):
+        with progress_message("granting access to the cluster"):
             answer = client(context).call("admit", key=cluster)
         subject = "the cluster"
     elif app and operator:
-        with working(f"updating access to {app}"):
+        with progress_message(f"updating access to {app}"):
             answer = client(context).call("grant", app=app, operator=operator, revoke=revoke)
         subject = app
     else:

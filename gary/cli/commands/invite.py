@@ -7,10 +7,10 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.durations import seconds
+from gary.cli.durations import parse_duration_s
 from gary.cli.exits import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, say, show
+from gary.cli.terminal import print_json, print_stderr, show
 
 
 def add_to(app: typer.Typer) -> None:
@@ -58,7 +58,7 @@ def invite(
     elif revoke is not None:
         answer = agent.call("revoke", invitation=revoke)
     else:
-        answer = agent.call("invite", uses=uses, expires_s=seconds(expires), vouch=vouch)
+        answer = agent.call("invite", uses=uses, expires_s=parse_duration_s(expires), vouch=vouch)
     if as_json:
         print_json(answer)
     elif list_all:
@@ -71,4 +71,6 @@ def invite(
         print(answer.get("token"))
         until = datetime.datetime.fromtimestamp(int(answer.get("expires_at", 0))).strftime("%Y-%m-%d %H:%M")
         node_count = "one node" if uses == 1 else f"{uses} nodes"
-        say(f"the token is valid for {node_count} until {until}; on the joining host, run: gary join --token-file FILE")
+        print_stderr(
+            f"the token is valid for {node_count} until {until}; on the joining host, run: gary join --token-file FILE"
+        )

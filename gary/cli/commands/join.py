@@ -11,7 +11,7 @@ import typer
 from gary.cli.commands.nodes import warn_about_duplicate_name
 from gary.cli.exits import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, working
+from gary.cli.terminal import print_json, progress_message
 from gary.config import DEFAULT_PORT, join_address, split_address
 from gary.text_files import TextFileError, decoded, read_text
 
@@ -58,7 +58,7 @@ def join(
             "a join token is required: use --token-file FILE",
             hint="to create one, run 'gary invite' on a node of the cluster",
         )
-    with working(f"contacting {peer or 'the node that created the token'}"):
+    with progress_message(f"contacting {peer or 'the node that created the token'}"):
         answer = client(context).call("join", peer=peer, token=given)
     if as_json:
         print_json(answer)

@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exits import NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, say
+from gary.cli.terminal import print_json, print_stderr
 from gary.reasons import describe
 
 
@@ -35,7 +35,7 @@ def leave(
     ] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Drain this node's containers to other nodes and leave the cluster."""
+    """Move this node's containers away, then leave the cluster."""
     left = False
     options = {"abandon_data": True} if abandon_data else {}
     for item in client(context).stream("leave", timeout_s=timeout_s, **options):
@@ -43,7 +43,7 @@ def leave(
         if as_json:
             print_json(item)
         elif "message" in item and not left:
-            say(describe(str(item["message"])))
+            print_stderr(describe(str(item["message"])))
     if not left:
         raise NotConverged(
             "the agent closed the connection before the node had left the cluster; check with 'gary nodes' on "

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from gary.cli.application_names import application, owners, telling_services_apart
+from gary.cli.application_names import application, applications_with_service, hint_if_service_name
 from gary.cli.client import Client
 from gary.cli.exits import BadInput, reports_errors
 from gary.cli.options import AsJson, Follow, client, example, split_source
-from gary.cli.terminal import print_json, say
+from gary.cli.terminal import print_json, print_stderr
 from gary.errors import CommandError, ErrorCode
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ def logs(
         if as_json:
             print_json(item)
         elif "lost" in item:
-            say(f"({item['lost']} log lines were dropped in transit)")
+            print_stderr(f"({item['lost']} log lines were dropped in transit)")
         else:
             print(f"{prefixes.of(str(item.get('slot', '')))}{item.get('line', '')}", flush=True)
 
@@ -79,9 +79,9 @@ def _print_previous(agent: Client, source: str, tail: int | None, prefixes: Pref
     """Print the logs of failed containers on stdout, and the time and reason of each failure on stderr."""
     from gary.cli import failures
 
-    found = failures.previous(_log_items(agent, source, tail=tail, previous=True), source, say)
+    found = failures.previous(_log_items(agent, source, tail=tail, previous=True), source, print_stderr)
     for failure in found:
-        say(failures.heading(failure))
+        print_stderr(failures.heading(failure))
         for line in failures.lines(failure):
             if as_json:
                 print_json(line)
@@ -96,11 +96,11 @@ def _log_items(agent: Client, source: str, **options: object) -> Iterator[Answer
     """
     app, service, index = split_source(source)
     items = agent.stream("logs", app=app, service=service, index=index, **options)
-    with telling_services_apart(agent, app, f"gary logs APP/{app}"):
+    with hint_if_service_name(agent, app, f"gary logs APP/{app}"):
         try:
             yield from itertools.islice(items, 1)
         except CommandError as error:
-            found = owners(agent, app) if error.code is ErrorCode.NOT_FOUND and index is None else []
+            found = applications_with_service(agent, app) if error.code is ErrorCode.NOT_FOUND and index is None else []
             if len(found) != 1:
                 raise
             items = agent.stream("logs", app=found[0], service=app, index=service, **options)

@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exits import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, show, working
+from gary.cli.terminal import print_json, progress_message, show
 
 Name = Annotated[str, typer.Argument(metavar="NETWORK", help="Name of the network.")]
 
@@ -43,7 +43,7 @@ def create(
     """
     from gary.spec import shared_network, to_json
 
-    with working(f"creating network {name}"):
+    with progress_message(f"creating network {name}"):
         answer = client(context).call("deploy", spec=to_json(shared_network(name, is_internal=internal)))
     if as_json:
         print_json(answer)
@@ -71,7 +71,7 @@ def rm(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     """Remove a network that no application uses."""
     agent = client(context)
     agent.call("network", app=name)  # This fails if the name belongs to an application.
-    with working(f"removing network {name}"):
+    with progress_message(f"removing network {name}"):
         answer = agent.call("remove", app=name)
     if as_json:
         print_json(answer)

@@ -6,8 +6,8 @@ import typer
 
 from gary.cli.application_names import query_application
 from gary.cli.exits import reports_errors
-from gary.cli.options import AppInView, AsJson, client, example
-from gary.cli.terminal import print_json, show, working
+from gary.cli.options import AsJson, OptionalApp, client, example
+from gary.cli.terminal import print_json, progress_message, show
 
 
 def add_to(app: typer.Typer) -> None:
@@ -15,7 +15,7 @@ def add_to(app: typer.Typer) -> None:
 
 
 @reports_errors
-def promises(context: typer.Context, app: AppInView = None, as_json: AsJson = False) -> None:
+def promises(context: typer.Context, app: OptionalApp = None, as_json: AsJson = False) -> None:
     """Show which node runs each replica, as each node sees it.
 
     A promise is a node's commitment to run a replica (SLOT). If two nodes promise the same replica at the same version,
@@ -26,7 +26,7 @@ def promises(context: typer.Context, app: AppInView = None, as_json: AsJson = Fa
       not kept  the replica is failing, or its node is unreachable
       unknown   the replica's health is not known yet, or the member did not respond
     """
-    with working("querying the deployment's nodes"):
+    with progress_message("querying the deployment's nodes"):
         answer = query_application(client(context), "promises", app)
     if as_json:
         print_json(answer)

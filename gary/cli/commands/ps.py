@@ -9,7 +9,7 @@ import typer
 from gary.cli.commands.status import status
 from gary.cli.exits import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, say, show
+from gary.cli.terminal import print_json, print_stderr, show
 
 
 def add_to(app: typer.Typer) -> None:
@@ -47,9 +47,9 @@ def ps(
 
     show(ps_table(answer))
     if unanswered := answer.get("unanswered"):
-        say(f"{len(unanswered)} more not shown: their nodes did not respond in time")
+        print_stderr(f"{len(unanswered)} more not shown: their nodes did not respond in time")
     if withheld := answer.get("withheld"):
-        say(
+        print_stderr(
             f"{len(withheld)} more {'deployment is' if len(withheld) == 1 else 'deployments are'} not shown: your "
             "operator key has no access"
         )

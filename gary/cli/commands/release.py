@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exits import reports_errors
 from gary.cli.options import AsJson, Yes, client, example, split_slot
-from gary.cli.terminal import confirm, print_json, say, wrapped
+from gary.cli.terminal import confirm, print_json, print_stderr, wrap_line
 
 
 def add_to(app: typer.Typer) -> None:
@@ -53,7 +53,7 @@ def release(
     for left in answer.get("left", ()):
         print(f"the old data remains on {left['node_name']}: {', '.join(left['sources'])}")
     for note in answer.get("notes", ()):
-        say(wrapped(f"note: {note}"))
+        print_stderr(wrap_line(f"note: {note}"))
 
 
 def _question(slot: str, to: str) -> str:

@@ -10,7 +10,7 @@ import typer
 from gary.cli.client import Client
 from gary.cli.exits import reports_errors
 from gary.cli.options import App, AsJson, client, example
-from gary.cli.terminal import print_json, say, working
+from gary.cli.terminal import print_json, print_stderr, progress_message
 from gary.errors import CommandError, ErrorCode
 
 if TYPE_CHECKING:
@@ -41,13 +41,13 @@ def remove(
     Named volumes are kept. Each service is stopped after the services that depend on it have exited.
     """
     agent = client(context)
-    with working(f"removing {app}"):
+    with progress_message(f"removing {app}"):
         answer = agent.call("remove", app=app)
     if not detach:
         try:
             _follow(agent, app, timeout_s)
         except KeyboardInterrupt:
-            say(f"interrupted; {app} is removed, and its containers continue to stop")
+            print_stderr(f"interrupted; {app} is removed, and its containers continue to stop")
             raise
     if as_json:
         print_json(answer)
@@ -60,10 +60,10 @@ def _follow(agent: Client, app: str, timeout_s: float) -> None:
     while progress := _progress(_holders(agent, app)):
         waited_s = time.monotonic() - began_s
         if waited_s >= timeout_s:
-            say(f"stopped waiting after {timeout_s:g} s; the removal continues: {progress}")
+            print_stderr(f"stopped waiting after {timeout_s:g} s; the removal continues: {progress}")
             return
         if progress != printed and waited_s >= QUIET_S:
-            say(printed := progress)
+            print_stderr(printed := progress)
         time.sleep(POLL_INTERVAL_S)
 
 

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.application_names import telling_services_apart
+from gary.cli.application_names import hint_if_service_name
 from gary.cli.deploy_steps import (
     INTERRUPTED_CHANGE,
     WAIT_TIMEOUT_S,
@@ -18,7 +18,7 @@ from gary.cli.deploy_steps import (
 )
 from gary.cli.exits import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example, split_source
-from gary.cli.terminal import working
+from gary.cli.terminal import progress_message
 
 
 def add_to(app: typer.Typer) -> None:
@@ -46,9 +46,9 @@ def restart(
             hint=f"to restart all replicas of the service, one at a time, run: gary restart {app}/{service}",
         )
     with (
-        working(f"restarting {target}"),
+        progress_message(f"restarting {target}"),
         explain_ctrl_c(INTERRUPTED_CHANGE, app),
-        telling_services_apart(agent, app, f"gary restart APP/{app}"),
+        hint_if_service_name(agent, app, f"gary restart APP/{app}"),
     ):
         answer = agent.call("restart", app=app, service=service)
     print_changes(answer, as_json, dry_run=False)

@@ -7,10 +7,10 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.durations import seconds
+from gary.cli.durations import parse_duration_s
 from gary.cli.exits import reports_errors
 from gary.cli.options import AsJson, Yes, client, example
-from gary.cli.terminal import confirm, print_json, say, working
+from gary.cli.terminal import confirm, print_json, print_stderr, progress_message
 
 
 def add_to(app: typer.Typer) -> None:
@@ -41,11 +41,11 @@ def rotate(
     Every node gets a new certificate automatically. A node that is down for longer than the overlap needs a new token
     from 'gary invite' to rejoin. Expel any nodes that you do not recognize first.
     """
-    overlap_s = float(seconds(overlap))
+    overlap_s = float(parse_duration_s(overlap))
     if not (yes or as_json):
         when = "now" if no_overlap else f"for more than {overlap}"
         confirm(f"Replace the cluster's root key? Nodes that are down {when} will need a new invitation.")
-    with working("creating a new root key"):
+    with progress_message("creating a new root key"):
         answer = client(context).call("rotate", overlap_s=overlap_s, urgent=no_overlap)
     if as_json:
         print_json(answer)
@@ -53,4 +53,6 @@ def rotate(
     until = datetime.datetime.fromtimestamp(int(answer.get("until", 0))).strftime("%Y-%m-%d %H:%M:%S")
     print(f"the cluster's root key is now {answer.get('root')}; the old key is trusted until {until}")
     if away := answer.get("away"):
-        say(f"these nodes are unreachable, and need a new invitation unless they are back by then: {', '.join(away)}")
+        print_stderr(
+            f"these nodes are unreachable, and need a new invitation unless they are back by then: {', '.join(away)}"
+        )

@@ -17,7 +17,7 @@ from gary.cli.deploy_steps import (
 )
 from gary.cli.exits import reports_errors
 from gary.cli.options import App, AsJson, client, example, split_replicas
-from gary.cli.terminal import working
+from gary.cli.terminal import progress_message
 
 
 def add_to(app: typer.Typer) -> None:
@@ -37,7 +37,7 @@ def scale(
 ) -> None:
     """Set the number of replicas of one or more services."""
     replicas = split_replicas(services)
-    with working(f"scaling {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
+    with progress_message(f"scaling {app}"), explain_ctrl_c(INTERRUPTED_CHANGE, app):
         answer = client(context).call("scale", app=app.lower(), services=replicas)
     print_changes(answer, as_json, dry_run=False)
     if not detach:

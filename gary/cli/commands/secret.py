@@ -10,7 +10,7 @@ import typer
 
 from gary.cli.exits import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, say, show, working
+from gary.cli.terminal import print_json, print_stderr, progress_message, show
 from gary.errors import CommandError, ErrorCode
 
 Name = Annotated[str, typer.Argument(metavar="SECRET", help="Name of the secret.")]
@@ -58,7 +58,7 @@ def set_value(context: typer.Context, name: Name, as_json: AsJson = False) -> No
     if len(value) > external.VALUE_BYTES_MAX:
         message = f"the secret's value is larger than {external.VALUE_BYTES_MAX} bytes"
         raise BadInput(message, hint="for a larger secret, use 'file:' in the Compose file")
-    with working(f"setting secret {name}"):
+    with progress_message(f"setting secret {name}"):
         answer = client(context).call("deploy", spec=to_json(external.secret(name, value)))
     is_new, is_changed = bool(answer.get("created")), bool(answer.get("durable_on"))
     if as_json:
@@ -92,7 +92,7 @@ def ls(context: typer.Context, as_json: AsJson = False) -> None:
         table.add(secret["name"], str(secret["version"]), ", ".join(users) or "-", ", ".join(secret["members"]))
     show(table)
     if unanswered:
-        say("the list may be incomplete: some nodes did not respond in time")
+        print_stderr("the list may be incomplete: some nodes did not respond in time")
 
 
 @reports_errors
@@ -100,7 +100,7 @@ def rm(context: typer.Context, name: Name, as_json: AsJson = False) -> None:
     """Remove a secret that no application uses."""
     document = _document_name(name)
     try:
-        with working(f"removing secret {name}"):
+        with progress_message(f"removing secret {name}"):
             client(context).call("remove", app=document)
     except CommandError as error:
         if error.code is not ErrorCode.NOT_FOUND:

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from gary.cli.application_names import application, telling_services_apart
+from gary.cli.application_names import application, hint_if_service_name
 from gary.cli.client import brief_status
 from gary.cli.deploy_steps import warn_about_networks
 from gary.cli.exits import reports_errors
-from gary.cli.options import AppInView, AsJson, client, example
-from gary.cli.terminal import print_json, say, show
+from gary.cli.options import AsJson, OptionalApp, client, example
+from gary.cli.terminal import print_json, print_stderr, show
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -24,7 +24,7 @@ def add_to(app: typer.Typer) -> None:
 @reports_errors
 def status(
     context: typer.Context,
-    app: AppInView = None,
+    app: OptionalApp = None,
     watch: Annotated[
         bool, typer.Option("--watch", "-w", help="Refresh the status whenever it changes, until Ctrl-C.")
     ] = False,
@@ -54,7 +54,7 @@ def status(
     name = application(agent, app)
 
     def fetch_status() -> Answer:
-        with telling_services_apart(agent, name, "gary status APP"):
+        with hint_if_service_name(agent, name, "gary status APP"):
             return agent.call("status", app=name) if as_json else brief_status(agent, name)
 
     if watch:
@@ -71,4 +71,4 @@ def status(
     show(status_page(answer))
     warn_about_networks(answer)
     if answer.get("upgrade_has_ended") is False:
-        say("the cluster's upgrade to a new Gary version is not finished; see 'gary upgrade'")
+        print_stderr("the cluster's upgrade to a new Gary version is not finished; see 'gary upgrade'")

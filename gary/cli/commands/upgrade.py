@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exits import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, say, show, working
+from gary.cli.terminal import print_json, print_stderr, progress_message, show
 
 
 def add_to(app: typer.Typer) -> None:
@@ -31,7 +31,7 @@ def upgrade(
     """
     agent = client(context)
     if finish:
-        with working("finishing the upgrade"):
+        with progress_message("finishing the upgrade"):
             answer = agent.call("finish")
     else:
         answer = agent.call("upgrade")
@@ -41,4 +41,4 @@ def upgrade(
     from gary.cli.output.upgrade import upgrade_step, upgrade_table
 
     show(upgrade_table(answer))
-    say(upgrade_step(answer))
+    print_stderr(upgrade_step(answer))

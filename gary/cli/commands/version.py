@@ -6,7 +6,7 @@ import typer
 
 from gary.cli.exits import AgentUnreachable, reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, say
+from gary.cli.terminal import print_json, print_stderr
 
 
 def add_to(app: typer.Typer) -> None:
@@ -25,7 +25,7 @@ def version(context: typer.Context, as_json: AsJson = False) -> None:
             print_json({"version": __version__})
         else:
             print(f"gary {__version__}")
-            say(error.message)
+            print_stderr(error.message)
         return
     if as_json:
         print_json(answer)

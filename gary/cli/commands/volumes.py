@@ -8,7 +8,7 @@ import typer
 
 from gary.cli.exits import reports_errors
 from gary.cli.options import AsJson, client, example
-from gary.cli.terminal import print_json, say, show, working
+from gary.cli.terminal import print_json, print_stderr, progress_message, show
 
 
 def add_to(app: typer.Typer) -> None:
@@ -43,7 +43,7 @@ def volumes(
         else:
             print(f"removed {remove}")
         return
-    with working("listing volumes"):
+    with progress_message("listing volumes"):
         answer = client(context).call("volumes", sizes=sizes)
     if as_json:
         print_json(answer)
@@ -52,4 +52,4 @@ def volumes(
 
     show(volumes_table(answer))
     for runtime, reason in answer.get("failures", {}).items():
-        say(f"cannot list the volumes of the {runtime} engine: {reason}")
+        print_stderr(f"cannot list the volumes of the {runtime} engine: {reason}")

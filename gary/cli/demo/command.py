@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from gary.cli.exits import PASSING_ERRORS, AgentUnreachable, BadInput, reports_errors
+from gary.cli.exits import TRANSIENT_ERRORS, AgentUnreachable, BadInput, reports_errors
 from gary.cli.options import AsJson, example
-from gary.cli.terminal import print_json, say
+from gary.cli.terminal import print_json, print_stderr
 from gary.errors import CommandError
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ def demo(
         engine, why = choose(runtime, docker_host)
     except Unusable as error:
         raise BadInput(str(error), hint="to run the demo without Docker, use: gary demo --runtime process") from error
-    say(f"Runtime: {engine.runtime} ({why}).")
+    print_stderr(f"Runtime: {engine.runtime} ({why}).")
     with _termination_as_interrupt():
         times = _run(engine)
     if as_json:
@@ -71,7 +71,7 @@ def _run(engine: Engine) -> dict[str, float]:
     from gary.cli.demo.view import view_for
 
     started = time.monotonic()
-    say(f"Starting {NODES} agents …")
+    print_stderr(f"Starting {NODES} agents …")
     cluster: DemoCluster | None = None
     view: DemoView | None = None
     left_over = 0
@@ -86,7 +86,7 @@ def _run(engine: Engine) -> dict[str, float]:
         times |= _lose_a_node(cluster, view)
         times |= _remove(cluster, view)
     except KeyboardInterrupt:
-        say("Interrupted; cleaning up …")
+        print_stderr("Interrupted; cleaning up …")
         raise
     finally:
         if view is not None:
@@ -100,7 +100,7 @@ def _run(engine: Engine) -> dict[str, float]:
         raise DemoFailed(
             f"{left_over} containers still existed after the deployment was removed; the demo has deleted them"
         )
-    say("Cleaned up all agents, containers and files.")
+    print_stderr("Cleaned up all agents, containers and files.")
     return times
 
 
@@ -198,7 +198,7 @@ def _status(agent: DemoAgent, app: str) -> Answer | None:
     try:
         return agent.client.call("status", app=app)
     except CommandError as error:
-        if error.code in PASSING_ERRORS:
+        if error.code in TRANSIENT_ERRORS:
             return None
         raise
 

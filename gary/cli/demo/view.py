@@ -12,7 +12,7 @@ from rich.table import Table
 from rich.text import Text
 
 from gary.cli.output.slots import slot_line
-from gary.cli.terminal import is_watched, say, talk_console
+from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal
 
 if TYPE_CHECKING:
     from gary.cli.client import Answer
@@ -32,7 +32,7 @@ class DemoView(Protocol):
 
 
 def view_for(names: Sequence[str]) -> DemoView:
-    return DemoTable(names) if is_watched() else DemoLines()
+    return DemoTable(names) if stderr_is_terminal() else DemoLines()
 
 
 class DemoLines:
@@ -42,7 +42,7 @@ class DemoLines:
         self._shown: dict[str, str] = {}
 
     def tell(self, text: str) -> None:
-        say(text)
+        print_stderr(text)
 
     def update(self, status: Answer, elapsed_s: float) -> None:
         lines = {str(slot.get("slot")): slot_line(slot) for slot in status.get("slots", ())}
@@ -52,7 +52,7 @@ class DemoLines:
         }
         for key, line in lines.items():
             if self._shown.get(key) != line:
-                say(f"  {elapsed_s:5.2f} s  {line}")
+                print_stderr(f"  {elapsed_s:5.2f} s  {line}")
         self._shown = lines
 
     def close(self) -> None:
@@ -64,7 +64,7 @@ class DemoTable:
 
     def __init__(self, names: Sequence[str]) -> None:
         self._names = tuple(names)
-        self._live = Live(console=talk_console(), auto_refresh=False)
+        self._live = Live(console=stderr_console(), auto_refresh=False)
         self._live.start()
 
     def tell(self, text: str) -> None:

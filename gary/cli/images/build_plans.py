@@ -13,8 +13,8 @@ from gary.core.deployments.placement import AvailableResources, unmet_constraint
 from gary.spec import PullPolicy, Spec
 
 
-def due(application: Application, at_hand: Container[str], *, asked: bool | None) -> list[Build]:
-    """Return the builds that a deploy must run, given the names of the local images in ``at_hand``.
+def due(application: Application, local_images: Container[str], *, asked: bool | None) -> list[Build]:
+    """Return the builds that a deploy must run, given the names of the local images in ``local_images``.
 
     ``asked`` is True for ``--build``, False for ``--no-build``, and None to follow each service's ``pull_policy``.
     Raises ``BadInput`` if two different builds have the same image name.
@@ -26,7 +26,7 @@ def due(application: Application, at_hand: Container[str], *, asked: bool | None
             return asked
         if build.is_forced or policies[build.service] is PullPolicy.UNSAID:
             return True
-        return not build.is_named if policies[build.service] is PullPolicy.ALWAYS else build.image not in at_hand
+        return not build.is_named if policies[build.service] is PullPolicy.ALWAYS else build.image not in local_images
 
     builds = list(filter(is_due, application.builds))
     firsts: dict[str, Build] = {}
@@ -36,7 +36,7 @@ def due(application: Application, at_hand: Container[str], *, asked: bool | None
             reason = (
                 f"builds the image {build.image}, which service {first.service} also builds with different settings"
             )
-            raise refusal(build, reason, "Give each service its own image name")
+            raise build_error(build, reason, "Give each service its own image name")
     return builds
 
 
@@ -60,11 +60,11 @@ def platforms(build: Build, spec: Spec, nodes: Sequence[Answer]) -> list[str]:
     usable = [name for name in build.platforms if any(candidate.abilities.runs(name) for candidate in candidates)]
     if not usable:
         reason = f"targets {', '.join(build.platforms)}, but the nodes run {', '.join(node_platforms)}"
-        raise refusal(build, reason, "Specify one of the nodes' platforms, or remove platform and build.platforms")
+        raise build_error(build, reason, "Specify one of the nodes' platforms, or remove platform and build.platforms")
     return [name for name in usable if any(Capabilities(native).runs(name) for native in node_platforms)] or usable
 
 
-def refusal(build: Build, reason: str, hint: str) -> BadInput:
+def build_error(build: Build, reason: str, hint: str) -> BadInput:
     return BadInput("cannot build an image; nothing was deployed", (str(problem(build.place, reason, hint)),))
 
 

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Final
 
 from gary.cli.images.build_contexts import dockerfile
-from gary.cli.images.build_plans import refusal
+from gary.cli.images.build_plans import build_error
 from gary.cli.images.docker import Docker
-from gary.cli.terminal import is_watched, say
+from gary.cli.terminal import print_stderr, stderr_is_terminal
 from gary.compose import Build
 from gary.compose.builds import OF_SERVICE
 from gary.core.capabilities import Capabilities
@@ -49,7 +49,7 @@ def check_tool(builds: Sequence[Build], docker: Docker) -> None:
         keys += ["additional_contexts"] if build.contexts else []
         keys += ["secrets"] if build.secrets else []
         if keys and not docker.has_buildx:
-            raise refusal(build, f"uses {', '.join(keys)}, which requires docker buildx", "Install buildx")
+            raise build_error(build, f"uses {', '.join(keys)}, which requires docker buildx", "Install buildx")
 
 
 def build_all(wanted: Mapping[Build, Sequence[str]], spec: Spec, docker: Docker) -> Built:
@@ -67,7 +67,7 @@ def build_all(wanted: Mapping[Build, Sequence[str]], spec: Spec, docker: Docker)
     for platform in sorted(set().union(*platforms.values()), key=lambda other: (other == docker.platform, other)):
         for build in {other.image: other for other in wanted if platform in platforms[other.image]}.values():
             name = _platform_tag(build.image, platform) if len(platforms[build.image]) > 1 else build.image
-            say(f"building {build.image} for {platform}")
+            print_stderr(f"building {build.image} for {platform}")
             id = _build(build, command(build, platform, name, images, has_buildx=docker.has_buildx), platform, docker)
             built[build.image].append(_verify_built(name, id, platform, docker))
     return built
@@ -144,7 +144,7 @@ def _build(build: Build, arguments: Sequence[str], platform: str, docker: Docker
 def _run(build: Build, arguments: Sequence[str], platform: str, docker: Docker) -> None:
     last, step = deque[str](maxlen=_LINES_KEPT), 0
     # In a terminal, buildx draws its own progress and shows the failed step.
-    output = sys.stderr if docker.has_buildx and is_watched() else subprocess.PIPE
+    output = sys.stderr if docker.has_buildx and stderr_is_terminal() else subprocess.PIPE
     with tempfile.TemporaryFile() as inline:
         inline.write(build.inline.encode())
         inline.seek(0)
@@ -156,7 +156,7 @@ def _run(build: Build, arguments: Sequence[str], platform: str, docker: Docker) 
             arguments, stdin=inline, stdout=output, stderr=subprocess.STDOUT, errors="replace", env=environment
         ) as process:
             for line in filter(None, map(str.rstrip, process.stdout or ())):
-                say(f"  {line}")
+                print_stderr(f"  {line}")
                 last.append(line)
                 if (begun := _STEP.match(line)) and int(begun[1]) == step + 1:
                     step += 1

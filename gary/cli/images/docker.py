@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property
 from typing import IO, Final
 
-from gary.cli.terminal import say
+from gary.cli.terminal import print_stderr
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Pin, Variant
 from gary.transfer import api_versions
@@ -68,7 +68,7 @@ class Docker:
             return dict(os.environ)
         return {"DOCKER_API_VERSION": version, **os.environ}
 
-    def at_hand(self, names: Collection[str]) -> dict[str, Pin]:
+    def local_images(self, names: Collection[str]) -> dict[str, Pin]:
         """Return the IDs and platforms of those images in ``names`` that exist in the local Docker engine.
 
         The result is empty if Docker is not installed or fails, because a deploy does not require it.
@@ -79,7 +79,7 @@ class Docker:
             with ThreadPoolExecutor(_PARALLEL_INSPECTS) as pool:
                 return {name: pin for name, pin in zip(names, pool.map(self.look, names), strict=True) if pin}
         except CommandError as error:
-            say(f"warning: ignoring this machine's local images: {error.message}")
+            print_stderr(f"warning: ignoring this machine's local images: {error.message}")
             return {}
 
     def look(self, name: str) -> Pin | None:
@@ -99,7 +99,7 @@ class Docker:
             message = f"cannot parse Docker's data for image {name}: {error}"
             raise CommandError(ErrorCode.UNAVAILABLE, message, "build or pull the image again") from error
         if pin is None:
-            say(
+            print_stderr(
                 f"warning: Docker cannot export {name} because some layers are missing; looking for it on the "
                 "cluster's nodes"
             )

@@ -8,10 +8,10 @@ from functools import partial
 from gary.cli.client import Client, brief_status
 from gary.cli.images import build_contexts, build_plans, building
 from gary.cli.images.docker import Docker
-from gary.cli.images.registry_credentials import logins
+from gary.cli.images.registry_credentials import read_credentials
 from gary.cli.images.upload import send
 from gary.cli.mounts.payload_spool import PayloadSpool
-from gary.cli.terminal import say, working
+from gary.cli.terminal import print_stderr, progress_message
 from gary.compose import Application, Build
 from gary.core.client.local_artifacts import LocalArtifacts
 from gary.errors import CommandError, ErrorCode
@@ -19,7 +19,7 @@ from gary.spec import Origin, Pin, RuntimeName, Spec
 from gary.transfer.base import Blob
 
 
-def prepared(
+def prepare_artifacts(
     application: Application,
     agent: Client,
     artifacts: PayloadSpool,
@@ -36,21 +36,26 @@ def prepared(
     spec, docker = application.spec, Docker()
     names = {service.image for service in spec.services if service.image and service.runtime is not RuntimeName.PROCESS}
     certain = {planned.image for planned in build_plans.due(application, names, asked=build)}
-    at_hand = docker.at_hand(sorted(names - certain))
-    due = build_plans.due(application, at_hand, asked=build)
+    local_images = docker.local_images(sorted(names - certain))
+    due = build_plans.due(application, local_images, asked=build)
     if build is False:
-        _check_built_before(application, at_hand, agent)
+        _check_built_before(application, local_images, agent)
     built = _run_builds(due, spec, agent, docker, dry_run=dry_run) if due else {}
     for image, variants in built.items():
-        at_hand[image] = Pin(Origin.LOCAL, tuple(sorted(variants, key=lambda variant: variant.platform)))
+        local_images[image] = Pin(Origin.LOCAL, tuple(sorted(variants, key=lambda variant: variant.platform)))
     own = frozenset(planned.image for planned in due)
     return LocalArtifacts(
-        partial(send, agent.socket_path, docker, artifacts), say, logins(names - own), at_hand, own, blobs
+        partial(send, agent.socket_path, docker, artifacts),
+        print_stderr,
+        read_credentials(names - own),
+        local_images,
+        own,
+        blobs,
     )
 
 
 def _run_builds(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker, *, dry_run: bool) -> building.Built:
-    with working("checking the build contexts"):
+    with progress_message("checking the build contexts"):
         build_contexts.check(due)
     building.check_tool(due, docker)
     nodes = agent.call("nodes").get("nodes", ())
@@ -59,20 +64,20 @@ def _run_builds(due: Sequence[Build], spec: Spec, agent: Client, docker: Docker,
         return building.build_all(wanted, spec, docker)
     for build, platforms in wanted.items():
         plan = f"{build.image} would be built for {', '.join(platforms) or 'this machine'}"
-        say(f"{plan}; {build.service} would be updated if the image changes")
+        print_stderr(f"{plan}; {build.service} would be updated if the image changes")
     return {}
 
 
-def _check_built_before(application: Application, at_hand: Container[str], agent: Client) -> None:
+def _check_built_before(application: Application, local_images: Container[str], agent: Client) -> None:
     """Check for ``--no-build`` that each service with ``build`` but no ``image`` was built before.
 
     Such an image is in no registry, so it must exist locally or be deployed already. Raises ``BadInput`` otherwise.
     """
-    lacking = [build for build in application.builds if not build.is_named and build.image not in at_hand]
+    lacking = [build for build in application.builds if not build.is_named and build.image not in local_images]
     running = _images_of(application.spec.name, agent) if lacking else []
     for build in lacking:
         if build.image not in running:
-            raise build_plans.refusal(
+            raise build_plans.build_error(
                 build, f"the image {build.image} has not been built yet", "Deploy without --no-build"
             )
 

@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from gary.cli.terminal import say
+from gary.cli.terminal import print_stderr
 from gary.text_files import read_text
 from gary.transfer.base import Login
 
@@ -24,7 +24,7 @@ DEFAULT_REGISTRY: Final = "https://index.docker.io/v1/"
 _FIELDS: Final = ("username", "password", "identitytoken", "registrytoken")
 
 
-def logins(images: Collection[str]) -> dict[str, Login]:
+def read_credentials(images: Collection[str]) -> dict[str, Login]:
     """Return the registry credentials for each image that has some.
 
     Unreadable credentials cause only a warning, because the image may be public.
@@ -38,7 +38,7 @@ def logins(images: Collection[str]) -> dict[str, Login]:
             if fields := _fields(_mapping(json.loads(read_text(file).strip() or "{}")), registry):
                 found[registry] = Login({**fields, "serveraddress": registry})
         except (OSError, ValueError, subprocess.TimeoutExpired) as error:
-            say(f"warning: cannot get the credentials for registry {_host(registry)} from {file}: {error}")
+            print_stderr(f"warning: cannot get the credentials for registry {_host(registry)} from {file}: {error}")
     return {image: found[registry_of(image)] for image in images if registry_of(image) in found}
 
 

@@ -8,8 +8,15 @@ from collections.abc import Callable
 from gary.cli.client import Answer, Client
 from gary.cli.exits import NotConverged
 from gary.cli.output.images import replication_line, under_replicated
-from gary.cli.progress import POLL_INTERVAL_S, SETTLE_S, Watch, arrived, status_or_error, why_unknown
-from gary.cli.terminal import PATIENCE_S, say, wrapped
+from gary.cli.progress import (
+    POLL_INTERVAL_S,
+    SETTLE_S,
+    Watch,
+    status_or_error,
+    status_unavailable_error,
+    transferred_bytes,
+)
+from gary.cli.terminal import PROGRESS_DELAY_S, print_stderr, wrap_line
 from gary.errors import GaryError
 
 
@@ -38,19 +45,23 @@ def wait_for_copies(
             if not lacking and (watch.is_awaited(status) or watch.is_later(status.get("generation"))):
                 return
             lines = list(map(replication_line, lacking))
-            if lines != printed or arrived(status) != stored or not all(image.get("reason") for image in lacking):
-                progressed_at, stored = clock(), arrived(status)
-            if clock() - started >= PATIENCE_S:
+            if (
+                lines != printed
+                or transferred_bytes(status) != stored
+                or not all(image.get("reason") for image in lacking)
+            ):
+                progressed_at, stored = clock(), transferred_bytes(status)
+            if clock() - started >= PROGRESS_DELAY_S:
                 for line in (line for line in lines if line not in printed):
-                    say(wrapped(line))
+                    print_stderr(wrap_line(line))
                 printed = lines
         if clock() - started >= timeout_s or clock() - progressed_at >= SETTLE_S:
             break
         sleep(POLL_INTERVAL_S)
     if isinstance(status, GaryError):
-        raise why_unknown(app, status, clock() - progressed_at)
+        raise status_unavailable_error(app, status, clock() - progressed_at)
     if not lines:
         raise NotConverged(f"{app}: this deploy is not in effect; to see which one is, run: gary events {app}")
     head = f"{app}: too few nodes have a copy of its images or files after {clock() - started:.0f} s."
     tail = f"The application stays deployed, and the nodes keep retrying. To follow it: gary status {app} --watch"
-    raise NotConverged("\n".join([head, *(wrapped(f"  {line}") for line in lines), tail]))
+    raise NotConverged("\n".join([head, *(wrap_line(f"  {line}") for line in lines), tail]))

@@ -12,7 +12,7 @@ from typing import IO, Final
 from gary.cli.images.docker import Docker
 from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.output.sizes import format_size
-from gary.cli.terminal import is_watched, say, talk_console
+from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.transfer.base import Content, Image, Ticket
@@ -35,7 +35,7 @@ def send(
         variant = variant_of(content)
         total_bytes, opened = variant.size_bytes, docker.saved(variant)
     else:
-        name, file = artifacts.opened(content.digest)
+        name, file = artifacts.open(content.digest)
         label, total_bytes, opened = name, content.size_bytes, contextlib.nullcontext(file)
     try:
         with opened as stream, _progress(label, total_bytes) as progress:
@@ -57,7 +57,7 @@ def _progress(label: str, total_bytes: int) -> Iterator[Callable[[int], None]]:
     """
     started = printed_at = time.monotonic()
     sent = 0
-    with talk_console().status(f"uploading {label}") if is_watched() else contextlib.nullcontext() as spinner:
+    with stderr_console().status(f"uploading {label}") if stderr_is_terminal() else contextlib.nullcontext() as spinner:
 
         def update(sent_bytes: int) -> None:
             nonlocal sent, printed_at
@@ -67,7 +67,7 @@ def _progress(label: str, total_bytes: int) -> Iterator[Callable[[int], None]]:
                 spinner.update(line)
             elif time.monotonic() - printed_at >= LINE_INTERVAL_S:
                 printed_at = time.monotonic()
-                say(line)
+                print_stderr(line)
 
         yield update
-    say(f"uploaded {label}: {format_size(sent)} in {time.monotonic() - started:.1f} s")
+    print_stderr(f"uploaded {label}: {format_size(sent)} in {time.monotonic() - started:.1f} s")

@@ -13,7 +13,7 @@ from gary.cli.mounts.secret_values import with_values
 from gary.cli.mounts.tar_archives import CannotUpload
 from gary.cli.mounts.upload_size_limit import LIMIT_VARIABLE, upload_limit_bytes
 from gary.cli.output.sizes import format_size
-from gary.cli.terminal import working
+from gary.cli.terminal import progress_message
 from gary.compose import Application
 from gary.formats import FIRST
 from gary.spec import Mount, NewDirectory, Partition, Payload, Service, Spec, sources, to_json
@@ -35,7 +35,7 @@ class DeployBundle:
     blobs: tuple[Blob, ...] = ()
     notes: Mapping[str, list[str]] = field(default_factory=dict)
 
-    def told(self, answer: Answer) -> Answer:
+    def with_notes(self, answer: Answer) -> Answer:
         """Return the agent's response to a deploy with this bundle's notes added.
 
         Notes are omitted for paths that the cluster mounts from the hosts instead of from an upload.
@@ -46,7 +46,7 @@ class DeployBundle:
         return {**answer, "notes": [*notes, *answer.get("notes", ())]} if notes else answer
 
 
-def gathered(
+def create_bundle(
     application: Application, agent: Client, arguments: Mapping[str, object], artifacts: PayloadSpool
 ) -> DeployBundle:
     """Read the application's secrets and configs, pack its relative bind mounts, and return the bundle to deploy.
@@ -56,7 +56,7 @@ def gathered(
     spec = with_values(application, artifacts)
     notes = {"": sorted(set(_secret_notes(spec))) if arguments["dry_run"] else []}
     if not _relative_mounts(spec) and not application.creatable_paths:
-        return DeployBundle(*artifacts.stowed(spec), notes)
+        return DeployBundle(*artifacts.embed_small_files(spec), notes)
     settled = agent.call("version").get("settled", FIRST)
     if settled >= NEW_DIRECTORIES_SINCE:
         spec = replace(spec, new_directories=tuple(map(NewDirectory, application.creatable_paths)))
@@ -65,23 +65,23 @@ def gathered(
             "absolute bind mount paths must exist on the hosts: Gary does not create them until 'gary upgrade --finish'"
         )
     if not _relative_mounts(spec):
-        return DeployBundle(*artifacts.stowed(spec), notes)
+        return DeployBundle(*artifacts.embed_small_files(spec), notes)
     if settled <= FIRST:
         notes[""].append(
             "relative bind mounts must exist on the hosts: Gary does not upload them until 'gary upgrade --finish'"
         )
-        return DeployBundle(*artifacts.stowed(with_host_paths(replace(application, spec=spec))), notes)
+        return DeployBundle(*artifacts.embed_small_files(with_host_paths(replace(application, spec=spec))), notes)
 
     def planned(draft: Spec) -> Answer:
         return agent.call("deploy", **{**arguments, "spec": to_json(draft), "dry_run": True})
 
     relative_mounts = RelativeMounts(spec, artifacts, upload_limit_bytes())
-    with working("scanning relative bind mounts"):
+    with progress_message("scanning relative bind mounts"):
         spec = _pack_mounts(spec, relative_mounts, planned)
     notes |= relative_mounts.notes
     if arguments["dry_run"]:
         notes |= {path: [plan, *notes.get(path, ())] for path, plan in relative_mounts.plans.items()}
-    return DeployBundle(*artifacts.stowed(spec), notes)
+    return DeployBundle(*artifacts.embed_small_files(spec), notes)
 
 
 def with_host_paths(application: Application) -> Spec:
@@ -101,14 +101,14 @@ def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], A
     ``planned`` runs a dry run, which reports the paths that the cluster does not need. Those paths cause no error, and
     writable ones are not packed. Raises ``BadInput`` if a required path cannot be uploaded.
     """
-    spec = revised(spec, mounts.looked_at)
+    spec = revised(spec, mounts.scan)
     writable = {mount.beside for mount in _relative_mounts(spec) if mount.imprint not in ("", UNKNOWN)}
     if not writable and not mounts.obstacles:
         return spec
     answer = planned(revised(spec, lambda service: _as_if_packed(service, mounts.obstacles)))
     at_hosts = set(answer.get("host_paths", ()))
     wanted = writable - at_hosts - set(answer.get("seeds_needless", ()))
-    spec = revised(spec, lambda service: mounts.seeded(service, wanted))
+    spec = revised(spec, lambda service: mounts.with_initial_contents(service, wanted))
     if paths := sorted(mounts.obstacles.keys() - at_hosts):
         problems = tuple(_upload_error(path, mounts.obstacles[path]) for path in paths)
         hint = "or copy the files to the hosts and mount them by absolute path"

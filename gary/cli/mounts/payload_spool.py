@@ -55,13 +55,13 @@ class PayloadSpool:
         self._entries[payload.digest] = title, file
         return payload
 
-    def opened(self, digest: str) -> tuple[str, IO[bytes]]:
+    def open(self, digest: str) -> tuple[str, IO[bytes]]:
         """Return the title of the stored file with this digest, and the file positioned at its start."""
         title, file = self._entries[digest]
         file.seek(0)
         return title, file
 
-    def stowed(self, spec: Spec) -> tuple[Spec, tuple[Blob, ...]]:
+    def embed_small_files(self, spec: Spec) -> tuple[Spec, tuple[Blob, ...]]:
         """Embed as many files in ``spec`` as fit, and return it with the remaining files, which are uploaded as blobs.
 
         Secrets and configs are embedded first, then mounts, each in order of size.
@@ -75,7 +75,7 @@ class PayloadSpool:
         for payload in sorted(uses, key=lambda payload: (payload not in values, payload.size_bytes, payload.digest)):
             if payload.size_bytes <= min(INLINE_BYTES_MAX, free_bytes // uses[payload]):
                 free_bytes -= payload.size_bytes * uses[payload]
-                inline[payload] = replace(payload, data=self.opened(payload.digest)[1].read())
+                inline[payload] = replace(payload, data=self.open(payload.digest)[1].read())
 
         def filled(service: Service) -> Service:
             files = tuple(replace(file, payload=inline.get(file.payload, file.payload)) for file in service.files)

@@ -11,7 +11,7 @@ from pathlib import Path
 from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.mounts.tar_archives import CannotUpload, Tree, packed, survey
 from gary.cli.output.sizes import format_size
-from gary.cli.terminal import working
+from gary.cli.terminal import progress_message
 from gary.mounts.content_hashes import imprint
 from gary.spec import Mount, MountType, Payload, Service, Spec
 from gary.spec.data import UNKNOWN, is_seeded, lies_in
@@ -42,13 +42,13 @@ class RelativeMounts:
         self.notes: dict[str, list[str]] = {}
         self.obstacles: dict[str, CannotUpload] = {}
 
-    def looked_at(self, service: Service) -> Service:
+    def scan(self, service: Service) -> Service:
         """Return ``service`` with an archive for each read-only relative mount and a content hash for each writable
         one.
         """
         return replace(service, mounts=tuple(self._scan_mount(service, mount) for mount in service.mounts))
 
-    def seeded(self, service: Service, wanted: Container[str]) -> Service:
+    def with_initial_contents(self, service: Service, wanted: Container[str]) -> Service:
         """Return ``service`` with archives of the initial contents of its writable mounts whose paths are in
         ``wanted``.
         """
@@ -94,7 +94,7 @@ class RelativeMounts:
         data = [source for source in self._written if mount.read_only and lies_in(source, mount.source)]
         try:
             tree = survey(Path(mount.source), self._size_bytes_max, data)
-            with working(f"packing {written(mount.beside)} ({_size_summary(tree)})"):
+            with progress_message(f"packing {written(mount.beside)} ({_size_summary(tree)})"):
                 self._payloads[key] = self._artifacts.add_archive(written(mount.beside), packed(tree, mount_points))
         except CannotUpload as obstacle:
             if mount.read_only:
@@ -150,7 +150,7 @@ def _notes(tree: Tree, data: Sequence[str]) -> Iterator[str]:
         yield f"is uploaded without its sockets, FIFOs and devices: {_first_names(tree.left_out)}"
     if data:
         yield f"is uploaded without the paths that services mount as writable: {_first_names(data)}"
-    if links := tree.leading_outside:
+    if links := tree.escaping_links:
         yield f"has symlinks that point outside it, and their targets are not uploaded: {_first_names(links)}"
 
 

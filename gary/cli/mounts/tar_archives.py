@@ -45,7 +45,7 @@ class Tree:
         return self.entries["."].isdir()
 
     @property
-    def leading_outside(self) -> list[str]:
+    def escaping_links(self) -> list[str]:
         """Return the names of the symlinks that point outside the directory."""
         links = (entry for entry in self.entries.values() if entry.issym())
         ends = {entry.name: posixpath.join(posixpath.dirname(entry.name), entry.linkname) for entry in links}

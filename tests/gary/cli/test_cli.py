@@ -34,7 +34,7 @@ from gary.cli.output.ps import ps_table
 from gary.cli.output.slots import problem_lines
 from gary.cli.output.status import status_page
 from gary.cli.output.tables import TextTable
-from gary.cli.progress import AGENT_AWAY_S, SETTLE_S, Progress, ProgressTable, Watch, wait_until_whole
+from gary.cli.progress import AGENT_DOWN_TIMEOUT_S, SETTLE_S, Progress, ProgressTable, Watch, wait_until_whole
 from gary.cli.reference import reference
 from gary.config import decode
 from gary.errors import CommandError, ErrorCode
@@ -611,7 +611,7 @@ def test_waiting_ends_soon_when_the_agent_here_is_gone_but_not_when_it_is_only_s
     gone = AgentUnreachable("no agent runs here", "start one")
     converging = a_status("converging", a_slot("web/1", "starting"))
     with pytest.raises(AgentUnreachable) as caught:
-        _wait(converging, gone, timeout_s=AGENT_AWAY_S + 1.0)
+        _wait(converging, gone, timeout_s=AGENT_DOWN_TIMEOUT_S + 1.0)
     assert caught.value.message == "the agent here does not answer any more"
     assert "gary status shop" in caught.value.hint
     assert _wait(converging, gone, gone, gone, WHOLE) == WHOLE
@@ -810,11 +810,11 @@ def test_something_that_takes_long_says_so(monkeypatch: pytest.MonkeyPatch) -> N
         said.append(text)
         has_spoken.set()
 
-    monkeypatch.setattr(terminal, "say", say)
-    with terminal.working("asking 10.0.0.1"):
+    monkeypatch.setattr(terminal, "print_stderr", say)
+    with terminal.progress_message("asking 10.0.0.1"):
         pass
-    monkeypatch.setattr(terminal, "PATIENCE_S", 0.01)
-    with terminal.working("asking 10.0.0.2"):
+    monkeypatch.setattr(terminal, "PROGRESS_DELAY_S", 0.01)
+    with terminal.progress_message("asking 10.0.0.2"):
         assert has_spoken.wait(10)
     assert said == ["asking 10.0.0.2 …"]
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.cli.compose_files import Choice
+from gary.cli.compose_files import ComposeSelection
 from gary.cli.options import split_replicas, split_slot, split_source
 from gary.spec import Spec, from_json
 from tests.gary.agent_double import AgentDouble, PreparedCommands
@@ -89,7 +89,7 @@ def test_what_runs_under_its_own_name_is_not_started_again_for_a_variable(
 
 
 def test_the_way_back_names_all_files_and_profiles() -> None:
-    assert " ".join(Choice([Path("a"), Path("b")], [], ["p"], None).arguments()) == "-f a -f b --profile p"
+    assert " ".join(ComposeSelection([Path("a"), Path("b")], [], ["p"], None).arguments()) == "-f a -f b --profile p"
 
 
 def test_commands_take_a_service_as_its_file_calls_it() -> None:

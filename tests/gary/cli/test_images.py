@@ -13,7 +13,7 @@ from gary.cli.client import Client
 from gary.cli.exits import BadInput, NotConverged
 from gary.cli.images import build_contexts, build_plans, building
 from gary.cli.images.docker import Docker
-from gary.cli.images.registry_credentials import DEFAULT_REGISTRY, logins
+from gary.cli.images.registry_credentials import DEFAULT_REGISTRY, read_credentials
 from gary.cli.images.replication_wait import wait_for_copies
 from gary.cli.progress import Progress, Watch
 from gary.errors import CommandError
@@ -133,7 +133,7 @@ def test_each_image_gets_the_login_of_its_own_registry(home: Path) -> None:
     auth = {"auth": base64.b64encode(b"me:a:b").decode()}
     auths = {DEFAULT_REGISTRY: auth, "https://a.test:5000/v2/": {"identitytoken": "t"}, "unused.test": auth}
     (home / "config.json").write_text(json.dumps({"auths": auths}))
-    assert {name: one.fields for name, one in logins(["me/x:1.2", "a.test:5000/x", "a.test/x"]).items()} == {
+    assert {name: one.fields for name, one in read_credentials(["me/x:1.2", "a.test:5000/x", "a.test/x"]).items()} == {
         "me/x:1.2": {"username": "me", "password": "a:b", "serveraddress": DEFAULT_REGISTRY},
         "a.test:5000/x": {"identitytoken": "t", "serveraddress": "a.test:5000"},
     }
@@ -145,7 +145,7 @@ def test_a_registry_s_helper_goes_before_the_store(home: Path, capsys: pytest.Ca
     program(home / "docker-credential-empty", "echo credentials not found in native keychain; exit 1")
     helpers = {"b.test": "own", "c.test": "empty"}
     (home / "config.json").write_text(json.dumps({"credsStore": "store", "credHelpers": helpers}))
-    assert [one.fields for one in logins(["a.test/x", "b.test/x", "c.test/x"]).values()] == [
+    assert [one.fields for one in read_credentials(["a.test/x", "b.test/x", "c.test/x"]).values()] == [
         {"username": "me", "password": "a.test", "serveraddress": "a.test"},
         {"identitytoken": "t", "serveraddress": "b.test"},
     ]
@@ -155,7 +155,7 @@ def test_a_registry_s_helper_goes_before_the_store(home: Path, capsys: pytest.Ca
 @pytest.mark.parametrize("config", ["{", "[]", '{"credsStore": "absent"}', '{"auths": {"a.test": {"auth": "?"}}}'])
 def test_a_login_that_cannot_be_had_is_a_warning(home: Path, capsys: pytest.CaptureFixture[str], config: str) -> None:
     (home / "config.json").write_text(config)
-    assert not logins(["a.test/x"])
+    assert not read_credentials(["a.test/x"])
     assert "gives no login for a.test" in capsys.readouterr().err
 
 

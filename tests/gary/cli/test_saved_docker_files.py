@@ -9,7 +9,7 @@ import pytest
 
 from gary.cli.exits import BadInput
 from gary.cli.images.build_contexts import check
-from gary.cli.images.registry_credentials import logins
+from gary.cli.images.registry_credentials import read_credentials
 from gary.compose import Source, read
 
 
@@ -18,7 +18,7 @@ def test_a_login_is_found_in_any_encoding(encoding: str, tmp_path: Path, monkeyp
     text = '\ufeff{"auths": {"r.example": {"username": "me"}}}\r\n'
     (tmp_path / "config.json").write_bytes(text.encode(encoding))
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
-    assert list(logins(["r.example/app"])) == ["r.example/app"]
+    assert list(read_credentials(["r.example/app"])) == ["r.example/app"]
 
 
 def test_a_dockerignore_that_docker_cannot_read_stops_the_build(tmp_path: Path) -> None:
