@@ -43,8 +43,8 @@ R = TypeVar("R")
 class Client:
     """A client that sends commands to the local agent at ``socket_path``, and through it to other nodes.
 
-    Commands for other nodes are signed with the operator key in ``key_file``. ``response_timeout_s`` overrides the default
-    response timeout. Every method may raise ``CommandError``, ``AgentUnreachable`` or ``UnusableKey``.
+    Commands for other nodes are signed with the operator key in ``key_file``. ``response_timeout_s`` overrides the
+    default timeout. Every method may raise ``CommandError``, ``AgentUnreachable`` or ``UnusableKey``.
     """
 
     def __init__(self, socket_path: Path, key_file: Path, response_timeout_s: float | None = None) -> None:

@@ -61,7 +61,7 @@ def logs(
     if previous and follow:
         raise BadInput(
             "cannot use --follow with --previous: a failed container writes no more logs",
-            hint="remove one of the two options",
+            hint="remove --follow or --previous",
         )
     if previous:
         _print_previous(agent, application(agent, source), tail, prefixes, as_json=as_json)

@@ -27,6 +27,8 @@ def nodes(context: typer.Context, as_json: AsJson = False) -> None:
       dead      the node is down or unreachable
       left      the node left with 'gary leave'
       expelled  the node was removed with 'gary expel'
+
+    'missed by N' means that N nodes report that they cannot reach the node.
     """
     answer = client(context).call("nodes")
     if as_json:

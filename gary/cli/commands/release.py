@@ -57,5 +57,5 @@ def release(
 
 
 def _question(slot: str, to: str) -> str:
-    where = f"on {to} unless you have copied its data there" if to else "on another host"
+    where = f"on {to}, unless you have copied its data there" if to else "on another host"
     return f"{slot} will start EMPTY {where}. It will not return to its old data when that host is back. Release it?"

@@ -112,9 +112,8 @@ def _form(cluster: DemoCluster, view: DemoView) -> Mapping[str, float]:
     for agent in others:
         agent.client.call("join", token=invitation["token"])
     for agent in cluster.agents:
-        _wait_until(
-            lambda agent=agent: _alive(agent) == len(cluster.agents), f"{agent.name} did not discover all other nodes"
-        )  # type: ignore[misc]
+        failure = f"{agent.name} did not discover all other nodes"
+        _wait_until(lambda agent=agent: _alive(agent) == len(cluster.agents), failure)  # type: ignore[misc]
     return {f"{len(cluster.agents)} nodes know each other": time.monotonic() - started}
 
 

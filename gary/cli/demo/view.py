@@ -17,7 +17,7 @@ from gary.cli.terminal import print_stderr, stderr_console, stderr_is_terminal
 if TYPE_CHECKING:
     from gary.cli.client import Answer
 
-_UP_STATES = ("alive", "suspect", "no member")
+_UP_STATES = ("alive", "suspect", "not used")
 _STATE_STYLES = {"healthy": "green", "starting": "yellow"}
 
 
@@ -81,7 +81,7 @@ class DemoTable:
         table = Table("NODE", "STATUS", "REPLICAS", box=box.SIMPLE_HEAD, show_edge=False, header_style="bold")
         members = {str(member.get("name")): str(member.get("status")) for member in status.get("members", ())}
         for name in self._names:
-            state = members.get(name, "no member")
+            state = members.get(name, "not used")
             table.add_row(Text(name), Text(state, "" if state in _UP_STATES else "red"), _promises(status, name, state))
         unassigned = [slot for slot in status.get("slots", ()) if not slot.get("node")]
         if unassigned:

@@ -79,7 +79,7 @@ def _check(build: Build) -> None:
                 build.place,
                 f"the build context {context} is larger than {format_size(limit)}; {largest} takes at least "
                 f"{format_size(largest_bytes)}",
-                f"Name what the build does not need in {ignore.name}, or allow more: {LIMIT_VARIABLE}=20g",
+                f"Exclude unneeded files in {ignore.name}, or raise the limit, as in {LIMIT_VARIABLE}=20g",
             )
 
 

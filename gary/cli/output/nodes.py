@@ -28,7 +28,7 @@ def nodes_table(answer: Answer) -> RenderableType:
             status.append(", not accepting containers", DIM)
         missed_by = len(list(as_strings(node.get("missed_by"))))
         if missed_by:
-            status.append(f", unreachable from {missed_by}", DIM)
+            status.append(f", missed by {missed_by}", DIM)
         table.add(
             node_label(node),
             status,

@@ -121,7 +121,7 @@ _SHOWN = {
     "nodes": ["node-a (this node)", "alive", "10.0.0.1:7946", "3/100", "8 GiB", "docker", "zone=z1"],
     "ps": ["shop", "degraded", "1/2", "web", "node-a"],
     "status": [
-        "held by 1, wanted 3 or more",
+        "stored on 1 of 3 required nodes",
         "0.0.0.0:8080->80/tcp",
         "web/2 unkept: last kept by [bold]node-b; 3 of 4 nodes declined: not enough memory (3)",
     ],
@@ -134,7 +134,7 @@ _SHOWN = {
     "invitations": ["111111111111", "open", "1/2", "node-b", "revoked", "0/1"],
     "revoke": ["revoked 1111"],
     "expel": ["expelled node-b"],
-    "rotate": ["the cluster's root is now gary root 0123"],
+    "rotate": ["the cluster's root key is now gary root 0123"],
     "version": [__version__, "agent 9.9.9, protocol 1, node node-a"],
 }
 
@@ -182,7 +182,7 @@ def test_nodes_take_one_line_each_in_a_terminal_of_80_columns() -> None:
         "database-1 (this node)   alive               10.0.0.1:7946          3/100",
         "database-2               dead, missed by 3   192.168.100.102:7946   3/100",
         "old                      expelled",
-        "(no room for CPUS, MEMORY, RUNTIMES, LABELS, NODE)",
+        "(terminal too narrow for CPUS, MEMORY, RUNTIMES, LABELS, NODE)",
     ]
     assert "NODE" in _seen(nodes_table(answer), 200)[0]
 
@@ -195,7 +195,8 @@ def test_promises_say_in_a_narrow_terminal_how_many_members_hold_them_kept() -> 
         "SLOT       PROMISED BY   STATE     CLAIM   MEMBERS SAY         REASON",
         "────────────────────────────────────────────────────────────────────────────────",
         "worker/1   node-1        failing   1       2 kept, 1 not       the container",
-        "                                           kept, 1 unknown     ended with code 3",
+        "                                           kept, 1 unknown     exited with code",
+        "                                                               3",
     ]
     assert "node-4 SAYS" in _seen(promises_table(answer), 200)[0]
 
@@ -249,7 +250,7 @@ def test_an_error_that_no_agent_has_seen_is_json_too(
     assert {error["code"] for error in told.values()} == {"bad_request"}
     (problem,) = told["deploy"]["details"]["problems"]
     assert problem.startswith(f"{file}:5:5: services.web.prots: ")
-    assert told["join"]["hint"] == "'gary invite' on a node of the cluster makes one"
+    assert told["join"]["hint"] == "to create one, run 'gary invite' on a node of the cluster"
 
 
 def _hint(error: Mapping[str, str]) -> str:
@@ -276,7 +277,7 @@ def test_without_an_agent_the_command_says_how_to_start_one(tmp_path: Path) -> N
     stale = tmp_path / "stale.sock"
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(stale))
-    for path, why in ((tmp_path / "agent.sock", "there is no socket"), (stale, "nobody answers")):
+    for path, why in ((tmp_path / "agent.sock", "does not exist"), (stale, "nothing is listening")):
         result = CliRunner().invoke(app, ["--socket", str(path), "nodes"])
         assert result.exit_code == 3
         assert why in result.stderr
@@ -303,7 +304,7 @@ def test_an_agent_that_dies_while_it_is_followed_has_not_ended_its_answer(tmp_pa
         agent.join(10)
     assert result.exit_code == 3
     assert "it runs" in result.stdout
-    assert "went away before its answer had ended" in result.stderr
+    assert "closed the connection before its response was complete" in result.stderr
 
 
 def test_version_tells_its_own_even_without_an_agent(tmp_path: Path) -> None:
@@ -320,7 +321,7 @@ def test_deploy_tells_the_changes_and_waits_until_all_is_whole(
     result = gary(agent, "deploy", compose_file)
     assert result.exit_code == 0
     assert result.stdout.startswith("shop: created\n  + web: 2 replicas of nginx\nshop: whole, 2 healthy after ")
-    assert "durable on node-a, node-b" in result.stderr
+    assert "saved on node-a, node-b" in result.stderr
     assert "web/2 starting on node-b\n" in result.stderr
     assert "web/2 healthy on node-b\n" in result.stderr
     op, args = commands.given[0]
@@ -366,7 +367,7 @@ def test_deploy_says_for_whose_upgrade_it_waits(
     commands.answers["deploy"] = DEPLOYED | {"waits_for": ["node-b", "node-c"], "needs": ["services.web.shm_size"]}
     waited = gary(agent, "deploy", compose_file, "--no-way-back")
     assert waited.exit_code == 1
-    assert "waits for the upgrade of node-b, node-c: no Gary there can read services.web.shm_size yet" in waited.stderr
+    assert "upgrade of node-b, node-c to a Gary version that supports services.web.shm_size" in waited.stderr
     assert commands.asked[-1][1]["no_way_back"] is True
     assert gary(agent, "deploy", compose_file, "--detach").exit_code == 0
 
@@ -377,8 +378,9 @@ def test_status_shows_what_waits_and_reminds_of_an_upgrade_that_has_not_ended(
     waiting = {"node_name": "node-a", "nodes": ["node-b"], "needs": ["services.web.shm_size"]}
     commands.answers["status"] = WHOLE | {"waiting": [waiting], "cannot_read": ["node-c"], "upgrade_has_ended": False}
     shown = gary(agent, "status", "shop")
-    assert "what was deployed on node-a waits for node-b, which cannot read services.web.shm_size" in shown.stdout
-    assert "node-c cannot take part before" in shown.stdout
+    line = "the deploy from node-a is waiting for an upgrade of node-b to a Gary version that supports"
+    assert f"{line} services.web.shm_size" in shown.stdout
+    assert "node-c cannot run this deployment until upgraded" in shown.stdout
     assert "gary upgrade" in shown.stderr
     commands.answers["status"] = WHOLE | {"upgrade_has_ended": True}
     assert "upgrade" not in gary(agent, "status", "shop").output
@@ -387,9 +389,9 @@ def test_status_shows_what_waits_and_reminds_of_an_upgrade_that_has_not_ended(
 @pytest.mark.parametrize(
     ("upgraded", "has_ended", "step"),
     [
-        (False, False, "1 of 2 nodes are upgraded; to be upgraded: node-b"),
+        (False, False, "1 of 2 nodes are upgraded; still to upgrade: node-b"),
         (True, False, "'gary upgrade --finish'"),
-        (True, True, "the upgrade has ended"),
+        (True, True, "the upgrade is finished"),
     ],
 )
 def test_upgrade_says_what_comes_next(
@@ -492,7 +494,7 @@ def test_logs_of_several_slots_are_merged_with_their_names_before_them(
     commands.answers = {"logs": lines}
     result = gary(agent, "logs", "shop/web", "--tail", "5")
     assert result.stdout == "web/1 | one\nworker/10 | two [bold]\nweb/1     | \n"
-    assert result.stderr == "(3 lines were lost on the way)\n"
+    assert result.stderr == "(3 log lines were dropped in transit)\n"
     asked = {"app": SHOP, "service": "web", "index": None, "follow": False, "tail": 5, "previous": False}
     assert commands.given == [("logs", asked)]
     assert [json.loads(line) for line in gary(agent, "logs", "shop", "--json").stdout.splitlines()] == lines
@@ -510,7 +512,7 @@ def test_events_are_one_line_each(agent: AgentDouble, commands: PreparedCommands
     commands.answers = {"events": [item | {"message": "runs"}, {"lost": 2}]}
     first, second = gary(agent, "events", "shop").stdout.splitlines()
     assert re.fullmatch(r"19(69|70)-\S+ \S+  node-a  started  shop/web/1: runs", first)
-    assert second == "(2 events were lost on the way)"
+    assert second == "(2 events were dropped in transit)"
 
 
 def test_leave_tells_its_progress_and_fails_if_it_ends_before_the_end(
@@ -581,13 +583,13 @@ def test_what_is_missing_is_said_with_every_reason() -> None:
     with pytest.raises(NotConverged) as caught:
         _wait(stuck)
     assert str(caught.value).splitlines() == [
-        "shop is not whole: nothing has changed for 15 s.",
+        "shop did not converge: nothing has changed for 15 s.",
         "  web/1 failing on node-a: the image 'ngix' is not on this host",
         "  web/2 unkept: 3 of 4 nodes declined: full (1), label (2); next call in 8 s",
-        "What runs:",
+        "Running replicas:",
         "  web: 1 of 3 healthy",
-        "What it wrote, if it ran: gary logs shop/web/1",
-        "It stays deployed like this: gary status shop --watch",
+        "To see the container's logs, if it started: gary logs shop/web/1",
+        "The application stays deployed. To follow it: gary status shop --watch",
     ]
 
 
@@ -595,12 +597,12 @@ def test_a_reason_that_is_known_from_two_sides_is_said_once() -> None:
     why = "the container ended with code 3"
     asked = {"slot": "web/1", "asked": 0, "declined": {}, "detail": why}
     assert problem_lines(a_status("degraded", a_slot("web/1", "failing", reason=why), missing=[asked])) == [
-        f"web/1 failing on node-a: {why}"
+        "web/1 failing on node-a: the container exited with code 3"
     ]
 
 
 def test_a_deployment_that_nobody_answers_for_is_waited_for_until_the_limit() -> None:
-    with pytest.raises(NotConverged, match="no node that holds it answered"):
+    with pytest.raises(NotConverged, match="none of the deployment's nodes responded"):
         _wait(CommandError(ErrorCode.UNAVAILABLE, "away"), timeout_s=5.0)
     assert _wait(CommandError(ErrorCode.UNAVAILABLE, "away"), WHOLE) == WHOLE
     with pytest.raises(CommandError):
@@ -612,14 +614,14 @@ def test_waiting_ends_soon_when_the_agent_here_is_gone_but_not_when_it_is_only_s
     converging = a_status("converging", a_slot("web/1", "starting"))
     with pytest.raises(AgentUnreachable) as caught:
         _wait(converging, gone, timeout_s=AGENT_DOWN_TIMEOUT_S + 1.0)
-    assert caught.value.message == "the agent here does not answer any more"
+    assert caught.value.message == "the agent on this host stopped responding"
     assert "gary status shop" in caught.value.hint
     assert _wait(converging, gone, gone, gone, WHOLE) == WHOLE
 
 
 def test_of_what_nobody_answers_for_any_more_is_not_said_that_nothing_is_under_way() -> None:
     failing = a_status("degraded", a_slot("web/1", "failing", reason="image is missing"))
-    with pytest.raises(NotConverged, match=f"shop: no node that holds it answered for {SETTLE_S:.0f} s"):
+    with pytest.raises(NotConverged, match=f"shop: none of the deployment's nodes responded for {SETTLE_S:.0f} s"):
         _wait(failing, CommandError(ErrorCode.UNAVAILABLE, "away"))
     with pytest.raises(CommandError, match="there is no deployment 'shop'"):
         _wait(failing, CommandError(ErrorCode.NOT_FOUND, "there is no deployment 'shop'"))
@@ -703,7 +705,8 @@ def test_ctrl_c_ends_waiting_for_a_deployment_and_says_what_becomes_of_it(
             assert process.poll() is None
         process.send_signal(signal.SIGINT)
         _, talk = process.communicate(timeout=10)
-    assert (process.returncode, talk) == (130, "the deployment goes on: gary status shop\n")
+    assert process.returncode == 130
+    assert talk == "interrupted; the deploy continues in the cluster; check with: gary status shop\n"
 
 
 def test_ctrl_c_before_a_deploy_is_answered_says_that_it_may_have_been_done(
@@ -712,10 +715,11 @@ def test_ctrl_c_before_a_deploy_is_answered_says_that_it_may_have_been_done(
     commands.endless = frozenset({"deploy"})
     with _spawn("--socket", str(agent.socket_path), "deploy", str(compose_file)) as process:
         assert process.stderr is not None
-        assert process.stderr.readline() == "asking the cluster to take on shop …\n"
+        assert process.stderr.readline() == "deploying shop …\n"
         process.send_signal(signal.SIGINT)
         _, talk = process.communicate(timeout=10)
-    assert (process.returncode, talk) == (130, "it may have been done all the same: gary status shop\n")
+    assert process.returncode == 130
+    assert talk == "interrupted; the change may have been applied anyway; check with: gary status shop\n"
 
 
 def test_ctrl_c_before_the_command_has_begun_ends_it_without_a_word() -> None:
@@ -830,4 +834,4 @@ def test_deploy_and_status_warn_once_of_hosts_without_private_networks(
         (WHOLE | {"state": "degraded"}, ("deploy", compose_file, "--timeout", "0")),
     ):
         commands.answers = {"deploy": DEPLOYED | lacking, "status": status | lacking}
-        assert gary(agent, *words).stderr.count("warning: there are no private networks on node-b") == 1
+        assert gary(agent, *words).stderr.count("warning: no private networks on node-b") == 1

@@ -70,7 +70,7 @@ def test_without_any_file_deploy_says_what_it_looked_for(agent: AgentDouble, mon
     monkeypatch.chdir("/")
     result = gary(agent, "deploy")
     assert result.exit_code == 2
-    assert "none of compose.yaml, compose.yml" in result.stderr
+    assert "looked for compose.yaml, compose.yml" in result.stderr
 
 
 def test_what_runs_under_its_own_name_is_not_started_again_for_a_variable(
@@ -78,7 +78,7 @@ def test_what_runs_under_its_own_name_is_not_started_again_for_a_variable(
 ) -> None:
     Path(".env").write_text("COMPOSE_PROJECT_NAME=named")
     commands.answers["ps"] = {"deployments": [{"name": "shop"}]}
-    assert "--name shop updates that one" in gary(agent, "deploy", "-d").stderr
+    assert "--name shop to update it" in gary(agent, "deploy", "-d").stderr
     assert not deployed(commands)
     commands.answers["deploy"] = DEPLOYED | {"changes": []}
     gary(agent, "deploy", "-d")

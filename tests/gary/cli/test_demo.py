@@ -67,7 +67,7 @@ def test_the_demo_shows_a_death_and_leaves_nothing_behind(scratch: Path) -> None
         "whole again without it",
         "removed everywhere",
     ]
-    assert "8 are healthy again" in talk
+    assert "8 replicas are healthy again" in talk
     _assert_nothing_is_left_in(scratch)
 
 

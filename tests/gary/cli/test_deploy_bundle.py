@@ -65,7 +65,7 @@ def test_values_of_every_source_go_along_unseen(project: Project) -> None:
         "b": (Payload.of(b"hunter2"), 0o444),
         "c": (Payload.of(b"hunter3"), 0o444),
     }
-    assert "the secret a goes along, to /run/secrets/a" in said
+    assert "the secret a would be uploaded and mounted at /run/secrets/a" in said
     assert "hunter" not in said
 
 
@@ -73,7 +73,7 @@ def test_all_values_that_cannot_be_had_are_told_at_once(project: Project) -> Non
     os.mkfifo(project.directory / "fifo")
     top = "secrets: {a: {file: x}, b: {environment: hunter2}, c: {file: conf}, d: {file: fifo}}"
     said = project.deploy("secrets: [a, b, c, d]", top, code=2)
-    assert all(words in said for words in ("No such file", "is not set", "is a directory", "is no plain file"))
+    assert all(words in said for words in ("No such file", "is not set", "is a directory", "is not a regular file"))
     assert "hunter" not in said
 
 
@@ -87,7 +87,9 @@ def test_a_tree_goes_with_modes_and_links_whatever_its_times(project: Project) -
     found = entries(first.mounts[0])
     assert list(found) == [".", "a", "out", "sub", "sub/b", "sub/in"]
     assert (found["a"].mode, found["a"].uid, found["out"].linkname) == (0o750, os.getuid(), "../data")
-    assert all(words in said for words in ("./conf (2 files, 3 B) goes along", "devices: 'fifo'", "along: 'out'"))
+    assert all(
+        words in said for words in ("./conf (2 files, 3 B) would be uploaded", "devices: 'fifo'", "not uploaded: 'out'")
+    )
     os.utime(conf / "a", (1, 1))
     project.deploy("volumes: ['./conf:/conf:ro']")
     assert project.web == first
@@ -106,7 +108,10 @@ def test_nothing_is_packed_of_what_is_missing_special_or_read_in_data(project: P
     os.mkfifo(project.directory / "fifo")
     said = project.deploy("volumes: ['./data:/a', './data/rows:/b:ro', './new:/c', './gone:/d:ro', './fifo:/e']")
     assert [one.beside for one in project.web.mounts if not one.payload] == ["data/rows", "new", "", ""]
-    assert all(words in said for words in ("service writes ./data", "./gone is missing here", "./fifo is a socket"))
+    assert all(
+        words in said
+        for words in ("inside the writable mount ./data", "./gone does not exist on this machine", "./fifo is a socket")
+    )
 
 
 def test_what_does_not_fit_into_the_spec_is_offered_as_blobs(project: Project) -> None:
@@ -134,7 +139,10 @@ def test_the_limit_stops_only_what_has_to_go_along(project: Project, monkeypatch
     monkeypatch.setenv("GARY_FILES_MAX", "4k")
     write(project.directory, {"data/rows": "x" * 5000})
     said = project.deploy("volumes: ['./data:/data:ro']", code=2)
-    assert all(words in said for words in ("./data is larger than 4 KiB", "GARY_FILES_MAX", "absolute path"))
+    assert all(
+        words in said
+        for words in ("./data is larger than the upload limit of 4 KiB", "GARY_FILES_MAX", "absolute path")
+    )
     project.deploy("volumes: ['./data:/data:ro']", host_paths=["data"])
     project.deploy("volumes: ['./data:/data']")
     assert (project.web.mounts[0].payload, project.web.mounts[0].imprint) == (None, UNKNOWN)
@@ -152,8 +160,8 @@ def test_a_file_that_changes_or_cannot_be_read_is_named(tmp_path: Path) -> None:
     write(tmp_path, {"a": "1"})
     tree = survey(tmp_path, 10_000)
     write(tmp_path, {"a": "12"})
-    with pytest.raises(CannotUpload, match="has 'a', which changed while it was read"):
+    with pytest.raises(CannotUpload, match="contains 'a', which changed while it was being read"):
         list(packed(tree, {}))
     (tmp_path / "a").unlink()
-    with pytest.raises(CannotUpload, match="has 'a', which cannot be read"):
+    with pytest.raises(CannotUpload, match="contains 'a', which cannot be read"):
         list(packed(tree, {}))

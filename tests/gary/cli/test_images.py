@@ -79,7 +79,7 @@ def test_a_context_is_too_large_only_by_what_is_not_ignored(home: Path, monkeypa
         (home / ".dockerignore").write_text(too_little)
         with pytest.raises(BadInput) as raised:
             build_contexts.check(builds)
-        assert "larger than 1 KiB; data has 2 KiB" in raised.value.problems[0]
+        assert "larger than 1 KiB; data takes at least 2 KiB" in raised.value.problems[0]
     (home / "Dockerfile.dockerignore").write_text("data")
     build_contexts.check(builds)
 
@@ -87,11 +87,11 @@ def test_a_context_is_too_large_only_by_what_is_not_ignored(home: Path, monkeypa
 @pytest.mark.parametrize(
     ("build", "docker", "exit_code", "told"),
     [
-        (".", "", 1, "there is no command docker here"),
-        (".", "echo it is off >&2; exit 1", 1, "no engine can build here: it is off"),
-        ("{ssh: [default]}", "exit 1", 2, "has ssh, which only docker buildx knows"),
-        ("{dockerfile: Other}", "", 2, "Other is missing"),
-        ("Dockerfile", "", 2, "is no directory"),
+        (".", "", 1, "the docker command is not installed"),
+        (".", "echo it is off >&2; exit 1", 1, "Docker is not available: it is off"),
+        ("{ssh: [default]}", "exit 1", 2, "uses ssh, which requires docker buildx"),
+        ("{dockerfile: Other}", "", 2, "Other does not exist"),
+        ("Dockerfile", "", 2, "is not a directory"),
     ],
 )
 def test_what_cannot_be_built_is_not_deployed(
@@ -109,7 +109,7 @@ def test_a_tool_that_builds_for_another_platform_is_found_out(home: Path) -> Non
     inspected = json.dumps([{"Id": "0" * 64, "Os": "linux", "Architecture": "amd64"}])
     program(home / "docker", f"case $1 in version) echo linux/amd64;; image) echo '{inspected}';; esac")
     found = application("web: {build: .}", home)
-    with pytest.raises(CommandError, match="was to be built for linux/arm64, and is for linux/amd64"):
+    with pytest.raises(CommandError, match="was built for linux/amd64 instead of linux/arm64"):
         building.build_all({found.builds[0]: ["linux/arm64"]}, found.spec, Docker())
 
 
@@ -118,7 +118,7 @@ def test_a_build_whose_name_another_has_taken_is_not_deployed(home: Path) -> Non
     builds = 'for word; do case $word in --iidfile=*) echo sha256:1 > "${word#*=}";; esac; done'
     program(home / "docker", f"case $1 in version) echo linux/amd64;; image) echo '{inspected}';; *) {builds};; esac")
     found = application("web: {build: .}", home)
-    with pytest.raises(CommandError, match="is not the image that was just built"):
+    with pytest.raises(CommandError, match="does not refer to the image that was just built"):
         building.build_all({found.builds[0]: []}, found.spec, Docker())
 
 
@@ -156,7 +156,7 @@ def test_a_registry_s_helper_goes_before_the_store(home: Path, capsys: pytest.Ca
 def test_a_login_that_cannot_be_had_is_a_warning(home: Path, capsys: pytest.CaptureFixture[str], config: str) -> None:
     (home / "config.json").write_text(config)
     assert not read_credentials(["a.test/x"])
-    assert "gives no login for a.test" in capsys.readouterr().err
+    assert "cannot get the credentials for registry a.test" in capsys.readouterr().err
 
 
 def held_by(*names: str, reason: str = "") -> dict[str, object]:

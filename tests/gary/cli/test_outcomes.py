@@ -40,10 +40,12 @@ def test_a_failed_update_says_why_what_runs_and_how_to_go_back(
     slots = a_slot("web/1", "healthy", current=False, reason=LONG), a_slot("web/2", "healthy", current=False)
     scaled = UPDATED | {"replicas_before": {"db": 1, "web": 2}}
     commands.answers = {"deploy": UPDATED, "scale": scaled, "status": a_status("converging", *slots)}
-    said = gary(agent, "deploy", compose_file, "--name", "shop", "--timeout", "0").stderr.partition("not whole")[2]
+    said = gary(agent, "deploy", compose_file, "--name", "shop", "--timeout", "0").stderr.partition("did not converge")[
+        2
+    ]
     assert LONG in said
-    assert "web: 2 of 2 healthy, 2 still as before the change" in said
-    assert said.endswith(f"as it was before: gary deploy {compose_file} --name shop\n")
+    assert "web: 2 of 2 healthy, 2 still on the old version" in said
+    assert said.endswith(f"restore the previous file and run: gary deploy {compose_file} --name shop\n")
     assert gary(agent, "scale", "shop", "web=9", "--timeout", "0").stderr.endswith("gary scale shop web=2\n")
 
 
@@ -58,7 +60,7 @@ def test_who_waits_for_what_was_replaced_is_told_at_once(
     result = gary(agent, "deploy", compose_file)
     assert [operation for operation, _ in commands.given] == ["deploy", "status"]
     assert (result.exit_code, "replaced by a later change" in result.stderr) == (int(is_replaced), is_replaced)
-    assert "not whole" not in result.stderr
+    assert "did not converge" not in result.stderr
 
 
 def test_a_long_error_is_said_once(agent: AgentDouble, commands: PreparedCommands) -> None:
@@ -94,4 +96,4 @@ def test_watching_shows_changes_and_outages_until_the_application_is_gone(
     away, gone = CommandError(ErrorCode.UNAVAILABLE, "away"), CommandError(ErrorCode.NOT_FOUND, "gone")
     commands.answers = {"status": [WHOLE, WHOLE, away, away, WHOLE, gone]}
     result = gary(agent, "status", "shop", "--watch")
-    assert (result.exit_code, result.stdout.count("shop  whole"), result.stdout.count("asking again")) == (4, 2, 1)
+    assert (result.exit_code, result.stdout.count("shop  whole"), result.stdout.count("retrying")) == (4, 2, 1)

@@ -26,7 +26,7 @@ def test_each_step_is_shown_once(agent: AgentDouble, commands: PreparedCommands,
     assert result.stderr.splitlines() == ["stopping web; then db", "stopping containers on b"]
 
 
-@pytest.mark.parametrize(("flag", "said"), [("--detach", ""), ("--timeout=0", "the removal goes on: stopping web")])
+@pytest.mark.parametrize(("flag", "said"), [("--detach", ""), ("--timeout=0", "the removal continues: stopping web")])
 def test_the_wait_can_be_cut_short(agent: AgentDouble, commands: PreparedCommands, flag: str, said: str) -> None:
     commands.answers = {"remove": {"removed": "shop"}, "holders": BOTH}
     result = gary(agent, "remove", "shop", flag)

@@ -15,7 +15,11 @@ from tests.gary.cli.support import gary
 
 @pytest.mark.parametrize(
     ("answer", "words"),
-    [({"created": True}, "made"), ({"durable_on": ["a"]}, "changed"), ({"durable_on": []}, "that value already")],
+    [
+        ({"created": True}, "created"),
+        ({"durable_on": ["a"]}, "updated"),
+        ({"durable_on": []}, "already has this value"),
+    ],
 )
 def test_set_sends_its_input_as_it_is_and_says_what_came_of_it(
     agent: AgentDouble, commands: PreparedCommands, answer: object, words: str
@@ -54,4 +58,4 @@ def test_rm_says_that_there_is_no_such_secret(agent: AgentDouble, commands: Prep
     commands.answers = {"remove": CommandError(ErrorCode.NOT_FOUND, "there is no deployment of that name")}
     result = gary(agent, "secret", "rm", "key")
     assert result.exit_code == 4
-    assert "no secret 'key'" in result.output
+    assert "no such secret: 'key'" in result.output

@@ -33,7 +33,7 @@ TOKEN = "gary1." + "Ab-_" * 200
         ("stop shop", "SERVICE=0"),
         ("start shop", "SERVICE=N"),
         ("stack deploy -c a.yaml shop", "gary deploy"),
-        ("service rm web", "out of the file"),
+        ("service rm web", "from the Compose file"),
         ("service", "gary ps"),
         *((slip, "gary --help") for slip in ("expell", "rotat", "remov", "leav", "releas")),
     ],
@@ -91,9 +91,9 @@ def test_join_and_nodes_tell_of_namesakes(agent: AgentDouble, commands: Prepared
     joined = {"nodes": 2, "already": True, "name": "debian", "namesakes": ["10.0.0.1:7946"]}
     commands.answers = {"join": joined, "nodes": {"nodes": [{"name": "debian", "status": "alive"}] * 2}}
     result = gary(agent, "join", "--token", TOKEN)
-    assert "a member already" in result.stdout
-    assert "10.0.0.1:7946 are called 'debian'" in result.stderr
-    assert "2 nodes are called 'debian'" in gary(agent, "nodes").stderr
+    assert "already in the cluster" in result.stdout
+    assert "10.0.0.1:7946 are both named 'debian'" in result.stderr
+    assert "2 nodes are named 'debian'" in gary(agent, "nodes").stderr
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_an_agent_that_is_closed_to_the_user_is_found_and_named(
     monkeypatch.setattr(os, "access", lambda path, mode: mode == os.F_OK and access(path, mode))
     monkeypatch.setattr(UnixConnection, "connect", refuse)
     assert nearest_socket(tmp_path / "own" / "agent.sock", closed) == closed
-    with pytest.raises(AgentUnreachable, match="it belongs to") as caught:
+    with pytest.raises(AgentUnreachable, match=r"permission denied for .* which belongs to") as caught:
         Client(closed, tmp_path / "key").call("ps")
     assert "sudo" in caught.value.hint
 
