@@ -1,7 +1,8 @@
-"""Membership by gossip: who is there, what they publish about themselves, and bytes from node to node.
+"""Cluster membership by gossip (SWIM): failure detection, node metadata, and messages between nodes.
 
-``Swim`` is the protocol without IO: inputs in, effects out. ``gossip.transport`` is what it asks of a network;
-``gossip.nng`` and ``gossip.memory`` are networks, and ``gossip.testing`` is the contract suite for writing another.
+``Swim`` implements the protocol without IO: its methods take inputs and return effects for the caller to perform.
+``gossip.transport`` defines the network interface that it needs. ``gossip.nng`` and ``gossip.memory`` implement that
+interface, and ``gossip.testing`` has the contract tests for other implementations.
 """
 
 from gossip.config import PROFILES, SwimConfig

@@ -1,17 +1,19 @@
-"""Comparing whole views, so that what gossip lost is found.
+"""Anti-entropy: compare membership state with a peer to repair updates that gossip lost.
 
-Every ping and ack carries one hash of all that its sender knows, kept up to date at no cost; so an idle cluster checks
-itself with the probes it sends anyway. The hash is a sum of one for each fact, so from how two of them differ it can be
-seen whether it is just the latest changes here that the other lacks: these it is told at once, and nothing else is. So
-gossip need not reach everybody. Where that does not explain the difference for a while, the views are compared:
+Every ping and ack carries a digest (one hash) of the sender's state, so an idle cluster checks itself with the probes
+that it sends anyway. The digest is the XOR of one hash per record. The difference between two digests therefore shows
+whether the peer only lacks this node's latest changes. If so, this node sends exactly those changes at once, which
+means that gossip does not have to reach every node. If a difference stays unexplained for a while, the two nodes run a
+full sync:
 
-    who noticed            the other
-    Buckets           ->                 a hash for each bucket of node ids
-                      <-   Versions      how new the knowledge in the buckets that differ is
-    Records, Wanted   ->                 what is newer here; what is newer there
+    initiator              peer
+    Buckets           ->                 one hash per bucket of node ids
+                      <-   Versions      record versions in the buckets that differ
+    Records, Wanted   ->                 the initiator's newer records; a request for the peer's newer ones
                       <-   Records
 
-Every step is stateless, capped and may be lost. What does not fit is found again by the next comparison.
+Every step is stateless and limited in size, and its message may be lost. The next sync finds any records that did not
+fit.
 """
 
 from __future__ import annotations
@@ -32,22 +34,22 @@ from gossip.transport import Lane, Peer
 
 _VERSIONS_MAX: Final = 1024
 _WANTED_MAX: Final = 4096
-# Sizes on the wire, for cutting answers into pieces; rounded up.
+# Encoded sizes, rounded up. They are used to split replies into several messages.
 _CLAIM_SIZE_BYTES: Final = 128
 _PUBLICATION_SIZE_BYTES: Final = 64
-# A node hears about two digests in each interval of probes. While news spreads many of them differ.
-_PATIENCE_INTERVALS: Final = 2
-# News gets everywhere much sooner than in so many: a difference that is still the same then is none of news.
+# A node receives about two digests per probe interval. Many of them differ while an update is spreading.
+_SYNC_DELAY_INTERVALS: Final = 2
+# Gossip reaches all nodes in far fewer probe intervals than this, so a difference that lasts this long needs a sync.
 _LASTING_INTERVALS: Final = 10
 
 
 def version_of(member: Member, published: Incarnation) -> Version:
-    """How new this knowledge is. Who accuses a suspect does not count: news takes care of that."""
+    """Return the version of the record about ``member``. Accusers are left out, because gossip spreads them."""
     return Version(member.node, member.incarnation, member.status.rank, published)
 
 
 class Reconciliation:
-    """When to compare views with whom, and the answers to each step."""
+    """The anti-entropy logic of one node: decides when to sync membership state with a peer, and answers each step."""
 
     def __init__(
         self,
@@ -72,38 +74,44 @@ class Reconciliation:
         self._interval_s = config.sync_interval_s
         self._not_before = float("-inf")
         self._started_at = float("-inf")
-        self._understood_at = float("-inf")
+        self._in_sync_at = float("-inf")
         self._difference = 0
         self._differs_since = float("-inf")
-        self._tellings = RateLimit(1.0, each=config.sync_answers_per_member, all_=config.sync_answers_max)
-        self._paces = {
+        self._repair_limit = RateLimit(1.0, each=config.sync_answers_per_member, all_=config.sync_answers_max)
+        self._step_limits = {
             step: RateLimit(1.0, each=config.sync_answers_per_member, all_=config.sync_answers_max)
             for step in (Buckets, Versions, Wanted)
         }
 
     def lacking(self, peer: Peer, digest: int, now: float) -> list[Claim | Publication]:
-        """A ping or ack told what ``peer`` knows: what it should be told, if it just lacks the latest changes."""
+        """Return the recent updates that ``peer`` is missing, based on the ``digest`` in its ping or ack.
+
+        The list is empty if the digests match, recent changes do not explain the difference, or the rate limit is
+        reached.
+        """
         if not self._config.tell_lacking or digest == self._digest.total:
             return []
         lacking = self._digest.lacking(digest)
-        if not lacking or not self._tellings.allows(peer.node, now):
+        if not lacking or not self._repair_limit.allows(peer.node, now):
             return []
-        self._understood_at, self._difference = now, 0
-        latest = {(type(known), known.node): self._fact(known, now) for known in lacking}
-        told = self._as_fits_one_frame(fact for fact in latest.values() if fact is not None)
-        self._counters["told_lacking"] += len(told)
-        return told
+        self._in_sync_at, self._difference = now, 0
+        latest = {(type(known), known.node): self._current_record(known, now) for known in lacking}
+        updates = self._limit_to_one_frame(fact for fact in latest.values() if fact is not None)
+        self._counters["told_lacking"] += len(updates)
+        return updates
 
     def refute(self, peer: Peer, nodes: Iterable[str], now: float) -> None:
-        """``peer`` told as news that these are suspect or down, and they have refuted that: it would soon believe it,
-        and which change it lacks then no digest shows.
-        """
-        if self._tellings.allows(peer.node, now):
-            told = self._as_fits_one_frame(self._claim_about(node, now) for node in dict.fromkeys(nodes))
-            self._counters["told_refuted"] += len(told)
-            self._outbox.send(peer, Lane.PROBE, *told)
+        """Send ``peer`` the current state of ``nodes``, which it reported as suspect or down although they have refuted
+        that.
 
-    def _as_fits_one_frame(self, facts: Iterable[Claim | Publication]) -> list[Claim | Publication]:
+        Otherwise the peer would soon declare them dead, and its digest would then not show which update it is missing.
+        """
+        if self._repair_limit.allows(peer.node, now):
+            claims = self._limit_to_one_frame(self._claim_about(node, now) for node in dict.fromkeys(nodes))
+            self._counters["told_refuted"] += len(claims)
+            self._outbox.send(peer, Lane.PROBE, *claims)
+
+    def _limit_to_one_frame(self, facts: Iterable[Claim | Publication]) -> list[Claim | Publication]:
         left_bytes = self._config.gossip_membership_bytes + self._config.gossip_advertisement_bytes
         chosen: list[Claim | Publication] = []
         for fact in facts:
@@ -113,19 +121,20 @@ class Reconciliation:
         return chosen
 
     def heard(self, peer: Peer, digest: int, now: float) -> None:
-        """Likewise: start a comparison if there is a difference that lasts, and that news won't heal.
+        """Handle the digest in a ping or ack from ``peer``, and start a full sync if it shows a lasting difference.
 
-        It lasts if nobody has been found to know the same for a while. After a partition, however, those of each side
-        know the same, and all of one side differ from all of the other in the same way: that lasts, too.
+        A difference is lasting if no peer has been in sync with this node for a while. After a partition, the nodes on
+        each side agree with each other and all differ from the other side in the same way, so a difference that does
+        not change also counts as lasting.
         """
         if digest == self._digest.total:
             self._interval_s = self._config.sync_interval_s
-            self._understood_at = now
+            self._in_sync_at = now
             return
         if digest ^ self._digest.total != self._difference:
             self._difference, self._differs_since = digest ^ self._digest.total, now
         lasts_from = min(
-            self._understood_at + self._config.probe_interval_s * _PATIENCE_INTERVALS,
+            self._in_sync_at + self._config.probe_interval_s * _SYNC_DELAY_INTERVALS,
             self._differs_since + self._config.probe_interval_s * _LASTING_INTERVALS,
         )
         if now < max(self._not_before, lasts_from):
@@ -139,12 +148,12 @@ class Reconciliation:
         self._outbox.send(peer, Lane.BULK, Buckets(self._digest.buckets))
 
     def brought_news(self) -> None:
-        """Records changed what is known here: a comparison was of use, so the next one need not wait long."""
+        """Reset the sync backoff, because the last sync changed the local membership state."""
         self._interval_s = self._config.sync_interval_s
         self._not_before = min(self._not_before, self._started_at + self._interval_s)
 
     def buckets(self, peer: Peer, message: Buckets, now: float) -> None:
-        """Step one arrived: answer with versions from the buckets that differ."""
+        """Handle sync step 1 (the peer's bucket hashes): reply with the record versions in the buckets that differ."""
         if len(message.hashes) != BUCKETS or not self._may_answer(peer, message, now):
             self._counters["drop_sync"] += 1
             return
@@ -160,7 +169,9 @@ class Reconciliation:
             self._outbox.send(peer, Lane.BULK, Versions(tuple(chosen), tuple(versions)))
 
     def versions(self, peer: Peer, message: Versions, now: float) -> None:
-        """Step two arrived: send what is newer here, ask for what is newer there."""
+        """Handle sync step 2 (the peer's record versions): send the newer local records and request the peer's newer
+        ones.
+        """
         if not self._may_answer(peer, message, now):
             self._counters["drop_sync"] += 1
             return
@@ -171,14 +182,14 @@ class Reconciliation:
             node
             for nodes in self._nodes_in(chosen).values()
             for node in nodes
-            if node not in theirs or _newer(self._version(node), theirs[node])
+            if node not in theirs or _has_newer_data(self._version(node), theirs[node])
         ]
         self.send_records(peer, newer, now)
         if wanted:
             self._outbox.send(peer, Lane.BULK, Wanted(tuple(wanted[:_WANTED_MAX])))
 
     def wanted(self, peer: Peer, message: Wanted, now: float) -> None:
-        """Step three arrived: send what was asked for."""
+        """Handle sync step 3 (a request for records): send the requested membership records."""
         if not self._may_answer(peer, message, now):
             self._counters["drop_sync"] += 1
             return
@@ -186,7 +197,7 @@ class Reconciliation:
         self.send_records(peer, nodes, now)
 
     def send_records(self, peer: Peer, nodes: Iterable[str], now: float) -> None:
-        """Send all that is known about ``nodes``, in pieces, as many as are allowed."""
+        """Send the membership records of ``nodes`` to ``peer``, in at most ``sync_pieces_max`` messages."""
         for count, piece in enumerate(self.pieces(nodes, now)):
             if count == self._config.sync_pieces_max:
                 self._counters["drop_sync_piece"] += 1
@@ -194,7 +205,7 @@ class Reconciliation:
             self._outbox.send(peer, Lane.BULK, piece)
 
     def pieces(self, nodes: Iterable[str], now: float) -> Iterator[Records]:
-        """All that is known about ``nodes``, cut into messages of a moderate size."""
+        """Yield the state and advertisements of ``nodes``, split into messages of about ``sync_piece_bytes``."""
         claims: list[Claim] = []
         publications: list[Publication] = []
         size_bytes = 0
@@ -211,17 +222,17 @@ class Reconciliation:
         if claims:
             yield Records(tuple(claims), tuple(publications))
 
-    def _fact(self, known: Fact, now: float) -> Claim | Publication | None:
-        """What is known now of what has been known since some change; None if it is forgotten."""
+    def _current_record(self, known: Fact, now: float) -> Claim | Publication | None:
+        """Return the current version of the record ``known``, or None if its node has been forgotten."""
         if isinstance(known, Publication):
             return self._directory.publication(known.node)
         return self._claim_about(known.node, now) if self._membership.get(known.node) is not None else None
 
     def _may_answer(self, peer: Peer, message: Buckets | Versions | Wanted, now: float) -> bool:
-        return self._paces[type(message)].allows(peer.node, now)
+        return self._step_limits[type(message)].allows(peer.node, now)
 
     def _nodes_in(self, buckets: Iterable[int]) -> dict[int, list[str]]:
-        """Who falls into each of ``buckets``. All members are looked at, since a table of it would cost more."""
+        """Return the member ids in each of the hash ``buckets``. Scanning all members is cheaper than an index."""
         found: dict[int, list[str]] = {bucket: [] for bucket in buckets}
         nodes_of = {f"{byte:02x}": found[byte % BUCKETS] for byte in range(256) if byte % BUCKETS in found}
         if nodes_of:
@@ -233,7 +244,7 @@ class Reconciliation:
 
     def _version(self, node: str) -> Version:
         member = self._membership.get(node)
-        assert member is not None, "only members are compared"
+        assert member is not None, "only known members have a version"
         return version_of(member, self._directory.version(node))
 
     def _is_newer(self, theirs: Version) -> bool:
@@ -241,7 +252,7 @@ class Reconciliation:
             return False
         if self._membership.get(theirs.node) is None:
             return True
-        return _newer(theirs, self._version(theirs.node))
+        return _has_newer_data(theirs, self._version(theirs.node))
 
 
 def _size_bytes(fact: Claim | Publication) -> int:
@@ -250,6 +261,6 @@ def _size_bytes(fact: Claim | Publication) -> int:
     return _PUBLICATION_SIZE_BYTES + fact.advertisement.size_bytes
 
 
-def _newer(one: Version, other: Version) -> bool:
-    """``one`` knows something that ``other`` does not; both may, of each other."""
-    return (one.incarnation, one.rank) > (other.incarnation, other.rank) or one.published > other.published
+def _has_newer_data(first: Version, second: Version) -> bool:
+    """Whether ``first`` has a newer member state or advertisement than ``second``. It can hold both ways."""
+    return (first.incarnation, first.rank) > (second.incarnation, second.rank) or first.published > second.published

@@ -1,4 +1,4 @@
-"""Certificates for the tests of transports: a root, and what it signs for nodes. Needs ``cryptography``."""
+"""A throwaway CA that issues TLS certificates for transport tests. Requires ``cryptography``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _DAY = datetime.timedelta(days=1)
 
 
 class Authority:
-    """A root of its own, new with each object."""
+    """A certificate authority (CA) for tests. Each instance generates a new key and root certificate."""
 
     def __init__(self, name: str = "root") -> None:
         self._name = name
@@ -26,7 +26,10 @@ class Authority:
     def credentials(
         self, node: str, *, trusts: tuple[str, ...] = (), age_days: float = 1, days: float = 3650
     ) -> Credentials:
-        """For ``node``; ``trusts``: other roots than this one. Valid since ``age_days`` and for ``days`` from then."""
+        """Issue a TLS certificate and key for ``node``, valid for ``days`` starting ``age_days`` ago.
+
+        ``trusts`` lists the root certificates that the node trusts; the default is this CA's root.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         certificate = self._sign(node, key.public_key(), is_root=False, age_days=age_days, days=days)
         return Credentials(_pem(certificate), _pem_of_key(key), trusts or (self.root,))

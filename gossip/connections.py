@@ -1,10 +1,10 @@
-"""One lane of a transport that is made of connections: who is connected, who is being dialled, and what waits.
+"""Connection pool for one lane (probe or bulk) of the nng transport: dialling, handshakes and send queues.
 
-What a connection is underneath stays behind ``Link``; ``gossip.framing`` says what travels on one. A frame waits in the
-queue of its peer until the connection to it has room, or until there is one: whichever side dialled it, a connection
-serves both directions. All of this runs on the event loop's thread, but for ``Link.dial``, which blocks a thread of
-``Dialler``. Nothing ticks: timers exist only while a dial or a handshake is under way, while the second of two
-connections retires, or while something waits for room.
+``Link`` hides the underlying socket, and ``gossip.framing`` defines the wire format. A frame stays in its peer's queue
+until a connection exists and its flow control window is open. A connection carries both directions, whichever side
+dialled. Everything runs on the event loop's thread except ``Link.dial``, which blocks a ``Dialler`` thread. There is no
+periodic timer: timers run only during a dial or a handshake, before a duplicate connection is closed, and to retry a
+send.
 """
 
 from __future__ import annotations
@@ -21,39 +21,54 @@ from gossip.dialler import DIAL_TIMEOUT_S, Dial, Dialler, split_address
 from gossip.errors import BadFrame, TransportError
 from gossip.framing import Batch, Flow, Hello
 from gossip.traffic import Traffic
-from gossip.transport import GUEST, GUEST_GONE, HUNG_UP, NOT_TRUSTED, Lane, Peer, Receiver, TransportConfig
+from gossip.transport import (
+    GUEST,
+    GUEST_GONE,
+    HUNG_UP,
+    NOT_GARY,
+    NOT_TRUSTED,
+    PEER_CLOSED,
+    TIMED_OUT,
+    Lane,
+    Peer,
+    Receiver,
+    TransportConfig,
+)
 
 RETIRE_DELAY_S = 1.0
-"""How long the second of two connections to one peer stays, for what is on its way."""
+"""How long a duplicate connection to a peer stays open, so that frames in flight can arrive."""
 STALL_LIMIT_S = {Lane.PROBE: 5.0, Lane.BULK: 30.0}
-"""A connection whose window has been full for this long is replaced by the next send: TCP itself needs minutes to
-notice that a peer vanished, and after a partition up to two more to try again.
+"""How long a connection's send window may stay full before the next send replaces the connection. TCP itself needs
+minutes to detect a lost peer, and up to two more to retransmit after a partition.
 """
 ACCEPTED_OF_NODE_MAX = 4
-"""Connections on one lane that one node may have made; the oldest goes. It needs one, and two for a moment."""
+"""Maximum inbound connections from one node on one lane; the oldest is closed first. A node needs at most two."""
 STRANGERS_MAX = 64
-"""Accepted connections that have not said hello; the oldest goes."""
+"""Maximum inbound connections that have not sent their hello (handshake) message; the oldest is closed first."""
 GUESTS_MAX = 64
-"""Connections of guests at one time on one lane; more are refused, and no guest takes a node's place."""
+"""Maximum connections from guests (joining nodes) on one lane. More are refused, and guests never displace members."""
 GUESTS_OF_NAME_MAX = 32
-"""The same of those who show one certificate."""
+"""Maximum connections on one lane from guests (joining nodes) that use the same certificate."""
 GUEST_STAY_S = 10.0
-"""How long a guest may stay, many times what a join takes."""
+"""How long a guest (joining node) may stay connected. Many times longer than a join takes."""
 RETRY_DELAY_S = 0.001
 BATCH_BYTES = 256 * 1024
 DRAIN_MESSAGES_MAX = 32
 DRAIN_BYTES_MAX = 1024 * 1024
-"""What one wake-up takes in at most, so that the loop's other work gets its turn."""
-_GONE_MAX = 1024
-_ANSWERS = (NOT_TRUSTED, "not a Gary node")
-"""How the reason begins for which a dial failed although somebody is there."""
-_SILENT = "not a Gary node: it did not say hello"
-_HUNG_UP = "not a Gary node: it hung up before its hello"
+"""Maximum bytes received per wake-up, so that other work on the event loop is not starved."""
+_CLOSED_IDS_MAX = 1024
+_SERVER_RESPONDED = (NOT_TRUSTED, NOT_GARY)
+"""Prefixes of the dial failures in which a server did respond, so other addresses of the host are not tried."""
+_NO_HELLO = f"{NOT_GARY}: the peer did not send a handshake message"
+_CLOSED_BEFORE_HELLO = f"{NOT_GARY}: the peer {PEER_CLOSED} before sending its handshake message"
 
 
 @dataclass(slots=True, eq=False)
 class Pipe:
-    """One connection. ``proven`` is who its certificate names; it has a ``peer`` once its hello has come."""
+    """The state of one connection (a pipe, in nng's terms).
+
+    ``proven`` is the node id in the peer's TLS certificate. ``peer`` is set once the peer's hello message has arrived.
+    """
 
     id: int
     dialer: int
@@ -69,46 +84,50 @@ class Pipe:
     timer: asyncio.TimerHandle | None = None
     retiring: bool = False
     farewell: bytes = b""
-    """All that the expelled node at the other end hears."""
+    """The expulsion notice to send if the peer is an expelled node. That node receives no other frame."""
 
     @property
     def name(self) -> str | None:
-        """Who is at the other end, as far as anybody has said."""
+        """The peer's node id, from its hello message or else its TLS certificate. None if it is not known yet."""
         return self.proven if self.peer is None else self.peer.node
 
 
 class Link(Protocol):
-    """What a lane needs of the socket below. Connections and dialers are numbers, a dialer's above zero."""
+    """The socket operations that the connection pool needs. Connections and dialers have integer ids; dialer ids are
+    positive.
+    """
 
     def receive(self) -> tuple[int, bytes] | None:
-        """The next message and its connection, or None if there is none."""
+        """Return the connection id and the bytes of the next received message, or None if no message is waiting."""
 
     def transmit(self, pipe: int, data: bytes) -> bool:
-        """Send ``data`` on ``pipe``; False when there is no room now. On a connection that is gone it is dropped."""
+        """Send ``data`` on the connection ``pipe``. Return False if the send buffer is full. A closed connection drops
+        the data.
+        """
 
     def close_pipe(self, pipe: int) -> None:
-        """Close a connection, if it is there."""
+        """Close the connection ``pipe``, if it is still open."""
 
     def dialer_of(self, pipe: int) -> int:
-        """The dialer that made ``pipe``; -1 if the peer dialled, or nobody knows any more."""
+        """Return the id of the dialer that opened the connection ``pipe``, or -1 if it is inbound or unknown."""
 
     def peer_name(self, pipe: int) -> str | None:
-        """The node that the other end of ``pipe`` has proven to be; None where connections prove nothing."""
+        """Return the node id in the TLS certificate of the peer on the connection ``pipe``, or None without TLS."""
 
     def create_dialer(self, host: str, port: int) -> int:
-        """Prepare a dial. Raises ``TransportError``."""
+        """Create a dialer for ``host`` and ``port`` without connecting; return its id. Raises ``TransportError``."""
 
     def dial(self, dial: Dial) -> str | None:
-        """Block until the connection is made (None) or is not to be had, or the dialer is closed (the reason)."""
+        """Connect, blocking the thread. Return None on success, or the reason if it fails or the dialer is closed."""
 
     def close_dialer(self, dialer: int) -> None:
-        """Give up a dial, or close its connection; it is never dialled again."""
+        """Abort the connection attempt of ``dialer``, or close its connection. The dialer never reconnects."""
 
 
 class LaneEnd:
-    """This node's end of one lane.
+    """This node's connections and send queues for one lane (probe or bulk traffic).
 
-    Both lanes share ``traffic``; ``expel`` tells of additions to the nodes that it refuses.
+    Both lanes share ``traffic``. Call ``expel`` after adding a node to ``traffic.expelled``.
     """
 
     def __init__(
@@ -131,65 +150,70 @@ class LaneEnd:
         self._loop = asyncio.get_running_loop()
         self._hello = Hello(config.node, bytes(framing.INSTANCE_BYTES), "", lane)
         self._pipes: dict[int, Pipe] = {}
-        self._gone: OrderedDict[int, None] = OrderedDict()
+        self._closed_ids: OrderedDict[int, None] = OrderedDict()
         self._routes: dict[Peer, list[Pipe]] = {}
         self._queues: dict[Peer, deque[bytes]] = {}
         self._dials: dict[str, Dial] = {}
         self._dirty: dict[Peer, None] = {}
-        self._owing: dict[int, Pipe] = {}
+        self._credits_due: dict[int, Pipe] = {}
         self._flush_handle: asyncio.Handle | None = None
         self._draining = False
         self._held = False
         self._closed = False
 
     def open(self, hello: Hello) -> None:
-        """Begin, in the same turn of the loop in which ``Link`` does; every connection starts with ``hello``."""
+        """Set the handshake message for all connections. Call this in the event loop iteration that starts the
+        ``Link``.
+        """
         self._hello = hello
 
     @property
     def connections(self) -> int:
-        """How many connections are in use."""
+        """The number of connections that have completed the handshake."""
         return sum(pipe.peer is not None for pipe in self._pipes.values())
 
     def hold(self) -> None:
-        """Send nothing until ``reconnect``."""
+        """Pause sending until ``reconnect`` is called. Frames are still queued."""
         self._held = True
 
     def reconnect(self) -> None:
-        """Let go of every connection and every dial under way; what waits leaves on new ones."""
+        """Close all connections, abort all dials, and send the queued frames on new connections."""
         self._drain()
         self._held = False
         for dial in tuple(self._dials.values()):
-            self._give_up(dial)
+            self._cancel_dial(dial)
         for pipe in tuple(self._pipes.values()):
             self._drop(pipe)
         self._dirty.update(dict.fromkeys(self._queues))
         self._flush_soon()
 
     def close(self) -> None:
-        """Nothing is delivered from here on. The connections are left to whoever closes the link."""
+        """Stop delivering frames, and cancel timers and dials. The caller closes the connections with the link."""
         self._closed = True
         for handle in (self._flush_handle, *(pipe.timer for pipe in self._pipes.values())):
             if handle is not None:
                 handle.cancel()
         for dial in tuple(self._dials.values()):
-            self._give_up(dial)
+            self._cancel_dial(dial)
 
     # -- sending
 
     def send(self, peer: Peer, frame: bytes) -> None:
-        """Queue ``frame``; what waits at the end of this turn of the loop leaves together."""
+        """Queue ``frame`` for ``peer``. Frames queued in one event loop iteration are sent as a batch."""
         if peer.node.startswith(GUEST):
             for guest in self._connected(peer.node) or [Peer(peer.node, "")]:
                 self._enqueue(guest, frame)
         elif peer.node and not peer.address:
-            liveliest = max(self._connected(peer.node), key=lambda one: _liveliness(self._best(one)), default=peer)
-            self._enqueue(liveliest, frame)
+            preferred = max(self._connected(peer.node), key=lambda known: _preference(self._best(known)), default=peer)
+            self._enqueue(preferred, frame)
         else:
             self._enqueue(peer, frame)
 
     def _connected(self, node: str) -> list[Peer]:
-        """All who are connected by this name. Each guest has a queue of its own: here its address is its instance."""
+        """Return the connected peers with the id ``node``.
+
+        Joining nodes can share an id, so their instance id serves as the address and gives each one its own queue.
+        """
         return [peer for peer in self._routes if peer.node == node]
 
     def _enqueue(self, peer: Peer, frame: bytes) -> None:
@@ -200,12 +224,14 @@ class LaneEnd:
         self._flush_soon()
 
     def forget(self, peer: Peer) -> None:
-        """Drop what waits for ``peer``, its connections, and the dial if nobody else lives at its address."""
+        """Drop the queued frames and connections of ``peer``, and abort the dial unless another peer needs that
+        address.
+        """
         for known in self._connected(peer.node) if peer.node.startswith(GUEST) else [peer]:
             self._discard(known, "dropped_forgotten")
 
     def expel(self, node: str) -> None:
-        """Drop what waits for ``node``, and its connections."""
+        """Drop the queued frames for the expelled ``node`` and close its connections."""
         for peer in [waiting for waiting in self._queues if waiting.node == node]:
             self._discard(peer, "dropped_expelled")
         for pipe in tuple(self._pipes.values()):
@@ -218,7 +244,7 @@ class LaneEnd:
             self._drop(pipe)
         dial = self._dials.get(peer.address)
         if dial is not None and not any(waiting.address == peer.address for waiting in self._queues):
-            self._give_up(dial)
+            self._cancel_dial(dial)
 
     def _flush_soon(self, delay_s: float = 0.0) -> None:
         if self._flush_handle is None and not (self._draining and not delay_s):
@@ -234,14 +260,14 @@ class LaneEnd:
         dirty, self._dirty = self._dirty, {}
         for peer in dirty:
             self._pump(peer)
-        owing, self._owing = self._owing, {}
+        owing, self._credits_due = self._credits_due, {}
         for pipe in owing.values():
             if pipe.id in self._pipes and pipe.flow.owes and not self._transmit(pipe, ()):
-                self._owing[pipe.id] = pipe
+                self._credits_due[pipe.id] = pipe
                 self._flush_soon(RETRY_DELAY_S)
 
     def _pump(self, peer: Peer) -> None:
-        """Move what waits for ``peer`` as far as it goes: onto its connection, or towards a new one."""
+        """Send the queued frames for ``peer`` as far as flow control allows, or dial it if it is not connected."""
         queue = self._queues.get(peer)
         if not queue or self._held:
             return
@@ -254,7 +280,7 @@ class LaneEnd:
             self._dial(peer)
             return
         while queue and pipe.flow.open:
-            frames = _take(queue)
+            frames = _take_batch(queue)
             if not self._transmit(pipe, frames):
                 queue.extendleft(reversed(frames))
                 self._dirty[peer] = None
@@ -276,7 +302,7 @@ class LaneEnd:
         return True
 
     def _best(self, peer: Peer) -> Pipe | None:
-        return max(self._routes.get(peer, ()), key=_liveliness, default=None)
+        return max(self._routes.get(peer, ()), key=_preference, default=None)
 
     def _stalled(self, pipe: Pipe) -> bool:
         return pipe.full_since is not None and self._loop.time() - pipe.full_since > STALL_LIMIT_S[self._lane]
@@ -299,10 +325,10 @@ class LaneEnd:
             self._loop.call_soon(self._failed, dial, str(error))
             return
         dial = self._dials[address] = Dial(address, host, port + self._lane)
-        dial.timer = self._loop.call_later(DIAL_TIMEOUT_S, self._failed, dial, "timed out")
-        self._dialler.find(host, partial(self._found, dial))
+        dial.timer = self._loop.call_later(DIAL_TIMEOUT_S, self._failed, dial, TIMED_OUT)
+        self._dialler.find(host, partial(self._resolved, dial))
 
-    def _found(self, dial: Dial, hosts: tuple[str, ...]) -> None:
+    def _resolved(self, dial: Dial, hosts: tuple[str, ...]) -> None:
         if dial.over or self._closed:
             return
         assert dial.timer is not None
@@ -313,7 +339,7 @@ class LaneEnd:
             self._failed(dial, "no such host")
 
     def _try(self, dial: Dial, hosts: tuple[str, ...]) -> None:
-        """Call at the first of ``hosts`` when it is this dial's turn."""
+        """Queue a connection attempt to the first IP address in ``hosts``, and keep the others as fallbacks."""
         dial.host, *others = hosts
         dial.other_hosts = tuple(others)
         begin, connect = partial(self._begin, dial), partial(self._link.dial, dial)
@@ -333,15 +359,15 @@ class LaneEnd:
 
     def _dialled(self, dial: Dial, reason: str | None) -> None:
         dial.connected = reason is None
-        if reason is not None and dial.other_hosts and not dial.over and not reason.startswith(_ANSWERS):
+        if reason is not None and dial.other_hosts and not dial.over and not reason.startswith(_SERVER_RESPONDED):
             self._try_others(dial)
         elif reason is not None:
             self._failed(dial, reason)
         elif dial.expired:
-            self._failed(dial, _SILENT)
+            self._failed(dial, _NO_HELLO)
 
     def _try_others(self, dial: Dial) -> None:
-        """Nobody is there, as where a node listens at IPv4 only and its name has an address of either kind."""
+        """Dial the host name's next IP address, for example IPv4 after the IPv6 address did not respond."""
         assert dial.timer is not None
         dial.timer.cancel()
         if dial.dialer:
@@ -354,27 +380,29 @@ class LaneEnd:
         dial.expired = True
         self._link.close_dialer(dial.dialer)
         if dial.connected:
-            self._failed(dial, _SILENT)
+            self._failed(dial, _NO_HELLO)
 
     def _failed(self, dial: Dial, reason: str) -> None:
-        """Tell everybody who waited for ``dial``, once; not those who meanwhile were dialled by the peer."""
-        if self._closed or not self._give_up(dial):
+        """End a failed ``dial`` and report its peers as unreachable, once. Peers that have connected inbound are
+        skipped.
+        """
+        if self._closed or not self._cancel_dial(dial):
             return
         self._count["dials_failed"] += 1
         for peer in [waiting for waiting in self._queues if waiting.address == dial.address]:
             if peer not in self._routes:
                 self._unreachable(peer, reason)
 
-    def _give_up(self, dial: Dial) -> bool:
-        """End ``dial``; False if it was over."""
+    def _cancel_dial(self, dial: Dial) -> bool:
+        """Abort the connection attempt ``dial``. Return False if it had already finished."""
         if dial.over:
             return False
-        self._settle(dial)
+        self._finish_dial(dial)
         if dial.dialer:
             self._link.close_dialer(dial.dialer)
         return True
 
-    def _settle(self, dial: Dial) -> None:
+    def _finish_dial(self, dial: Dial) -> None:
         dial.over = True
         del self._dials[dial.address]
         if dial.timer is not None:
@@ -387,8 +415,8 @@ class LaneEnd:
     # -- connections
 
     def added(self, pipe_id: int, dialer: int) -> None:
-        """A connection was made, by our ``dialer`` or (-1) by the peer."""
-        if self._closed or pipe_id in self._pipes or pipe_id in self._gone:
+        """Register a new connection. ``dialer`` is the local dialer that opened it, or -1 if it is inbound."""
+        if self._closed or pipe_id in self._pipes or pipe_id in self._closed_ids:
             return
         dial = self._dial_by(dialer)
         now = self._loop.time()
@@ -397,63 +425,70 @@ class LaneEnd:
         if dial is None:
             self._count["connections_accepted"] += 1
             pipe.timer = self._loop.call_later(DIAL_TIMEOUT_S, self._drop, pipe)
-            self._limit_strangers()
+            self._limit_pending_handshakes()
         if dialer > 0 and dial is None:
-            self._drop(pipe)  # Its dial was given up.
+            self._drop(pipe)  # The dial was already aborted.
         elif (proven is None or self._admit(pipe, proven)) and dial is not None:
-            self._say_hello(pipe)
+            self._send_hello(pipe)
 
-    def _limit_strangers(self) -> None:
-        strangers = [pipe for pipe in self._pipes.values() if pipe.dial is None and pipe.peer is None]
-        if len(strangers) > STRANGERS_MAX:
+    def _limit_pending_handshakes(self) -> None:
+        pending = [pipe for pipe in self._pipes.values() if pipe.dial is None and pipe.peer is None]
+        if len(pending) > STRANGERS_MAX:
             self._count["connections_surplus"] += 1
-            self._drop(strangers[0])
+            self._drop(pending[0])
 
     def _admit(self, pipe: Pipe, name: str) -> bool:
-        """Whether ``name`` may have ``pipe``, which is turned away if not. Of one node's the oldest makes room.
+        """Whether the node ``name`` may use the connection ``pipe``. If not, the connection is closed.
 
-        An expelled node that dialled may have it for a farewell.
+        If the node has too many inbound connections, the oldest is closed. An expelled node that dialled is admitted
+        only to receive its expulsion notice.
         """
         if name in self._expelled:
             pipe.farewell = b"" if pipe.dialer > 0 else self._traffic.farewell(name, self._loop.time())
             if not pipe.farewell:
-                self._turn_away(pipe, "dropped_expelled", f"the node {name} was expelled")
+                self._reject_silently(pipe, "dropped_expelled", f"the node {name} was expelled")
             return bool(pipe.farewell)
         others = [other for other in self._pipes.values() if other is not pipe and other.dialer <= 0]
         same = [other for other in others if other.name == name]
         if name.startswith(GUEST):
             guests = sum(other.name is not None and other.name.startswith(GUEST) for other in others)
             if guests >= GUESTS_MAX or len(same) >= GUESTS_OF_NAME_MAX:
-                self._turn_away(pipe, "guests_refused", "there are too many guests")
+                self._reject_silently(pipe, "guests_refused", "too many joining nodes are connected")
                 return False
         elif pipe.dialer <= 0 and len(same) >= ACCEPTED_OF_NODE_MAX:
             self._count["connections_surplus"] += 1
             self._drop(same[0])
         return True
 
-    def _say_hello(self, pipe: Pipe) -> bool:
-        """The dialler speaks first: who is called says nothing of itself before it knows by whom."""
+    def _send_hello(self, pipe: Pipe) -> bool:
+        """Send the hello (handshake) message on ``pipe``. Return False, and close the connection, if that fails.
+
+        The dialling side sends first, so a listener does not reveal its identity to an unidentified client.
+        """
         if self._link.transmit(pipe.id, framing.encode_hello(self._hello)):
             return True
-        # Room is lacking only if hundreds of messages to others wait in this very moment; the dialler tries again.
+        # The send buffer is full only if hundreds of messages to other peers are waiting. The dialling side retries.
         self._drop(pipe)
         return False
 
     def removed(self, pipe_id: int, dialer: int) -> None:
-        """A connection is gone, be it that ``added`` told of it or not. The news may have overtaken the last that came
-        from it; what comes later is dropped.
+        """Handle a closed connection, even if ``added`` was never called for it.
+
+        The notification can overtake the connection's last messages, so those are read first. Later ones are dropped.
         """
         self.readable()
-        self._bury(pipe_id)
+        self._remember_closed(pipe_id)
         pipe, dial = self._pipes.get(pipe_id), self._dial_by(dialer)
         if pipe is not None and not self._closed:
             self._drop(pipe)
-            self._tell_of_hang_up(pipe)
+            self._report_disconnect(pipe)
         elif dial is not None:
-            self._failed(dial, _HUNG_UP)
+            self._failed(dial, _CLOSED_BEFORE_HELLO)
 
-    def _tell_of_hang_up(self, pipe: Pipe) -> None:
-        """A connection ended that this node did not end. What waits for the peer is sent on a new one, if it can be."""
+    def _report_disconnect(self, pipe: Pipe) -> None:
+        """Report ``HUNG_UP`` if the peer closed its last probe connection. Queued frames are retried on a new
+        connection.
+        """
         peer = pipe.peer
         if self._lane is not Lane.PROBE or peer is None or pipe.retiring or peer.node.startswith(GUEST):
             return
@@ -464,23 +499,23 @@ class LaneEnd:
     def _dial_by(self, dialer: int) -> Dial | None:
         return next((dial for dial in self._dials.values() if dialer > 0 and dial.dialer == dialer), None)
 
-    def _bury(self, pipe_id: int) -> None:
-        self._gone[pipe_id] = None
-        if len(self._gone) > _GONE_MAX:
-            self._gone.popitem(last=False)
+    def _remember_closed(self, pipe_id: int) -> None:
+        self._closed_ids[pipe_id] = None
+        if len(self._closed_ids) > _CLOSED_IDS_MAX:
+            self._closed_ids.popitem(last=False)
 
     def _drop(self, pipe: Pipe) -> None:
-        """Close ``pipe`` and find another way for what still waits for its peer."""
+        """Close the connection ``pipe``, and retry its peer's queued frames on another connection."""
         if self._pipes.pop(pipe.id, None) is None:
             return
-        self._bury(pipe.id)
+        self._remember_closed(pipe.id)
         if pipe.timer is not None:
             pipe.timer.cancel()
         self._link.close_pipe(pipe.id)
         if pipe.dialer > 0:
             self._link.close_dialer(pipe.dialer)
         if pipe.dial is not None and not pipe.dial.over:
-            self._failed(pipe.dial, _HUNG_UP)
+            self._failed(pipe.dial, _CLOSED_BEFORE_HELLO)
         for key in pipe.keys:
             self._routes[key].remove(pipe)
             if not self._routes[key]:
@@ -490,87 +525,98 @@ class LaneEnd:
                 self._flush_soon()
 
     def _identify(self, pipe: Pipe, hello: Hello) -> tuple[Peer, str | None]:
-        """Who is at the other end of ``pipe``, and why it is refused, if it is. What a hello claims is believed."""
+        """Return the peer that ``hello`` identifies, and the reason to refuse the connection or None. The hello is
+        trusted.
+        """
         is_guest = hello.node.startswith(GUEST)
         peer = Peer(hello.node, hello.instance.hex() if is_guest else hello.address)
         if is_guest and pipe.dial is not None:
-            return peer, "a guest answers there, which is nobody to be dialled"
+            return peer, "the address belongs to a joining node, which cannot be dialled"
         if hello.instance == self._hello.instance:
-            return peer, "that is this node itself"
+            return peer, "the address belongs to this node"
         if hello.lane != self._lane:
-            return peer, f"that is the {hello.lane.name.lower()} port of the node at {hello.address}"
+            return peer, f"wrong port: this is the {hello.lane.name.lower()} port of the node at {hello.address}"
         return peer, None
 
-    def _greeted(self, pipe: Pipe, message: bytes) -> None:
-        """Take a connection into use, or refuse it."""
+    def _handle_hello(self, pipe: Pipe, message: bytes) -> None:
+        """Validate the peer's hello (handshake) message, then start using the connection or refuse it."""
         try:
             hello = framing.decode_hello(message)
         except BadFrame as error:
             self._count[f"dropped_{error.cause}"] += 1
-            self._refuse(pipe, f"not a Gary node of this kind: {error}")
+            self._refuse(pipe, f"{NOT_GARY}, or an incompatible one: {error}")
             return
         if pipe.proven is not None and pipe.proven != hello.node:
-            shown = pipe.proven or "nothing"
-            self._turn_away(pipe, "dropped_impostor", f"it calls itself {hello.node}, and its certificate {shown}")
+            certified = pipe.proven or "no node"
+            self._reject_silently(
+                pipe, "dropped_impostor", f"the peer claims to be {hello.node}, but its certificate names {certified}"
+            )
             return
         if pipe.proven is None and not self._admit(pipe, hello.node):
             return
         if pipe.farewell:
-            self._bid_farewell(pipe)
+            self._send_farewell(pipe)
             return
         peer, refusal = self._identify(pipe, hello)
         if refusal is not None:
             self._refuse(pipe, refusal)
             return
-        if pipe.dial is None and not self._say_hello(pipe):
+        if pipe.dial is None and not self._send_hello(pipe):
             return
         if pipe.timer is not None:
             pipe.timer.cancel()
         pipe.peer, pipe.instance, pipe.flow.taken = peer, hello.instance, 1
-        pipe.keys = _keys(peer, pipe.dial)
+        pipe.keys = _route_keys(peer, pipe.dial)
         if hello.node.startswith(GUEST):
             pipe.timer = self._loop.call_later(GUEST_STAY_S, self._drop, pipe)
-        self._settle_duplicates(pipe)
+        self._retire_duplicates(pipe)
         for key in pipe.keys:
             self._routes.setdefault(key, []).append(pipe)
             self._pump(key)
         if pipe.dial is not None and not pipe.dial.over:
-            self._settle(pipe.dial)
+            self._finish_dial(pipe.dial)
             for waiting in [peer for peer in self._queues if peer.address == pipe.dial.address]:
                 if waiting not in self._routes:
-                    self._unreachable(waiting, f"another node answers there: {hello.node}")
+                    self._unreachable(waiting, f"the address belongs to another node: {hello.node}")
         if not hello.node.startswith(GUEST):
             self._evict(pipe)
 
     def _refuse(self, pipe: Pipe, reason: str) -> None:
-        """Refuse ``pipe``: its dialler hangs up, who needs our hello to see why; until then it goes on without one."""
+        """Refuse the connection ``pipe``.
+
+        An outbound connection is closed and its dial fails with ``reason``. An inbound one stays unused but receives
+        this node's hello, so that the dialling side can see the problem and close it.
+        """
         if pipe.dial is None:
-            self._say_hello(pipe)
+            self._send_hello(pipe)
         else:
             self._failed(pipe.dial, reason)
             self._drop(pipe)
 
-    def _turn_away(self, pipe: Pipe, cause: str, reason: str) -> None:
-        """Refuse ``pipe`` to somebody to whom nothing is said."""
+    def _reject_silently(self, pipe: Pipe, cause: str, reason: str) -> None:
+        """Close the connection ``pipe`` without replying to the peer, and increment the counter ``cause``."""
         self._count[cause] += 1
         if pipe.dial is not None:
             self._failed(pipe.dial, reason)
         self._drop(pipe)
 
-    def _bid_farewell(self, pipe: Pipe) -> None:
-        """Say one thing, and hang up when it has had the time to arrive."""
+    def _send_farewell(self, pipe: Pipe) -> None:
+        """Send an expelled node its expulsion notice, then close the connection once the notice had time to arrive."""
         self._count["dropped_expelled"] += 1
-        if self._say_hello(pipe):
+        if self._send_hello(pipe):
             self._link.transmit(pipe.id, framing.encode_batch(Batch((pipe.farewell,), taken=1, asks=False)))
             if pipe.timer is not None:
                 pipe.timer.cancel()
             pipe.retiring = True
             pipe.timer = self._loop.call_later(RETIRE_DELAY_S, self._drop, pipe)
 
-    def _settle_duplicates(self, new: Pipe) -> None:
-        """Of connections to one peer keep one: of those to an earlier start of it none, of two dialled by one side the
-        newer, of two dialled by both the one that the lower node dialled. The others stay a moment for what is on its
-        way, and are closed by their dialler, who alone knows that it has another.
+    def _retire_duplicates(self, new: Pipe) -> None:
+        """Keep only one of several connections to the same peer.
+
+        Connections to an earlier process of the peer are closed at once. If one side dialled both, the newer one is
+        kept. If each side dialled one, the one dialled by the lower node id is kept. A duplicate stays open briefly for
+        frames in flight. The side that dialled it closes it, because only that side knows that it has another
+        connection.
         """
         assert new.peer is not None
         for old in tuple(self._routes.get(new.peer, ())):
@@ -587,7 +633,9 @@ class LaneEnd:
                 surplus.timer = self._loop.call_later(RETIRE_DELAY_S, self._drop, surplus)
 
     def _evict(self, newest: Pipe) -> None:
-        """Let the least recently used connection make room for ``newest``. Guests are counted by themselves."""
+        """Close the least recently used connection if ``newest`` exceeds the limit. Joining nodes have a separate
+        limit.
+        """
         pipes = [
             pipe
             for pipe in self._pipes.values()
@@ -600,14 +648,14 @@ class LaneEnd:
     # -- receiving
 
     def readable(self) -> None:
-        """Take in some of the messages that are there; to be called again while there are more."""
+        """Receive a limited number of waiting messages. Call this again while the socket is readable."""
         self._draining = True
         try:
             self._drain()
         finally:
             self._draining = False
-            # Answers leave here and now: another turn of the loop would cost more than they do.
-            if not self._closed and (self._dirty or self._owing):
+            # Send replies now, because another event loop iteration would cost more than sending them.
+            if not self._closed and (self._dirty or self._credits_due):
                 self._flush()
 
     def _drain(self) -> None:
@@ -617,23 +665,23 @@ class LaneEnd:
             if received is None:
                 return
             size += len(received[1])
-            self._message(*received)
+            self._handle_message(*received)
 
-    def _message(self, pipe_id: int, message: bytes) -> None:
+    def _handle_message(self, pipe_id: int, message: bytes) -> None:
         pipe = self._pipes.get(pipe_id)
         if pipe is not None and pipe.peer is not None:
-            self._batch(pipe, pipe.peer, message)
+            self._handle_batch(pipe, pipe.peer, message)
         elif pipe is not None and pipe.farewell and pipe.retiring:
             self._count["dropped_expelled"] += 1
-        elif framing.is_hello(message) and pipe_id not in self._gone:
-            # It may have overtaken the news of its connection, which nng tells on a thread of its own.
+        elif framing.is_hello(message) and pipe_id not in self._closed_ids:
+            # The hello can overtake nng's notification of the new connection, which comes from another thread.
             self.added(pipe_id, self._link.dialer_of(pipe_id))
             if pipe_id in self._pipes:
-                self._greeted(self._pipes[pipe_id], message)
+                self._handle_hello(self._pipes[pipe_id], message)
         else:
             self._count["dropped_before_hello"] += 1
 
-    def _batch(self, pipe: Pipe, sender: Peer, message: bytes) -> None:
+    def _handle_batch(self, pipe: Pipe, sender: Peer, message: bytes) -> None:
         try:
             batch = framing.decode_batch(message)
             pipe.flow.receive(batch)
@@ -645,7 +693,7 @@ class LaneEnd:
         if pipe.flow.open:
             pipe.full_since = None
         if pipe.flow.owes:
-            self._owing[pipe.id] = pipe
+            self._credits_due[pipe.id] = pipe
             self._flush_soon()
         for key in pipe.keys:
             if key in self._queues:
@@ -658,20 +706,20 @@ class LaneEnd:
                 self._receiver.received(sender.node, self._lane, frame)
 
 
-def _keys(peer: Peer, dial: Dial | None) -> tuple[Peer, ...]:
-    """Those under which a connection to ``peer``, made by ``dial`` or by the peer, is found by who sends."""
+def _route_keys(peer: Peer, dial: Dial | None) -> tuple[Peer, ...]:
+    """Return the keys under which senders look up a connection to ``peer``. ``dial`` is None if it is inbound."""
     if dial is None:
         return (peer,)
     return tuple(dict.fromkeys((peer, Peer(peer.node, dial.address), Peer("", dial.address))))
 
 
-def _liveliness(pipe: Pipe | None) -> tuple[bool, float]:
-    """Of several connections, the one that was heard from last is surely alive."""
+def _preference(pipe: Pipe | None) -> tuple[bool, float]:
+    """Return a sort key that prefers the connection that is not closing and received data most recently."""
     return (False, 0.0) if pipe is None else (not pipe.retiring, pipe.heard)
 
 
-def _take(queue: deque[bytes]) -> tuple[bytes, ...]:
-    """Remove from ``queue`` what goes into one message: as much as fits, and one frame in any case."""
+def _take_batch(queue: deque[bytes]) -> tuple[bytes, ...]:
+    """Remove and return the frames for one message from ``queue``: up to ``BATCH_BYTES``, but at least one frame."""
     frames = [queue.popleft()]
     size = len(frames[0])
     while queue and size + len(queue[0]) + framing.FRAME_OVERHEAD_BYTES <= BATCH_BYTES:

@@ -1,9 +1,9 @@
-"""One packet for one message, where nng and TLS would make three.
+"""Use ``TCP_CORK`` to send each nng message over TLS in one packet instead of three. Linux only.
 
-nng hands a message to TLS in three parts (its length, its header, its body). Each becomes a record and, as nng rightly
-has the kernel send at once, a packet with headers of its own, which cost more than what a ping says. So the connection
-is corked (tcp(7), ``TCP_CORK``) while a message leaves: the kernel holds back a packet that is not full until it is
-uncorked, ``CORKED_S`` later. Whatever nng is slower with than that leaves as it would without. Linux only.
+nng passes a message to TLS in three parts: length, header and body. Each part becomes a TLS record and, because nng
+disables Nagle's algorithm, a packet whose headers are larger than a ping. This module corks the connection (see tcp(7))
+while a message is written, so the kernel holds partial packets until the cork is removed ``CORKED_S`` later. Parts that
+nng writes after that are sent as usual.
 """
 
 from __future__ import annotations
@@ -18,54 +18,55 @@ from typing import Final
 from gossip.handshake_limiter import OPEN_FILES, address_of, as_socket, open_sockets
 
 CORKED_S: Final = 0.002
-"""How much later a message leaves. Many times what nng needs for the three parts, and little beside a ping's time."""
+"""How long a message is delayed. Much longer than nng needs to write it, and much shorter than a ping timeout."""
 
 
 class Corks:
-    """The corks of one nng socket's connections, which are numbers here as there."""
+    """Sets and clears ``TCP_CORK`` on the connections of one nng socket, which are identified by nng's pipe ids."""
 
     def __init__(self, call_later: Callable[..., object]) -> None:
         self._call_later = call_later
         self._corkable: dict[int, socket.socket] = {}
-        self._in: set[int] = set()
+        self._corked: set[int] = set()
 
     @staticmethod
     def work_here() -> bool:
-        """Whether the kernel has what this needs."""
+        """Whether this system supports ``TCP_CORK`` and lists open file descriptors in ``/proc``."""
         return sys.platform == "linux" and OPEN_FILES.is_dir()
 
     def found(self, pipe: int, local: str, remote: str) -> None:
-        """Look for the file of a connection (``host:port`` at both ends); one that is not found is never corked. May
-        run on nng's threads, before the connection is used.
+        """Find the TCP socket of the nng connection ``pipe`` by its ``local`` and ``remote`` address (``host:port``).
+
+        A connection whose socket is not found is never corked. May run on nng's threads, before the connection is used.
         """
         for descriptor, sock in open_sockets():
-            # nng closes files at any time, and who has no peer is no connection.
+            # nng can close a descriptor at any time, and ``getpeername`` fails on unconnected sockets.
             with contextlib.suppress(OSError):
-                if _joins(sock, local, remote):
+                if _has_endpoints(sock, local, remote):
                     with as_socket(os.dup(descriptor)) as copy:
-                        if _joins(copy, local, remote):
+                        if _has_endpoints(copy, local, remote):
                             self._corkable[pipe] = as_socket(copy.detach())
                     return
 
     def gone(self, pipe: int) -> None:
-        """Let go of a connection, if it was found."""
+        """Close the duplicated socket of the connection ``pipe``, if there is one."""
         sock = self._corkable.pop(pipe, None)
         if sock is not None:
             sock.close()
 
     def close(self) -> None:
-        """Let go of all."""
+        """Close the duplicated sockets of all connections."""
         for pipe in tuple(self._corkable):
             self.gone(pipe)
 
     def cork(self, pipe: int) -> None:
-        """Just before a message is handed to nng."""
-        if pipe not in self._in and self._set(pipe, 1):
-            self._in.add(pipe)
+        """Set ``TCP_CORK`` on the connection ``pipe`` for ``CORKED_S``. Call this before passing a message to nng."""
+        if pipe not in self._corked and self._set(pipe, 1):
+            self._corked.add(pipe)
             self._call_later(CORKED_S, self._uncork, pipe)
 
     def _uncork(self, pipe: int) -> None:
-        self._in.discard(pipe)
+        self._corked.discard(pipe)
         self._set(pipe, 0)
 
     def _set(self, pipe: int, value: int) -> bool:
@@ -75,11 +76,11 @@ class Corks:
         try:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, value)
         except OSError:
-            # It was let go of in this moment, on one of nng's threads.
+            # One of nng's threads has just closed the socket.
             return False
         return True
 
 
-def _joins(sock: socket.socket, local: str, remote: str) -> bool:
+def _has_endpoints(sock: socket.socket, local: str, remote: str) -> bool:
     is_tcp = sock.family in (socket.AF_INET, socket.AF_INET6) and sock.type == socket.SOCK_STREAM
     return is_tcp and address_of(sock.getsockname()) == local and address_of(sock.getpeername()) == remote

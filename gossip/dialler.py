@@ -1,4 +1,4 @@
-"""Reaching an address: its notation, what a name stands for, one attempt, and how many are made at one time."""
+"""Outbound connections: ``host:port`` parsing, DNS lookups, and a limit on concurrent connection attempts (dials)."""
 
 from __future__ import annotations
 
@@ -18,44 +18,49 @@ from functools import partial
 from gossip.transport import TransportConfig
 
 DIAL_TIMEOUT_S = 2.0
-"""For the connection and both hellos; also how long an accepted connection may stay without its hello."""
+"""Timeout for connecting and exchanging hello messages. Also how long an inbound connection may take to send its hello.
+"""
 DIAL_JITTER_S = 0.005
-"""Per dial already under way, so that many dials do not leave at one instant."""
+"""Maximum random delay per dial already in progress, so that many connection attempts do not start at once."""
 
 HOSTS_OF_NAME_MAX = 8
-"""Addresses of one name that are tried one after the other, each for ``DIAL_TIMEOUT_S``."""
+"""Maximum number of IP addresses tried for one host name, in sequence and each for ``DIAL_TIMEOUT_S``."""
 LOOKUPS_MAX = 64
-"""Names that are looked up at one time, each on a thread of its own, for seconds where the name server is silent."""
+"""Maximum concurrent DNS lookups. Each uses a thread, for several seconds if the DNS server does not respond."""
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Host and port of ``host:port`` or ``[host]:port``; raises ``ValueError`` for anything else."""
+    """Split ``host:port`` or ``[host]:port`` into host and port. Raises ``ValueError`` for any other format."""
     host, separator, port_text = address.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
     elif ":" in host:
-        raise ValueError(f"{address!r}: an IPv6 address goes in brackets")
+        raise ValueError(f"invalid address {address!r}: an IPv6 address must be in brackets")
     if not separator or not host or not port_text.isascii() or not port_text.isdigit():
-        raise ValueError(f"{address!r} is not of the form host:port")
+        raise ValueError(f"invalid address {address!r}: expected host:port")
     port = int(port_text)
     if port > 65534:
-        raise ValueError(f"{address!r}: the port is at most 65534, since the next one is used too")
+        raise ValueError(
+            f"invalid address {address!r}: the port must be at most 65534, because the next port is also used"
+        )
     return host, port
 
 
 def join_address(host: str, port: int) -> str:
-    """The inverse of ``split_address``."""
+    """Return ``host:port``, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def advertised_address(config: TransportConfig, port: int) -> str:
-    """Where peers reach a transport that listens at ``port``. Raises ``ValueError`` for what is no address."""
+    """Return the ``host:port`` at which peers reach a transport that listens on ``port``. Raises ``ValueError`` if
+    invalid.
+    """
     host, advertised_port = split_address(config.advertise or config.bind)
     return join_address(host, advertised_port or port)
 
 
 def look_up(host: str) -> tuple[str, ...]:
-    """The numeric addresses of the host that is called ``host``, the one to try first in front. May take long."""
+    """Resolve ``host`` to its IP addresses, preferred address first; empty on failure. May block for a long time."""
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):
@@ -73,9 +78,10 @@ def _is_numeric(host: str) -> bool:
 
 @dataclass(slots=True, eq=False)
 class Dial:
-    """An attempt to reach ``address``; it ends with the peer's hello or with a reason.
+    """The state of one attempt to connect to ``address``. It ends when the peer's hello arrives or the attempt fails.
 
-    ``host`` is tried now, and ``other_hosts``, which are other addresses of the same name, as long as nobody answers.
+    ``host`` is the IP address being tried. ``other_hosts`` are further addresses of the same host name, which are tried
+    if it does not respond.
     """
 
     address: str
@@ -90,9 +96,9 @@ class Dial:
 
 
 class Dialler:
-    """Runs blocking dials on threads of its own, ``dials_max`` at one time and the others in order after them.
+    """Runs blocking connection attempts on a thread pool, ``dials_max`` at a time, and queues the rest in order.
 
-    Names are looked up beside them: a name server that does not answer must hold up nobody who is known by a number.
+    DNS lookups use separate threads, so an unresponsive DNS server does not delay connections to IP addresses.
     """
 
     def __init__(
@@ -100,7 +106,7 @@ class Dialler:
     ) -> None:
         self._loop = loop
         self._look_up = look_up
-        self._sought: dict[str, list[Callable[[tuple[str, ...]], None]]] = {}
+        self._lookups: dict[str, list[Callable[[tuple[str, ...]], None]]] = {}
         self._dials_max = dials_max
         self._rng = random.Random(os.urandom(16))
         self._threads = ThreadPoolExecutor(dials_max, thread_name_prefix="gary-dial")
@@ -108,31 +114,36 @@ class Dialler:
         self._running = 0
 
     def find(self, host: str, found: Callable[[tuple[str, ...]], None]) -> None:
-        """Tell ``found`` the numeric addresses of ``host``, if it has any; at once if that is one itself.
+        """Resolve ``host`` and call ``found`` with its IP addresses, immediately if ``host`` is an IP address.
 
-        Of too many names, and of those that take too long, nothing is told in time: the caller has to have a limit.
+        The call comes late if the lookup is slow, and never if too many lookups are running, so the caller needs a
+        timeout.
         """
         if _is_numeric(host):
             found((host,))
-        elif host in self._sought:
-            self._sought[host].append(found)
-        elif len(self._sought) < LOOKUPS_MAX:
-            self._sought[host] = [found]
-            threading.Thread(target=self._seek, args=(host,), name="gary-lookup", daemon=True).start()
+        elif host in self._lookups:
+            self._lookups[host].append(found)
+        elif len(self._lookups) < LOOKUPS_MAX:
+            self._lookups[host] = [found]
+            threading.Thread(target=self._resolve, args=(host,), name="gary-lookup", daemon=True).start()
 
-    def _seek(self, host: str) -> None:
+    def _resolve(self, host: str) -> None:
         addresses = self._look_up(host)
         with contextlib.suppress(RuntimeError):  # The loop may have been closed meanwhile.
-            self._loop.call_soon_threadsafe(self._sought_out, host, addresses)
+            self._loop.call_soon_threadsafe(self._resolved, host, addresses)
 
-    def _sought_out(self, host: str, addresses: tuple[str, ...]) -> None:
-        for found in self._sought.pop(host):
+    def _resolved(self, host: str, addresses: tuple[str, ...]) -> None:
+        for found in self._lookups.pop(host):
             found(addresses)
 
     def submit(
         self, begin: Callable[[], bool], dial: Callable[[], str | None], ended: Callable[[str | None], None]
     ) -> None:
-        """When there is room call ``begin``; if that agrees run ``dial`` on a thread and tell ``ended`` its answer."""
+        """Queue a connection attempt.
+
+        When a thread is free, ``begin`` is called. If it returns True, ``dial`` runs on the thread and its result is
+        passed to ``ended``.
+        """
         self._waiting.append(partial(self._run, begin, dial, ended))
         self._next()
 
@@ -159,6 +170,8 @@ class Dialler:
         self._next()
 
     def close(self) -> None:
-        """Wait for the threads, whose dials the caller has given up, to end. ``begin`` has to decline from now on."""
+        """Wait for the dial threads to exit. The caller must have aborted its dials, and ``begin`` must return False
+        from now on.
+        """
         self._waiting.clear()
         self._threads.shutdown(wait=True)

@@ -1,10 +1,10 @@
-"""All that a node knows as one number, and what another lacks as the difference of two.
+"""A 64-bit digest of a node's membership state, from which a peer can tell which updates the node is missing.
 
-The digest is the sum (exclusive or) of a fingerprint of each fact: a member in its present state, an advertisement in
-its present version. A change adds a number that nobody but who has seen it knows: the fingerprint of the old and of the
-new state. So two digests differ by the sum of all changes that one node has seen and the other has not; and which of
-the latest changes sum up to a given difference is a system of linear equations over GF(2), with 64 equations and fewer
-unknowns: at most one answer, but for a chance of one in 2^24.
+The digest is the XOR of one fingerprint (hash) per record: each member's current state and each advertisement's current
+version. A change XORs the digest with the fingerprints of the old and the new record. Two digests therefore differ by
+the XOR of all changes that only one of the nodes has seen. Finding the recent changes that add up to that difference
+means solving 64 linear equations over GF(2) with fewer unknowns. There is at most one solution, except with a
+probability of 1 in 2^24.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from gossip.messages import HASH_SIZE_BYTES
 
 BUCKETS: Final = 64
 LATEST_MAX: Final = 40
-"""From so many changes those are found that another lacks. More find more, and more often what is not so."""
+"""Number of recent changes searched for those a peer is missing. More find more, but also give more false matches."""
 
 _HASHES_REMEMBERED_MAX: Final = 2048
 
@@ -28,50 +28,50 @@ Fact = Member | Publication
 
 
 def bucket_of(node: str) -> int:
-    """Node ids are hashes: their first bits spread evenly."""
+    """Return the hash bucket of a node id. Node ids are hashes, so their first byte is evenly distributed."""
     return int(node[:2], 16) % BUCKETS
 
 
 def fingerprint(fact: Fact | None) -> int:
-    """A hash of how new this knowledge is, and about whom; 0 of nothing."""
+    """Return a hash of the node id and version of a membership record, or 0 for None."""
     if fact is None:
         return 0
     if isinstance(fact, Member):
-        # Each is asked for twice, when it comes and when it goes, and many views in one process hear of the same one.
+        # Cached: it is needed when the record is added and when it is removed, and simulated nodes share records.
         fact.fingerprint = fact.fingerprint or _hash(fact.node, *fact.incarnation, fact.status.rank)
         return fact.fingerprint
     return _hash(fact.node, *fact.version)
 
 
-# What replaces something is soon replaced itself, and many views in one process see the same.
+# Cached: a new record is often replaced soon, and simulated nodes in one process hash the same records.
 @lru_cache(_HASHES_REMEMBERED_MAX)
 def _hash(*of: str | int) -> int:
     return int.from_bytes(blake2b(" ".join(map(str, of)).encode(), digest_size=HASH_SIZE_BYTES).digest(), "big")
 
 
 class Changes:
-    """The latest changes, and which of them sum up to a given number (Gaussian elimination)."""
+    """A log of recent digest changes that finds the subset whose XOR equals a given value (Gaussian elimination)."""
 
     def __init__(self) -> None:
         self._latest: list[tuple[int, Fact]] = []
-        # By its highest bit: a sum of some changes, and which ones, as bits by their place in the list.
+        # The basis, keyed by highest bit: an XOR of some changes, and a bit mask of their positions in the list.
         self._sums: dict[int, tuple[int, int]] = {}
-        # So many of the changes are in the sums; the others will be when somebody asks.
+        # Number of changes already in the basis. The others are added at the next query.
         self._summed = 0
 
     def add(self, change: int, after: Fact) -> None:
-        """Something has changed the digest by ``change``, and is ``after`` since."""
+        """Record that an update XORed the digest with ``change`` and resulted in the record ``after``."""
         if len(self._latest) == LATEST_MAX:
             self._keep(self._latest[LATEST_MAX // 2 :])
         self._latest.append((change, after))
 
     def forget(self, node: str) -> None:
-        """Keep nothing about ``node``."""
+        """Remove all logged changes about ``node``."""
         if any(after.node == node for _, after in self._latest):
             self._keep([(change, after) for change, after in self._latest if after.node != node])
 
     def of_sum(self, total: int) -> list[Fact]:
-        """What has changed by those changes that sum up to ``total``, oldest first; nothing if there are none."""
+        """Return the records of the changes whose XOR equals ``total``, oldest first. Empty if no subset does."""
         for place in range(self._summed, len(self._latest)):
             left, chosen = self._reduce(self._latest[place][0], 1 << place)
             if left:
@@ -86,7 +86,9 @@ class Changes:
         self._latest, self._sums, self._summed = latest, {}, 0
 
     def _reduce(self, total: int, chosen: int) -> tuple[int, int]:
-        """What is left of ``total`` without the sums that it holds, and which changes these are, from ``chosen`` on."""
+        """Reduce ``total`` by the basis. Return the remainder, and the bit mask ``chosen`` updated with the changes
+        used.
+        """
         while total:
             held = self._sums.get(total.bit_length())
             if held is None:
@@ -97,9 +99,9 @@ class Changes:
 
 
 class Digest:
-    """The digest of all that is known, and one for each bucket of nodes.
+    """A hash of a node's entire membership state, plus one hash per bucket of node ids, updated incrementally.
 
-    It holds nothing about anybody but the latest changes: what is held elsewhere tells which fingerprint has to go.
+    It stores no records except the latest changes, so the caller passes in the old record with each change.
     """
 
     def __init__(self, known: Iterable[Fact] = ()) -> None:
@@ -111,16 +113,18 @@ class Digest:
 
     @property
     def total(self) -> int:
-        """Equal at two nodes exactly if they know the same (but for chance)."""
+        """The hash of the entire membership state. Two nodes have the same value if their states match, barring
+        collisions.
+        """
         return self._total
 
     @property
     def buckets(self) -> tuple[int, ...]:
-        """The same for each bucket of nodes."""
+        """The hashes of the membership state, one per bucket of node ids."""
         return tuple(self._buckets)
 
     def change(self, node: str, before: Fact | None, after: Fact | None) -> None:
-        """What is known about one node has changed; None is nothing."""
+        """Update the digest after a record about ``node`` changed from ``before`` to ``after``. None means absent."""
         change = fingerprint(before) ^ fingerprint(after)
         self._add(node, change)
         if after is None:
@@ -129,15 +133,15 @@ class Digest:
             self._changes.add(change, after)
 
     def lacking(self, total: int) -> list[Fact]:
-        """What has changed here and not where ``total`` is the digest, oldest first.
+        """Return the updates that a peer with the digest ``total`` is missing, oldest first.
 
-        It is found if these are some of the latest changes, and nothing is known only there. Of what has changed twice,
-        both are told.
+        They are found only if they are all recent and the peer has no update that this node lacks. A record that
+        changed twice is returned in both versions.
         """
         return self._changes.of_sum(self._total ^ total)
 
     def copy_from(self, other: Digest) -> None:
-        """The same is known here as there, and for long."""
+        """Copy the hashes of ``other`` and clear the log of recent changes."""
         self._buckets = other._buckets.copy()
         self._total = other._total
         self._changes = Changes()

@@ -1,8 +1,8 @@
-"""What nodes publish about themselves, and the directory that follows from it.
+"""Advertisements (metadata that each node publishes about itself) and an index from names to the nodes that list them.
 
-An advertisement has one writer, the node it is about, and a version that only grows. The directory (name -> responsible
-nodes) is the union of all advertisements, kept as they change. Members that are down stay listed until forgotten: who
-was responsible is worth most when the responsible are gone.
+Only the node itself writes its advertisement, and the version only increases. The directory is updated whenever an
+advertisement changes. Down members stay listed until they are forgotten, because it matters most which nodes were
+responsible for a name when those nodes are gone.
 """
 
 from __future__ import annotations
@@ -14,25 +14,27 @@ from gossip.layered import Layered
 from gossip.member import Incarnation
 
 NEVER = Incarnation(-1, 0)
-"""The version of an advertisement that was never published."""
+"""The version used for a node that has never published an advertisement. It is lower than every real version."""
 
 
 @dataclass(frozen=True, slots=True)
 class Advertisement:
-    """``names`` feed the directory; ``body`` is opaque to gossip."""
+    """Metadata that a node publishes to the cluster. The directory indexes ``names``; gossip does not interpret
+    ``body``.
+    """
 
     names: tuple[str, ...] = ()
     body: bytes = b""
 
     @property
     def size_bytes(self) -> int:
-        """About what it takes in a frame, and in memory."""
+        """The approximate size of the advertisement, both encoded and in memory."""
         return len(self.body) + sum(len(name.encode()) + 3 for name in self.names)
 
 
 @dataclass(frozen=True, slots=True)
 class Publication:
-    """An advertisement as it travels: who wrote it, and which version it is."""
+    """An advertisement (node metadata) with the id of its node and its version, as it is sent between nodes."""
 
     node: str
     version: Incarnation
@@ -40,7 +42,7 @@ class Publication:
 
 
 class Directory:
-    """All advertisements of known members, and the index from names to nodes."""
+    """The advertisements (node metadata) of all known members, with an index from each name to its nodes."""
 
     def __init__(self, orphans_max: int) -> None:
         self._publications: Layered[str, Publication] = Layered()
@@ -51,33 +53,35 @@ class Directory:
 
     @property
     def size_bytes(self) -> int:
-        """The size of all advertisements of known members."""
+        """The total size of the advertisements of all known members."""
         return self._size_bytes
 
     @property
     def sizes(self) -> Mapping[str, int]:
-        """The same, and how many advertisements wait for their node to become known."""
+        """Gauges by name: the total size of the advertisements, and the number buffered for unknown nodes."""
         return {"advertisements_bytes": self._size_bytes, "orphans": len(self._orphans)}
 
     def responsible(self, name: str) -> tuple[str, ...]:
-        """The nodes that list ``name``, down ones included, sorted."""
+        """Return the sorted ids of the nodes that advertise ``name``, including nodes that are down."""
         return self._nodes_by_name.get(name) or ()
 
     def names(self) -> tuple[str, ...]:
-        """Every name that any node lists, sorted."""
+        """Return all names that any node advertises, sorted."""
         return tuple(sorted(self._nodes_by_name))
 
     def publication(self, node: str) -> Publication | None:
-        """The newest known advertisement of ``node`` with its version."""
+        """Return the newest known advertisement of ``node`` with its version, or None."""
         return self._publications.get(node)
 
     def version(self, node: str) -> Incarnation:
-        """The version of what ``node`` has published, ``NEVER`` if nothing."""
+        """Return the version of the advertisement of ``node``, or ``NEVER`` if it has none."""
         held = self._publications.get(node)
         return held.version if held else NEVER
 
     def publish(self, publication: Publication) -> bool:
-        """Take a newer version; False if it is not newer than what is held."""
+        """Store and index ``publication``. Return False, and change nothing, unless it is newer than the stored
+        version.
+        """
         node = publication.node
         held = self._publications.get(node)
         if held and publication.version <= held.version:
@@ -92,20 +96,20 @@ class Directory:
         return True
 
     def forget(self, node: str) -> None:
-        """Drop everything that ``node`` published."""
+        """Remove the advertisement of ``node`` and its entries in the name index."""
         held = self._publications.pop(node)
         if held:
             self._size_bytes -= held.advertisement.size_bytes
             self._unlist(node, held.advertisement.names)
 
     def adopt(self, other: Directory) -> None:
-        """Hold the same advertisements as ``other``, which must not change from now on."""
+        """Replace all advertisements with those of ``other``. They are shared, so ``other`` must not change."""
         self._publications = Layered(other._publications.as_base())
         self._nodes_by_name = Layered(other._nodes_by_name.as_base())
         self._size_bytes = other._size_bytes
 
     def set_aside(self, publication: Publication) -> None:
-        """Keep an advertisement that came before its node is known; the oldest one makes room."""
+        """Buffer an advertisement that arrived before its node is known. A full buffer drops its oldest entry."""
         held = self._orphans.pop(publication.node, None)
         if held and held.version > publication.version:
             publication = held
@@ -114,7 +118,7 @@ class Directory:
         self._orphans[publication.node] = publication
 
     def claim_orphan(self, node: str) -> Publication | None:
-        """What was set aside for ``node``, which is known from now on."""
+        """Remove and return the advertisement that was buffered while ``node`` was unknown, or None."""
         return self._orphans.pop(node, None)
 
     def _unlist(self, node: str, names: tuple[str, ...], *, keep: frozenset[str] = frozenset()) -> None:

@@ -1,8 +1,8 @@
-"""News that rides on other messages until it has been sent often enough.
+"""Gossip broadcast queues: updates are piggybacked on other messages until they have been sent often enough.
 
-Each queue holds one piece of news per key (the node it is about, or what the application chose); a newer piece takes
-the place of an older one, even half-way. What was sent least goes first, and among equals what waited longest. Queues
-about members therefore never hold more than one entry per member; the application's has a limit of its own.
+A queue holds one update per key, which is a node id or a key chosen by the application. A newer update replaces the
+older one, even if that has been sent only a few times. The least-sent updates go first, and the oldest among those. A
+queue keyed by node id never exceeds one entry per member; the application's queue has its own limit.
 """
 
 from __future__ import annotations
@@ -11,31 +11,31 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-# A nearly full frame looks at so many pieces that are too large before it goes: a long queue must not be scanned.
+# Stop filling a frame after this many updates did not fit, to avoid scanning a long queue.
 _MISFITS_MAX: Final = 4
 
 
-def _nothing(key: str) -> bytes:
-    raise AssertionError(f"news without words: {key}")
+def _no_encoder(key: str) -> bytes:
+    raise AssertionError(f"the broadcast {key} was queued without a body, and the queue has no encoder")
 
 
 class Broadcasts:
-    """One queue of encoded news by key, at most ``entries_max`` pieces.
+    """A queue of at most ``entries_max`` encoded gossip updates, one per key, that counts how often each was sent.
 
-    ``encoded(key)`` gives the news that were put in without words, at the time when they are first to be sent: what is
-    replaced before that is never encoded. ``changed()`` is called when there begins or ceases to be any.
+    An update that was queued without a body is encoded by ``encoded(key)`` just before it is first sent, so one that is
+    replaced earlier is never encoded. ``changed()`` is called when the queue becomes empty or non-empty.
     """
 
     def __init__(
         self,
         entries_max: float = math.inf,
-        encoded: Callable[[str], bytes] = _nothing,
+        encoded: Callable[[str], bytes] = _no_encoder,
         changed: Callable[[], None] = lambda: None,
     ) -> None:
         self._entries_max = entries_max
         self._encoded = encoded
         self._changed = changed
-        # One dict per number of transmits so far: taking the k next costs k, however long the queue.
+        # One dict per transmit count, so taking the next k updates costs O(k) regardless of the queue length.
         self._tiers: list[dict[str, bytes]] = [{}]
         self._tier_of: dict[str, int] = {}
 
@@ -43,7 +43,9 @@ class Broadcasts:
         return len(self._tier_of)
 
     def put(self, key: str, news: bytes = b"") -> bool:
-        """Queue news under ``key`` in place of what was queued there. False if another piece had to make room."""
+        """Queue the update ``news``, replacing any update under ``key``. Return False if another update had to be
+        evicted.
+        """
         self.drop(key)
         fits = len(self) < self._entries_max
         if not fits:
@@ -52,38 +54,38 @@ class Broadcasts:
         return fits
 
     def amend(self, key: str, limit: int) -> None:
-        """There is more to say than what is queued under ``key``, or was: it counts as sent as often as that.
+        """Mark the update under ``key`` to be encoded again, without resetting its transmit count.
 
-        Under a key that is queued no more it is sent once.
+        If the update has already left the queue, it is sent once more.
         """
         tier = min(self._tier_of.get(key, limit), limit - 1)
         self.drop(key)
         self._queue(key, b"", tier)
 
     def heard(self, key: str, limit: int) -> None:
-        """Somebody else tells what is queued under ``key``: that counts as sent, since so many know it already."""
+        """Count one transmission of the update under ``key``, because another node is already spreading it."""
         tier = self._tier_of.get(key)
         if tier is not None:
             self._sent(key, tier, self._tiers[tier][key], limit)
-            self._rest()
+            self._reset_if_empty()
 
     def drop(self, key: str) -> None:
-        """Take back what is queued under ``key``."""
+        """Remove the update under ``key`` from the queue, if there is one."""
         tier = self._tier_of.pop(key, None)
         if tier is not None:
             del self._tiers[tier][key]
-            self._rest()
+            self._reset_if_empty()
 
     def clear(self) -> None:
-        """Take back all of it."""
+        """Remove all updates from the queue."""
         self._tier_of.clear()
-        self._rest()
+        self._reset_if_empty()
 
     def take(self, budget_bytes: int, limit: int, *, counts: bool = True) -> list[bytes]:
-        """News for one frame, within ``budget_bytes``; counts as sent, and leaves the queue after ``limit`` times.
+        """Return the updates for one frame, within ``budget_bytes``. An update leaves the queue after ``limit`` sends.
 
-        Unless it ``counts``, it stays as it is: the frame will hardly be read.
-        A piece that is larger than the whole budget goes by itself, instead of never.
+        With ``counts=False`` this send is not counted, which suits a frame that is unlikely to be received. An update
+        that exceeds the whole budget is returned alone, so that it is not starved.
         """
         if not self._tier_of:
             return []
@@ -106,7 +108,7 @@ class Broadcasts:
         if counts:
             for key, tier, news in chosen:
                 self._sent(key, tier, news, limit)
-            self._rest()
+            self._reset_if_empty()
         return [news for _, _, news in chosen]
 
     def _sent(self, key: str, tier: int, news: bytes, limit: int) -> None:
@@ -125,8 +127,8 @@ class Broadcasts:
         if is_first:
             self._changed()
 
-    def _rest(self) -> None:
-        """An empty queue keeps no room for as many entries as it once had."""
+    def _reset_if_empty(self) -> None:
+        """If the queue is empty, release the memory of its dicts and call the ``changed`` callback."""
         if not self._tier_of:
             self._tiers, self._tier_of = [{}], {}
             self._changed()

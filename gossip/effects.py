@@ -1,4 +1,4 @@
-"""What the membership core asks its driver to do, in the order in which it must happen."""
+"""Effects: the actions and events that ``Swim`` returns to its caller, which must handle them in order."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from gossip.transport import Lane, Peer
 
 
 class TimerKind(StrEnum):
-    """What a timer is for."""
+    """The purpose of a timer in the membership protocol, such as the next probe or a suspicion timeout."""
 
     PROBE = "probe"
     PROBE_DIRECT = "probe-direct"
@@ -28,9 +28,9 @@ class TimerKind(StrEnum):
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class Timer:
-    """Given back to ``Swim.timer`` at ``due_at``, when its delay has passed.
+    """A timer that the caller passes back to ``Swim.timer`` at the time ``due_at``.
 
-    A timer whose token was superseded is a no-op.
+    ``Swim`` ignores the timer if a newer one with the same kind and key has replaced it; ``token`` tells them apart.
     """
 
     kind: Final[TimerKind]
@@ -47,7 +47,7 @@ class Timer:
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class Send:
-    """Give ``frame`` to the transport."""
+    """An effect: the caller must send ``frame`` to ``peer`` through the transport."""
 
     peer: Final[Peer]
     lane: Final[Lane]
@@ -61,7 +61,7 @@ class Send:
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class SetTimer:
-    """Call ``Swim.timer(timer, now)`` in ``delay_s`` seconds."""
+    """An effect: the caller must call ``Swim.timer(timer, now)`` in ``delay_s`` seconds."""
 
     timer: Final[Timer]
     delay_s: Final[float]
@@ -73,7 +73,7 @@ class SetTimer:
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class CancelTimer:
-    """``timer`` is stale: to let it go off does nothing, and wakes a process for nothing."""
+    """An effect: ``timer`` is no longer needed. Cancelling it is optional and only saves a wake-up."""
 
     timer: Final[Timer]
 
@@ -83,7 +83,7 @@ class CancelTimer:
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class Deliver:
-    """An application payload arrived from the node ``sender``."""
+    """An event: the node ``sender`` sent this node an application message, ``payload``."""
 
     sender: Final[str]
     payload: Final[bytes]
@@ -95,9 +95,10 @@ class Deliver:
 
 @dataclass(frozen=True, slots=True)
 class Heard:
-    """A piece of the application's news arrived by way of ``sender``, who need not be its author.
+    """An event: an application broadcast arrived by gossip from ``sender``, which may only have forwarded it.
 
-    It comes once for every time that somebody passes it on. Whoever finds it new passes it on with ``Swim.broadcast``.
+    The same broadcast is reported each time it arrives. If ``body`` is new to the application, the application must
+    forward it with ``Swim.broadcast``.
     """
 
     sender: str
@@ -106,14 +107,18 @@ class Heard:
 
 @dataclass(frozen=True, slots=True)
 class MarkDiffers:
-    """The member ``node`` shows another mark than this node. It comes with each ping and ack in which that is so."""
+    """An event: the application state on the member ``node`` differs from the state on this node.
+
+    The mark is a hash of that state, which the application sets with ``Swim.show``. The event is emitted for every ping
+    and ack that carries a different mark.
+    """
 
     node: str
 
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class MemberChanged:
-    """A member is new (``before`` is None), changed its status, restarted, or moved to another address."""
+    """An event: a member is new (``before`` is None), changed its status, restarted, or moved to another address."""
 
     member: Final[Member]
     before: Final[Status | None]
@@ -125,21 +130,21 @@ class MemberChanged:
 
 @dataclass(frozen=True, slots=True)
 class AdvertisementChanged:
-    """``Swim.advertisement(node)`` has a new value."""
+    """An event: ``node`` published a new advertisement (its metadata). Read it with ``Swim.advertisement(node)``."""
 
     node: str
 
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """This node is part of ``cluster``; ``welcome`` is what the node that let it in had to give."""
+    """An event: this node joined ``cluster``. ``welcome`` is application data from the node that accepted the join."""
 
     cluster: bytes
     welcome: bytes
 
 
 class JoinFailure(StrEnum):
-    """Why a join came to nothing."""
+    """The reason why an attempt to join a cluster failed."""
 
     UNREACHABLE = "unreachable"
     TIMEOUT = "timeout"
@@ -152,7 +157,7 @@ class JoinFailure(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class JoinFailed:
-    """The join of ``address`` ended; nothing has changed."""
+    """An event: the attempt to join the cluster at ``address`` failed. This node's membership is unchanged."""
 
     address: str
     reason: JoinFailure
@@ -161,7 +166,7 @@ class JoinFailed:
 
 @dataclass(frozen=True, slots=True)
 class IdentityConflict:
-    """Another process lives under this node's id, at ``address``: a copied state directory."""
+    """An event: another process, at ``address``, uses this node's id. The usual cause is a copied state directory."""
 
     node: str
     address: str
@@ -169,8 +174,10 @@ class IdentityConflict:
 
 @dataclass(frozen=True, slots=True)
 class EpochRaised:
-    """Others know this node in a later boot epoch than it began with: its disk is an older copy, or it forgot what it
-    wrote. It lives in ``epoch`` from now on. Make that durable, so that the next start is in a later one.
+    """An event: this node raised its boot epoch (start counter) to ``epoch``, because peers remembered a higher one.
+
+    This happens after its disk was restored from an older copy or lost a write. The caller must persist ``epoch``, so
+    that the next start uses a higher one.
     """
 
     epoch: int
@@ -178,7 +185,9 @@ class EpochRaised:
 
 @dataclass(frozen=True, slots=True)
 class Forgotten:
-    """Nothing is kept about a member any more: it was down for long, was expelled, or belongs to another cluster."""
+    """An event: a member was removed from the member list, because it was down for too long, was expelled, or is in
+    another cluster.
+    """
 
     node: str
 

@@ -1,7 +1,7 @@
-"""What can go wrong in gossip, told apart by whose mistake it is.
+"""Exceptions of the gossip package.
 
-The protocol core raises nothing for what the network says: bad input is a counted drop. ``BadFrame`` is how a decoder
-tells the core of such a drop, and never leaves it.
+The protocol core never raises for network input: it drops and counts invalid frames. Decoders report those with
+``BadFrame``, which the core always catches.
 """
 
 from __future__ import annotations
@@ -10,36 +10,36 @@ from collections.abc import Sequence
 
 
 class GossipError(Exception):
-    """Everything that this package raises on purpose. State is as it was before the call, unless said otherwise."""
+    """The base class of this package's exceptions. The failed call changed no state, unless documented otherwise."""
 
 
 class UnknownTransport(GossipError):
-    """Our mistake: the configured transport is not installed."""
+    """A configuration error: the requested network transport is not installed."""
 
     def __init__(self, name: str, installed: Sequence[str]) -> None:
         self.name = name
         self.installed = tuple(installed)
-        super().__init__(f"no transport is called {name!r}; installed: {', '.join(self.installed) or 'none'}")
+        super().__init__(f"unknown transport {name!r}; installed: {', '.join(self.installed) or 'none'}")
 
 
 class TransportError(GossipError):
-    """The world failed: the network cannot be used as asked (for example: the address is taken)."""
+    """The transport cannot use the network as configured, for example because the address is already in use."""
 
 
 class PeerUnreachable(GossipError):
-    """The world failed, or the peer did: why there is no connection to it."""
+    """A connection to a peer could not be opened. The message gives the reason."""
 
 
 class InvalidConfig(GossipError):
-    """Our mistake: a field of ``SwimConfig`` lies outside its bounds."""
+    """A configuration error: a field of ``SwimConfig`` is out of range."""
 
     def __init__(self, field: str, problem: str) -> None:
         self.field = field
-        super().__init__(f"{field}: {problem}")
+        super().__init__(f"invalid {field}: {problem}")
 
 
 class BadFrame(GossipError):
-    """The peer's mistake: bytes that are no frame of ours. ``cause`` is the name under which the drop is counted."""
+    """A peer sent bytes that are not a valid frame. ``cause`` names the counter for the dropped frame."""
 
     def __init__(self, cause: str, detail: str = "") -> None:
         self.cause = cause
@@ -47,16 +47,18 @@ class BadFrame(GossipError):
 
 
 class NewsTooLarge(GossipError):
-    """Our mistake: a piece of news that other nodes would not pass on."""
+    """The caller tried to broadcast a message that exceeds the size limit, so other nodes would not forward it."""
 
     def __init__(self, size_bytes: int, size_bytes_max: int) -> None:
         self.size_bytes = size_bytes
-        super().__init__(f"the news has {size_bytes} bytes, at most {size_bytes_max} are allowed")
+        super().__init__(f"cannot broadcast {size_bytes} bytes: the limit is {size_bytes_max}")
 
 
 class AdvertisementTooLarge(GossipError):
-    """Our mistake: an advertisement that not every node of the cluster could be asked to hold."""
+    """The caller tried to publish an advertisement (node metadata) that is too large for every node to store."""
 
     def __init__(self, size_bytes: int, size_bytes_max: int) -> None:
         self.size_bytes = size_bytes
-        super().__init__(f"the advertisement has {size_bytes} bytes, at most {size_bytes_max} are allowed")
+        super().__init__(
+            f"cannot publish an advertisement (node metadata) of {size_bytes} bytes: the limit is {size_bytes_max}"
+        )

@@ -1,12 +1,12 @@
-"""What travels on one connection of ``gossip.nng``: a hello each way, then batches of frames under a credit window.
+"""Wire format and flow control of an nng connection: one hello each way, then batches of frames under a credit window.
 
-nng gives a connection room for three messages and throws away what does not fit, without a word. So a sender keeps at
-most ``WINDOW`` messages on their way (the third place is for a credit) and the receiver says how many it has taken.
-That count rides on whatever it sends anyway; only a sender whose window is full asks for a message of its own, and not
-again before that was answered, so that one place is enough for credits. Frames that wait for the window leave together
-in one message: a small window costs latency and not throughput.
+nng buffers three messages per connection and silently drops any more. A sender therefore keeps at most ``WINDOW``
+messages in flight, which leaves the third buffer for a credit (an acknowledgement). The receiver piggybacks its count
+of received messages on its own traffic. Only a sender with a full window requests a separate credit, and it waits for
+the reply before requesting another, so one buffer is enough. Frames that wait for the window are batched into one
+message, so the small window costs latency but not throughput.
 
-``Flow`` is the count of one connection; the functions are the bytes. Nothing here knows of sockets or time.
+``Flow`` holds the counters of one connection, and the functions encode and decode messages. No IO.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ WINDOW = 2
 INSTANCE_BYTES = 8
 FRAME_OVERHEAD_BYTES = 4
 MESSAGE_OVERHEAD_BYTES = 5 + FRAME_OVERHEAD_BYTES
-"""What a message of one frame is longer than it."""
+"""The number of bytes that the headers add to a message with a single frame."""
 
 _MAGIC = b"gary"
 _GUEST_BIT = 0x80
-"""Of the byte that says the lane."""
+"""The bit in the hello's lane byte that marks the sender as a guest (joining node)."""
 _NODE_BYTES = 16
 _HELLO = struct.Struct(f"!4sBB{_NODE_BYTES}s{INSTANCE_BYTES}s")
 _HEAD = struct.Struct("!BI")
@@ -38,9 +38,9 @@ _FRAMES, _FRAMES_ASKING, _CREDIT = 1, 2, 3
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """The first message of each side: who speaks, since which start (``instance``), reachable where, on which lane.
+    """The handshake message that each side sends first: its node id, listen address and lane.
 
-    The address of who does not listen is empty.
+    ``instance`` is random and changes each time the process starts. ``address`` is empty if the node does not listen.
     """
 
     node: str
@@ -51,7 +51,11 @@ class Hello:
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """Frames (none in a bare credit), the number of messages taken so far, and whether a credit is asked for."""
+    """A message after the handshake, with zero or more frames and flow control fields.
+
+    ``taken`` is the number of messages that the sender has received so far. ``asks`` requests a credit (an
+    acknowledgement). A batch without frames is a bare credit.
+    """
 
     frames: tuple[bytes, ...]
     taken: int
@@ -59,37 +63,41 @@ class Batch:
 
 
 def encode_hello(hello: Hello) -> bytes:
-    """The bytes of ``hello``; raises ``ValueError`` unless its node is 32 hexadecimal characters or a guest's name."""
+    """Encode a handshake message. Raises ``ValueError`` unless the node id is 32 hex digits, optionally after
+    ``GUEST``.
+    """
     node = bytes.fromhex(hello.node.removeprefix(GUEST))
     if len(node) != _NODE_BYTES:
-        raise ValueError(f"a node id has {2 * _NODE_BYTES} hexadecimal characters, not {len(hello.node)}")
+        raise ValueError(f"invalid node id {hello.node!r}: expected {2 * _NODE_BYTES} hexadecimal characters")
     lane = hello.lane | _GUEST_BIT if hello.node.startswith(GUEST) else hello.lane
     return _HELLO.pack(_MAGIC, VERSION, lane, node, hello.instance) + hello.address.encode()
 
 
 def is_hello(message: bytes) -> bool:
-    """Whether ``message`` claims to be a hello, of whatever version."""
+    """Whether ``message`` starts with the magic bytes of a hello (handshake) message of any version."""
     return message.startswith(_MAGIC)
 
 
 def decode_hello(message: bytes) -> Hello:
-    """The hello in ``message``; raises ``BadFrame`` saying what is wrong with it."""
+    """Decode a hello (handshake) message. Raises ``BadFrame`` if it is malformed or has another version."""
     if len(message) < len(_MAGIC) + 1 or not is_hello(message):
-        raise BadFrame("malformed", "not a hello")
+        raise BadFrame("malformed", "expected a handshake message")
     if message[len(_MAGIC)] != VERSION:
-        raise BadFrame("version", f"it speaks version {message[len(_MAGIC)]} on connections, this node {VERSION}")
+        raise BadFrame(
+            "version", f"the peer uses connection protocol version {message[len(_MAGIC)]}, this node uses {VERSION}"
+        )
     if len(message) < _HELLO.size:
-        raise BadFrame("malformed", "a hello cut short")
+        raise BadFrame("malformed", "truncated handshake message")
     _, _, lane, node, instance = _HELLO.unpack_from(message)
     name = f"{GUEST if lane & _GUEST_BIT else ''}{node.hex()}"
     try:
         return Hello(name, instance, message[_HELLO.size :].decode(), Lane(lane & ~_GUEST_BIT))
     except ValueError as error:
-        raise BadFrame("malformed", "a hello with an unknown lane or an unreadable address") from error
+        raise BadFrame("malformed", "invalid lane or address in the handshake message") from error
 
 
 def encode_batch(batch: Batch) -> bytes:
-    """The bytes of ``batch``."""
+    """Encode ``batch`` as a header followed by length-prefixed frames."""
     if not batch.frames:
         return _HEAD.pack(_CREDIT, batch.taken)
     parts = [_HEAD.pack(_FRAMES_ASKING if batch.asks else _FRAMES, batch.taken)]
@@ -100,23 +108,23 @@ def encode_batch(batch: Batch) -> bytes:
 
 
 def decode_batch(message: bytes) -> Batch:
-    """The batch in ``message``; raises ``BadFrame`` when its lengths do not add up."""
+    """Decode a batch of frames. Raises ``BadFrame`` if the message is truncated or of an unknown kind."""
     if len(message) < _HEAD.size:
-        raise BadFrame("malformed", "a message cut short")
+        raise BadFrame("malformed", "truncated message header")
     kind, taken = _HEAD.unpack_from(message)
     at, end = _HEAD.size, len(message)
     if kind == _CREDIT and at == end:
         return Batch((), taken, asks=False)
     if kind not in (_FRAMES, _FRAMES_ASKING) or at == end:
-        raise BadFrame("malformed", f"a message of unknown kind {kind}")
+        raise BadFrame("malformed", f"invalid message of kind {kind}: unknown kind or wrong length")
     frames = []
     while at < end:
         if end - at < _LENGTH.size:
-            raise BadFrame("malformed", "a frame cut short")
+            raise BadFrame("malformed", "truncated frame length")
         (length,) = _LENGTH.unpack_from(message, at)
         at += _LENGTH.size
         if end - at < length:
-            raise BadFrame("malformed", "a frame cut short")
+            raise BadFrame("malformed", "truncated frame body")
         frames.append(message[at : at + length])
         at += length
     return Batch(tuple(frames), taken, asks=kind == _FRAMES_ASKING)
@@ -124,10 +132,10 @@ def decode_batch(message: bytes) -> Batch:
 
 @dataclass(slots=True)
 class Flow:
-    """How many messages went each way on one connection, and how many of ours are known to have been taken.
+    """The flow control state of one connection: counts of the messages sent, acknowledged (``credited``) and received.
 
-    Counts wrap at 32 bits. The hello is the first message of either side; bare credits do not count. ``asked`` is
-    the number of the last message that asked for a credit, ``owes`` whether the other side waits for one.
+    Counts wrap at 32 bits. Each side's hello is its first message, and bare credits are not counted. ``asked`` is the
+    number of the last message that requested a credit. ``owes`` is true while the peer is waiting for one.
     """
 
     sent: int = 1
@@ -138,17 +146,17 @@ class Flow:
 
     @property
     def open(self) -> bool:
-        """Whether another message may leave."""
+        """Whether the flow control window allows another message to be sent."""
         return (self.sent - self.credited) & _COUNT_MASK < WINDOW
 
     def compose(self, frames: Sequence[bytes]) -> Batch:
-        """What to send so that ``frames`` leave in one message, or a bare credit if there are none."""
+        """Return the batch that carries ``frames``, or only an acknowledgement if there are none."""
         last = (self.sent + 1 - self.credited) & _COUNT_MASK >= WINDOW
         waiting = 0 < (self.asked - self.credited) & _COUNT_MASK <= WINDOW
         return Batch(tuple(frames), self.taken, asks=bool(frames) and last and not waiting)
 
     def left(self, batch: Batch) -> None:
-        """Account for ``batch``, just sent."""
+        """Update the flow control counters after ``batch`` was sent."""
         self.owes = False
         if batch.frames:
             self.sent = (self.sent + 1) & _COUNT_MASK
@@ -156,9 +164,11 @@ class Flow:
             self.asked = self.sent
 
     def receive(self, batch: Batch) -> None:
-        """Account for ``batch``; raises ``BadFrame`` when it claims to have taken what was never sent."""
+        """Update the flow control counters for a received ``batch``. Raises ``BadFrame`` if it acknowledges unsent
+        messages.
+        """
         if (batch.taken - self.credited) & _COUNT_MASK > (self.sent - self.credited) & _COUNT_MASK:
-            raise BadFrame("malformed", "credit for messages that were never sent")
+            raise BadFrame("malformed", "the peer acknowledged messages that were never sent")
         self.credited = batch.taken
         if batch.frames:
             self.taken = (self.taken + 1) & _COUNT_MASK

@@ -1,18 +1,17 @@
-"""Who stands at the door: connections that were accepted and have not shaken hands.
+"""Limit inbound connections that have not completed their handshake, to protect against connection floods. Linux only.
 
-Whoever reaches a port can open connections and say nothing. nng takes in any number of them, with TLS keeps each for
-ever and about 50 KB for it, and tells nobody. So they are counted here where they can be seen, in the table of open
-files of this process. Those who are too many or take too long are hung up on: nng takes that for a peer who did. Until
-it has seen them out, the kernel drops what comes from the same sources before it is a connection at all.
+Any client that reaches the port can open connections and send nothing. nng accepts any number of them without reporting
+them, and with TLS it keeps each one forever at about 50 KB. This module finds them in the process's table of open
+files, and shuts down those that exceed the limit or the timeout. nng treats that as a disconnect by the peer. Until nng
+has cleaned them up, a socket filter drops new packets from the same sources.
 
-The kernel wakes ``HandshakeLimiter`` when somebody waits to be accepted, and the lowest free descriptor says whether so
-many
-have come since the last count that another is due. nng is often faster than that, when they come one by one; so there
-is a count every ``PATIENCE_S`` in any case. All of this is Linux's.
+epoll wakes ``HandshakeLimiter`` when a connection is waiting to be accepted, and the lowest free descriptor shows
+whether enough have arrived to count again. nng often accepts single connections before that wake-up, so they are also
+counted every ``PATIENCE_S``.
 
-Some hang up in the very moment in which the handshake ends. nng (1.11) forgets many of those, and with each a file and
-some 40 KB, until it closes the socket that accepted them. So what is left behind is counted here too, and when it is
-too much somebody has to listen anew.
+nng 1.11 also leaks many connections that close just as the handshake ends. Each holds a descriptor and about 40 KB
+until the listener is closed. This module counts those too, and asks for the listener to be reopened if there are too
+many.
 """
 
 from __future__ import annotations
@@ -34,26 +33,26 @@ from typing import Final
 from gossip.dialler import join_address, split_address
 
 WAITING_MAX: Final = 256
-"""How many may wait before half of that have to go. Raising it costs memory; too low and many honest ones that come at
-once get into each other's way.
+"""Maximum number of pending handshakes; above it, they are cut to half. Raising it costs memory. If it is too low,
+legitimate peers that connect at the same time displace each other.
 """
 PATIENCE_S: Final = 10.0
-"""Who has not shaken hands in this time is hung up on, within as much again. A count takes less than a millisecond."""
+"""Handshake timeout. A connection is closed after one to two times this long. Each check takes under a millisecond."""
 LEFT_BEHIND_MAX: Final = 256
-"""How many connections may be left behind before it is time to listen anew, which parts this node from all peers for a
-moment. Raising it costs files and memory; honest peers leave hardly one a day.
+"""Maximum number of connections that nng may leak before the listener is reopened, which briefly disconnects all peers.
+Raising it costs descriptors and memory. Normal peers cause less than one leak a day.
 """
-SECOND_LOOK_S: Final = 0.05
-"""This long after the kernel told of somebody, nng has accepted who came with them."""
+RECHECK_DELAY_S: Final = 0.05
+"""Delay before checking again after a new connection, by which time nng has accepted those that arrived with it."""
 SHUT_OUT_S: Final = 0.1
-"""How long, at least, the door is shut for the sources of whom some were too many."""
+"""Minimum time for which packets are dropped from source addresses that opened too many connections."""
 _SOURCES_SHUT_OUT_MAX: Final = 32
 RECOUNT_AFTER_MIN: Final = 16
-"""So many have to come, at least, before they are counted again."""
+"""Minimum number of new connections before the pending handshakes are counted again."""
 OPEN_FILES: Final = Path("/proc/self/fd")
 _IPV6_PREFIX_BITS: Final = 64
-# From net/tcp_states.h, linux/socket.h, linux/bpf_common.h and linux/filter.h; the IP header is found there, however
-# much of the packet the kernel has consumed.
+# From net/tcp_states.h, linux/socket.h, linux/bpf_common.h and linux/filter.h. The offset ``_IP_HEADER`` addresses the
+# IP header regardless of how much of the packet the kernel has consumed.
 _TCP_CLOSE: Final = b"\x07"
 _SO_ATTACH_FILTER: Final = 26
 _SO_DETACH_FILTER: Final = 27
@@ -63,11 +62,11 @@ _IP_HEADER: Final = 0xFFF00000
 _SOURCE_IN_HEADER: Final = {4: _IP_HEADER + 12, 6: _IP_HEADER + 8}
 
 Source = ipaddress.IPv4Network | ipaddress.IPv6Network
-"""A host, or with IPv6 the network of 64 bits in which one host may have any address."""
+"""The origin of a connection: one IPv4 address, or an IPv6 /64 network, in which one host can use any address."""
 
 
 def source(remote: str) -> Source:
-    """Who is at ``remote`` (``host:port``)."""
+    """Return the IPv4 address or IPv6 /64 network that the client address ``remote`` (``host:port``) belongs to."""
     address = ipaddress.ip_address(split_address(remote)[0])
     if isinstance(address, ipaddress.IPv6Address):
         if address.ipv4_mapped is None:
@@ -77,10 +76,10 @@ def source(remote: str) -> Source:
 
 
 def surplus(arrived: Sequence[str], stay_max: int) -> list[str]:
-    """Which of the connections in ``arrived`` have to go, so that at most ``stay_max`` stay.
+    """Return the connections in ``arrived`` to close so that at most ``stay_max`` remain.
 
-    They are known by their remote addresses (``host:port``), the oldest first. As many of each source stay as fit, the
-    same number of all that have more, and of each the youngest: an honest handshake is over soon.
+    ``arrived`` lists remote addresses (``host:port``), oldest first. Every source gets the same quota, as large as
+    fits. Its newest connections are kept, because a legitimate handshake finishes quickly.
     """
     by_source: defaultdict[Source, list[str]] = defaultdict(list)
     for remote in arrived:
@@ -94,10 +93,11 @@ def surplus(arrived: Sequence[str], stay_max: int) -> list[str]:
 
 
 class HandshakeLimiter:
-    """Watches listening sockets of this process.
+    """Closes inbound connections on this process's listening sockets if too many handshakes are pending or they time
+    out.
 
-    ``settled`` tells the remote addresses of those who are inside. ``listen_again`` is called when too much was left
-    behind, and once for each connection at most: what it does not help against is not counted again.
+    ``settled`` returns the remote addresses of the established connections. ``listen_again`` is called when nng has
+    leaked too many connections. Each leaked connection counts only once, even if reopening does not free it.
     """
 
     def __init__(
@@ -113,36 +113,36 @@ class HandshakeLimiter:
         self._left_behind_max = left_behind_max
         self._loop = asyncio.get_running_loop()
         self._arrivals = select.epoll()
-        self._loop.add_reader(self._arrivals.fileno(), self._knocked)
+        self._loop.add_reader(self._arrivals.fileno(), self._on_connection)
         self._spare = os.dup(self._arrivals.fileno())
-        self._doors: frozenset[str] = frozenset()
+        self._listen_addresses: frozenset[str] = frozenset()
         self._listening: list[socket.socket] = []
-        # Remote addresses in order of arrival, and their descriptors.
+        # The descriptors of pending handshakes by remote address, in order of arrival.
         self._waiting: dict[str, int] = {}
         self._waited: frozenset[str] = frozenset()
         self._leaving: frozenset[str] = frozenset()
-        # By inode, since a descriptor may be another's by the next inspection.
+        # Tracked by inode, because a descriptor may be reused before the next inspection.
         self._left_behind: frozenset[int] = frozenset()
-        self._told_of: frozenset[int] = frozenset()
+        self._reported: frozenset[int] = frozenset()
         self._count_at = 0
         self._inspection = self._loop.call_later(PATIENCE_S, self._inspect)
-        self._second_look: asyncio.TimerHandle | None = None
-        self._reopening: asyncio.TimerHandle | None = None
+        self._recheck_timer: asyncio.TimerHandle | None = None
+        self._unblock_timer: asyncio.TimerHandle | None = None
         self.turned_away = 0
 
     @staticmethod
     def works_here() -> bool:
-        """Whether this system has what it takes."""
+        """Whether this system has epoll and lists open file descriptors in ``/proc``."""
         return hasattr(select, "epoll") and OPEN_FILES.is_dir()
 
-    def watch(self, doors: Collection[str]) -> None:
-        """Watch the sockets that listen at ``doors`` (``host:port``, numeric) in place of earlier ones.
+    def watch(self, addresses: Collection[str]) -> None:
+        """Watch the sockets that listen on ``addresses`` (numeric ``host:port``) instead of the previous ones.
 
-        They stay open as long as they are watched, so another call has to come before they are closed.
+        A watched socket is kept open, so call this again without its address before closing it.
         """
         for sock in self._listening:
             sock.close()
-        self._doors = frozenset(doors)
+        self._listen_addresses = frozenset(addresses)
         self._listening = []
         for descriptor, sock in open_sockets():
             with contextlib.suppress(OSError):
@@ -153,75 +153,75 @@ class HandshakeLimiter:
         self._count()
 
     def close(self) -> None:
-        """Watch nobody any more."""
+        """Stop watching all sockets, and release the limiter's descriptors and timers."""
         self.watch(())
         self._loop.remove_reader(self._arrivals.fileno())
         self._arrivals.close()
         os.close(self._spare)
-        for timer in (self._inspection, self._second_look, self._reopening):
+        for timer in (self._inspection, self._recheck_timer, self._unblock_timer):
             if timer is not None:
                 timer.cancel()
 
-    def _knocked(self) -> None:
+    def _on_connection(self) -> None:
         self._arrivals.poll(0)
-        self._look()
-        if self._second_look is None:
-            self._second_look = self._loop.call_later(SECOND_LOOK_S, self._look_again)
+        self._count_if_due()
+        if self._recheck_timer is None:
+            self._recheck_timer = self._loop.call_later(RECHECK_DELAY_S, self._recheck)
 
-    def _look_again(self) -> None:
-        self._second_look = None
-        self._look()
+    def _recheck(self) -> None:
+        self._recheck_timer = None
+        self._count_if_due()
 
-    def _look(self) -> None:
+    def _count_if_due(self) -> None:
         if self._lowest_free() >= self._count_at:
             self._count()
 
     def _inspect(self) -> None:
-        """Turn away who was here at the last inspection already, and see what was left behind by then."""
+        """Close handshakes that were already pending at the last inspection, and check for leaked connections."""
         self._inspection = self._loop.call_later(PATIENCE_S, self._inspect)
         self._count()
         for remote in self._waited & self._waiting.keys():
-            self._turn_away(remote)
+            self._disconnect(remote)
         self._waited = frozenset(self._waiting)
         before, self._left_behind = self._left_behind, frozenset(self._closed())
-        if len((self._left_behind & before) - self._told_of) > self._left_behind_max:
-            self._told_of = self._left_behind
+        if len((self._left_behind & before) - self._reported) > self._left_behind_max:
+            self._reported = self._left_behind
             self._listen_again()
 
     def _lowest_free(self) -> int:
-        """Not fewer files than this are open."""
+        """Return the lowest free file descriptor, which is a lower bound on the number of open files."""
         try:
             descriptor = os.dup(self._arrivals.fileno())
         except OSError:
-            return self._count_at  # As many as may be.
+            return self._count_at  # No descriptor is free, so force a count.
         os.close(descriptor)
         return descriptor
 
     def _count(self) -> None:
-        """Look who waits; if they are too many let half of the limit stay."""
+        """Count the pending handshakes. If they exceed the limit, close connections until half of the limit remain."""
         found = dict(self._accepted())
         self._leaving &= found.keys()
-        inside = {*self._settled(), *self._leaving}
+        excluded = {*self._settled(), *self._leaving}
         before = {remote: found[remote] for remote in self._waiting if remote in found}
-        self._waiting = {remote: fd for remote, fd in {**before, **found}.items() if remote not in inside}
+        self._waiting = {remote: fd for remote, fd in {**before, **found}.items() if remote not in excluded}
         is_crowded = len(self._waiting) > self._waiting_max
         if is_crowded:
             for remote in surplus(tuple(self._waiting), self._waiting_max // 2):
-                self._turn_away(remote)
+                self._disconnect(remote)
         if is_crowded or len(self._leaving) > self._waiting_max // 2:
-            self._shut_out(Counter(map(source, self._leaving)))
+            self._block_sources(Counter(map(source, self._leaving)))
         room = self._waiting_max - len(self._waiting) - len(self._leaving)
         self._count_at = self._lowest_free() + max(RECOUNT_AFTER_MIN, room)
 
     def _accepted(self) -> Iterator[tuple[str, int]]:
         for descriptor, sock in open_sockets():
-            # Who has no peer listens, or was hung up on; and nng closes files at any time.
+            # ``getpeername`` fails on listening and disconnected sockets, and nng can close a descriptor at any time.
             with contextlib.suppress(OSError):
                 if self._is_ours(sock):
                     yield address_of(sock.getpeername()), descriptor
 
     def _closed(self) -> Iterator[int]:
-        """The inodes of connections that are over for the kernel, and whose files are open all the same."""
+        """Yield the inodes of TCP connections that are closed but whose file descriptors are still open."""
         for descriptor, sock in open_sockets():
             with contextlib.suppress(OSError):
                 if self._is_ours(sock) and sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) == _TCP_CLOSE:
@@ -232,10 +232,12 @@ class HandshakeLimiter:
         if sock.family not in (socket.AF_INET, socket.AF_INET6):
             return False
         anywhere = (join_address("0.0.0.0", name[1]), join_address("::", name[1]))
-        return not self._doors.isdisjoint((address_of(name), *anywhere))
+        return not self._listen_addresses.isdisjoint((address_of(name), *anywhere))
 
-    def _turn_away(self, remote: str) -> None:
-        """Hang up, unless the descriptor is somebody else's by now: a copy of it cannot become that."""
+    def _disconnect(self, remote: str) -> None:
+        """Shut down the connection from ``remote``. A duplicate descriptor is checked first, in case the number was
+        reused.
+        """
         with contextlib.suppress(OSError), self._copy(self._waiting.pop(remote)) as sock:
             if self._is_ours(sock) and address_of(sock.getpeername()) == remote:
                 sock.shutdown(socket.SHUT_RDWR)
@@ -244,7 +246,7 @@ class HandshakeLimiter:
 
     @contextlib.contextmanager
     def _copy(self, descriptor: int) -> Iterator[socket.socket]:
-        """A copy in the place that is kept for it: a crowd may have left no other."""
+        """Duplicate ``descriptor`` into a reserved one, because a connection flood may have used up all others."""
         try:
             os.dup2(descriptor, self._spare, inheritable=False)
             sock = as_socket(self._spare)
@@ -255,30 +257,32 @@ class HandshakeLimiter:
         finally:
             os.dup2(self._arrivals.fileno(), self._spare, inheritable=False)
 
-    def _shut_out(self, sources: Counter[Source]) -> None:
-        """Let the kernel drop what comes from those of ``sources`` who are most, until nng has seen them out."""
-        self._filter(_SO_ATTACH_FILTER, _dropping(who for who, _ in sources.most_common(_SOURCES_SHUT_OUT_MAX)))
-        if self._reopening is not None:
-            self._reopening.cancel()
-        self._reopening = self._loop.call_later(SHUT_OUT_S, self._reopen)
+    def _block_sources(self, sources: Counter[Source]) -> None:
+        """Have the kernel drop packets from the busiest ``sources`` until nng has cleaned up their connections."""
+        self._filter(
+            _SO_ATTACH_FILTER, _drop_filter(network for network, _ in sources.most_common(_SOURCES_SHUT_OUT_MAX))
+        )
+        if self._unblock_timer is not None:
+            self._unblock_timer.cancel()
+        self._unblock_timer = self._loop.call_later(SHUT_OUT_S, self._unblock)
 
-    def _reopen(self) -> None:
-        self._reopening = None
+    def _unblock(self) -> None:
+        self._unblock_timer = None
         self._count()
-        if self._reopening is None:
+        if self._unblock_timer is None:
             self._filter(_SO_DETACH_FILTER)
 
     def _filter(self, option: int, instructions: bytes = b"") -> None:
         buffer = array("B", instructions)
         program = struct.pack("@HP", len(instructions) // _INSTRUCTION.size, buffer.buffer_info()[0])
         for sock in self._listening:
-            # Where the kernel has no such filters, hanging up has to do.
+            # If the kernel has no socket filters, closing connections is the only protection.
             with contextlib.suppress(OSError):
                 sock.setsockopt(socket.SOL_SOCKET, option, program)
 
 
-def _dropping(sources: Iterable[Source]) -> bytes:
-    """A program for the kernel (classic BPF) that drops packets from ``sources`` and lets pass all others."""
+def _drop_filter(sources: Iterable[Source]) -> bytes:
+    """Return a classic BPF socket filter that drops packets from ``sources`` and accepts all others."""
     program = []
     for network in sources:
         words = struct.iter_unpack("!I", network.network_address.packed[: network.prefixlen // 8])
@@ -296,9 +300,11 @@ def _dropping(sources: Iterable[Source]) -> bytes:
 
 
 def open_sockets() -> Iterator[tuple[int, socket.socket]]:
-    """The sockets of this process, each only until the next is asked for."""
+    """Yield the descriptor and socket object of each open socket of this process. Each object is valid until the next
+    one.
+    """
     for descriptor in _open_files():
-        # What is no socket, or was closed a moment ago, is passed over.
+        # Skip descriptors that are not sockets or have just been closed.
         with contextlib.suppress(OSError):
             sock = as_socket(descriptor)
             try:
@@ -308,7 +314,7 @@ def open_sockets() -> Iterator[tuple[int, socket.socket]]:
 
 
 def _open_files() -> Iterable[int]:
-    """Their descriptors. To list them takes one more; where there is none, every number up to the limit is in use."""
+    """Return this process's open descriptors. If none is free to list them, all up to the limit are in use."""
     try:
         return [int(entry.name) for entry in OPEN_FILES.iterdir()]
     except OSError:
@@ -316,10 +322,12 @@ def _open_files() -> Iterable[int]:
 
 
 def as_socket(descriptor: int) -> socket.socket:
-    """Of the file with this number, which the result closes unless it is detached. Raises ``OSError`` for no socket."""
+    """Wrap ``descriptor`` in a socket object, which closes it unless detached. Raises ``OSError`` if it is not a
+    socket.
+    """
     return socket.socket(fileno=descriptor)
 
 
 def address_of(name: tuple[str, int]) -> str:
-    """``host:port`` of a socket's name."""
+    """Format a socket address as ``host:port``, without an IPv6 zone."""
     return join_address(name[0].partition("%")[0], name[1])

@@ -1,8 +1,8 @@
-"""How well this node itself is, by its own judgement.
+"""Local health: a node's estimate of whether it is itself overloaded or cut off.
 
-A node that is starved or cut off gets no answers, and would accuse everybody. It can notice: its probes fail, relays
-that it asks say nothing at all, others suspect it, its timers go off late. The more of that, the longer it waits before
-it accuses anybody (Lifeguard, Dadgar, Phillips and Currey 2018, section IV-A: Local Health Aware Probe).
+Such a node receives no acks and would suspect every peer. It can detect this: its probes fail, the members it asks for
+indirect probes (relays) do not reply, peers suspect it, and its timers fire late. The worse its score, the longer it
+waits before suspecting a peer (Lifeguard, Dadgar, Phillips and Currey 2018, section IV-A: Local Health Aware Probe).
 """
 
 from __future__ import annotations
@@ -13,11 +13,12 @@ from gossip.config import SwimConfig
 
 
 class LocalHealth:
-    """A counter that saturates: 0 is well, and ``awareness_max - 1`` as bad as can be (of 0 and 1: always well).
+    """This node's own health score, from 0 (healthy) to ``awareness_max - 1``. A higher score lengthens probe timeouts.
 
-    Better by 1: a probe succeeded. Worse by 1: a probe failed without any relay to ask, a relay did not even say that
-    it has no answer, this node had to refute a suspicion, or it stood still for ``stall_s``. A relay's silence is taken
-    back when somebody else finds that relay silent, too: where many vanish at once, those that are left are not unwell.
+    A successful probe subtracts 1. Each of these adds 1: a probe fails with no relay available, a relay does not even
+    send a nack, this node has to refute a suspicion, or its process stalls for ``stall_s``. The penalty for a silent
+    relay is undone if another member also suspects that relay, so the survivors of a mass failure stay healthy. If
+    ``awareness_max`` is 0 or 1, the score is always 0.
     """
 
     def __init__(self, config: SwimConfig, counters: defaultdict[str, int]) -> None:
@@ -30,43 +31,49 @@ class LocalHealth:
 
     @property
     def caught_up_at(self) -> float:
-        """When everything has been read that arrived while this node last stood still: no silence counts before."""
+        """The time by which this node has read the frames that arrived during its last stall. Timeouts wait for it."""
         return self._stalled_at + self._config.probe_window_s
 
     def better(self, by: int = 1) -> None:
-        """Something went as it should."""
+        """Improve this node's health score by ``by``, for example after a successful probe."""
         if self.score:
             self.score = max(0, self.score - by)
             if not self.score:
                 self._silences.clear()
 
     def worse(self) -> None:
-        """Something went wrong that may well be this node's own fault."""
+        """Worsen this node's health score by 1, after a failure that this node may have caused itself."""
         self.score = min(self._score_max, self.score + 1)
 
     def silence(self, relay: str) -> None:
-        """``relay`` said nothing, and nobody else has found it silent so far."""
+        """Worsen this node's health score because ``relay``, which no other member suspects, ignored an indirect probe
+        request.
+        """
         if self.score < self._score_max:
             self._silences[relay] += 1
             self.worse()
 
     @property
     def has_silences(self) -> bool:
-        """There is something that could be explained."""
+        """Whether the health score includes penalties for unresponsive relays, which ``explained`` could undo."""
         return bool(self._silences)
 
     def explained(self, relay: str) -> None:
-        """Somebody else gets no answer from ``relay`` either."""
+        """Undo the health penalties for ``relay``, because another member cannot reach it either."""
         silences = self._silences.pop(relay, 0)
         if silences:
             self.better(silences)
 
     def scaled(self, duration_s: float) -> float:
-        """``duration_s`` for a node of this health."""
+        """Return the timeout or interval ``duration_s`` multiplied by the health score plus 1."""
         return duration_s * (self.score + 1)
 
     def stalled_s(self, due: float, now: float) -> float:
-        """How long this node stood still, if a timer that was due at ``due`` and goes off now is the first to tell."""
+        """Return how long this process stalled, given a timer that was due at ``due`` and fired at ``now``.
+
+        A stall worsens the health score. Returns 0 if the timer was on time or an earlier timer reported the same
+        stall.
+        """
         late_s = now - due
         if not self._config.stall_s or late_s < self._config.stall_s or due <= self._stalled_at:
             return 0.0

@@ -1,7 +1,7 @@
-"""A dict that may begin as another one, which it shares with many.
+"""A copy-on-write dict that stores only its differences from a shared base dict.
 
-Thousands of views in one process begin equal and come to differ in little. Each keeps what differs, and looks the rest
-up in one dict that none of them changes. Alone, with nothing to begin from, it is a dict and costs as much.
+In a simulation, thousands of nodes in one process start with the same tables and change little. Each keeps its own
+changes and looks up all other keys in one read-only dict. Without a base, it costs as much as a plain dict.
 """
 
 from __future__ import annotations
@@ -13,25 +13,25 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 _OWN_SHARE = 2
-"""When the differences are one in so many, all is copied: looking in two places does not pay any more."""
+"""The base is copied once the differences exceed its size divided by this, because two lookups no longer pay off."""
 
 _SPARSE = 4
-"""A dict that was so many times as large is built anew: those of Python never shrink by themselves."""
+"""A dict is rebuilt once it has shrunk by this factor, because Python dicts never release memory on their own."""
 
 
 class Layered(Generic[K, V]):
-    """Keys in the order in which they came in, as in a dict. No value is None.
+    """A copy-on-write mapping on top of a shared, read-only dict. Keys keep insertion order, and values cannot be None.
 
-    ``changes``: how often something was put in or removed.
+    ``changes`` counts the writes and removals.
     """
 
     def __init__(self, base: dict[K, V] | None = None) -> None:
-        """Begin as ``base``, which must not change from now on."""
+        """Start with the contents of ``base``, which is shared and must not change afterwards."""
         self._base: dict[K, V] = {} if base is None else base
         self._own: dict[K, V] = {}
         self._own_max = 0
-        # Keys whose place is not, or no more, the one that they have in the base.
-        self._gone: set[K] = set()
+        # Keys of the base that were removed. If such a key is added again, it is ordered as a new key.
+        self._removed: set[K] = set()
         self._size = len(self._base)
         self.changes = 0
 
@@ -48,9 +48,9 @@ class Layered(Generic[K, V]):
         return value
 
     def get(self, key: K) -> V | None:
-        """The value of ``key``; None if there is none."""
+        """Return the value of ``key``, or None if the key is missing."""
         value = self._own.get(key) if self._own else None
-        if value is None and self._base and not (self._gone and key in self._gone):
+        if value is None and self._base and not (self._removed and key in self._removed):
             value = self._base.get(key)
         return value
 
@@ -62,24 +62,24 @@ class Layered(Generic[K, V]):
         self._size += self.get(key) is None
         self._own[key] = value
         self._own_max = max(self._own_max, len(self._own))
-        self._settle()
+        self._copy_base_if_diverged()
 
     def pop(self, key: K) -> V | None:
-        """Remove ``key`` and give the value that it had; None if it was not there."""
+        """Remove ``key`` and return its value, or None if the key is missing."""
         value = self.get(key)
         if value is not None:
             self._size -= 1
             self.changes += 1
             self._own.pop(key, None)
             if key in self._base:
-                self._gone.add(key)
-                self._settle()
+                self._removed.add(key)
+                self._copy_base_if_diverged()
             if self._own_max > _SPARSE * len(self._own):
                 self._own, self._own_max = dict(self._own), len(self._own)
         return value
 
     def __iter__(self) -> Iterator[K]:
-        base, gone = self._base, self._gone
+        base, gone = self._base, self._removed
         for key in base:
             if key not in gone:
                 yield key
@@ -88,21 +88,21 @@ class Layered(Generic[K, V]):
                 yield key
 
     def values(self) -> Iterator[V]:
-        """All values, in the order of the keys."""
+        """Iterate over the values in insertion order."""
         return (self[key] for key in self) if self._base else iter(self._own.values())
 
     def items(self) -> Iterator[tuple[K, V]]:
-        """All keys with their values, in the order of the keys."""
+        """Iterate over the key-value pairs in insertion order."""
         return ((key, self[key]) for key in self) if self._base else iter(self._own.items())
 
     def as_base(self) -> dict[K, V]:
-        """All of it in one dict, for others to begin with; this one must not change any more."""
+        """Return all entries as one dict for other instances to use as a base. Do not modify this one afterwards."""
         if self._base:
             self._own = dict(self.items())
             self._own_max = len(self._own)
-            self._base, self._gone = {}, set()
+            self._base, self._removed = {}, set()
         return self._own
 
-    def _settle(self) -> None:
-        if self._base and _OWN_SHARE * (len(self._own) + len(self._gone)) > len(self._base):
+    def _copy_base_if_diverged(self) -> None:
+        if self._base and _OWN_SHARE * (len(self._own) + len(self._removed)) > len(self._base):
             self.as_base()

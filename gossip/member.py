@@ -1,11 +1,11 @@
-"""A member and the order in which claims about it supersede each other.
+"""Cluster members, and the order in which claims (membership updates) about a member override each other.
 
-All merging rests on one total order: (incarnation, status). A higher incarnation wins; within one incarnation
-alive < suspect < dead < left. Whatever order claims arrive in, and however often, everyone ends with the greatest, so
-views converge without agreement. Only the member itself raises its incarnation, therefore only it can refute.
+Claims are totally ordered by (incarnation, status). A higher incarnation wins, and within one incarnation alive <
+suspect < dead < left. Every node ends up with the greatest claim, whatever the order and number of deliveries, so the
+nodes converge without consensus. Only the member itself raises its incarnation, so only it can refute a claim.
 
-Here and in other modules, values of which a node makes many have an ``__init__`` of their own and final fields: frozen
-dataclasses take twice the time, and the compiled form (``simulations.compilation``) can only make the former directly.
+In this package, frequently created classes have their own ``__init__`` and ``Final`` fields. Frozen dataclasses take
+twice as long to create, and the compiled build (``simulations.compilation``) cannot construct them directly.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from enum import StrEnum
 from typing import Final, NamedTuple
 
 INCARNATION_MAX: Final = 2**48
-"""Neither part of an incarnation is larger: nobody can be driven to one that others do not accept."""
+"""Upper bound for both parts of an incarnation, so that a node is never pushed to a value that its peers reject."""
 
 DOWN_FOR_S_MAX: Final = 2**32
-"""Nobody says of a member that it is down for longer: all have forgotten it by then."""
+"""Upper bound for the downtime reported for a member. Every node has forgotten the member long before that."""
 
 
 class Status(StrEnum):
-    """What is believed about a member. ``LEFT`` is a death that the member announced itself."""
+    """The state of a cluster member as this node sees it. ``LEFT`` means the member announced its own departure."""
 
     ALIVE = "alive"
     SUSPECT = "suspect"
@@ -31,12 +31,12 @@ class Status(StrEnum):
 
     @property
     def rank(self) -> int:
-        """Position in the order in which one incarnation ages."""
+        """The precedence of this status within one incarnation: alive < suspect < dead < left."""
         return _RANK[self]
 
     @property
     def live(self) -> bool:
-        """Counts as part of the cluster: alive, or suspect and not yet given up."""
+        """Whether a member with this status still counts as part of the cluster: alive or suspect."""
         return self is Status.ALIVE or self is Status.SUSPECT
 
 
@@ -45,15 +45,18 @@ STATUS_BY_RANK = tuple(Status)
 
 
 class Incarnation(NamedTuple):
-    """(boot epoch, counter): the epoch is persisted and grows at every start, so a restart supersedes its past."""
+    """The version of a member's state in SWIM, as (boot epoch, counter).
+
+    The boot epoch is persisted and increases at every start, so a restarted node overrides all earlier claims about it.
+    """
 
     epoch: int
     counter: int
 
     def above(self, other: Incarnation) -> Incarnation:
-        """The lowest incarnation that is higher than both this one and ``other``.
+        """Return the lowest incarnation that is higher than both this one and ``other``.
 
-        At the very end of what can be told to others it stays where it is.
+        The highest valid incarnation is returned unchanged.
         """
         top = max(self, other)
         if top.counter < INCARNATION_MAX:
@@ -63,9 +66,9 @@ class Incarnation(NamedTuple):
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class Member:
-    """A node as membership sees it. The address is data: identity is ``node`` alone.
+    """A node in the cluster's member list. ``node`` alone identifies it, and its address may change.
 
-    ``fingerprint``: that of ``gossip.digest``, once somebody has asked for it; 0 before.
+    ``fingerprint`` caches the hash from ``gossip.digest``, and is 0 until that is first computed.
     """
 
     node: Final[str]
@@ -83,20 +86,20 @@ class Member:
 
     @property
     def precedence(self) -> tuple[Incarnation, int]:
-        """Where this stands in the total order of claims about one node."""
+        """The sort key for claims about one node. The claim with the greater key overrides the other."""
         return (self.incarnation, self.status.rank)
 
     def with_status(self, status: Status) -> Member:
-        """The same node in the same incarnation, but for its status."""
+        """Return a copy of this member with another ``status`` and the same incarnation."""
         return Member(self.node, self.address, self.incarnation, status)
 
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class Claim:
-    """A statement about a member that travels from node to node.
+    """A membership update that nodes gossip: it states that a member is alive, suspect, dead or has left.
 
-    ``accusers``: who found a suspect unresponsive, each from own experience. ``down_for_s``: how long a dead or left
-    member has been down, so that everyone forgets it at about the same time.
+    ``accusers`` are the nodes whose own probes of a suspect failed. ``down_for_s`` is how long a dead or departed
+    member has been down, so that all nodes forget it at about the same time.
     """
 
     member: Final[Member]

@@ -1,11 +1,11 @@
-"""The table of members, and what is counted and indexed along with it.
+"""The member table of one node, with its indexes and counts.
 
-The table only stores what it is told; whether a claim supersedes what is held is decided in ``gossip.view``. Every
-change costs the same however many members there are.
+The table only stores members; ``gossip.view`` decides whether an update overrides the stored state. The cost of a
+change does not depend on the number of members.
 
-One entry of the table, of the index of addresses and of the roster is all that a member costs besides the immutable
-``Member`` itself, which many tables can share; where many begin with equal tables they share these, too
-(``gossip.layered``). What only some members have, a time of death or of their last frame, stands in tables of its own.
+A member costs one entry each in the table, the address index and the roster, plus the immutable ``Member``, which many
+tables can share. Simulated nodes that start with equal tables share those too (``gossip.layered``). Data that only some
+members have, such as the time of death or of the last frame, is kept in separate tables.
 """
 
 from __future__ import annotations
@@ -20,22 +20,22 @@ from gossip.member import Member, Status
 from gossip.roll import Roll
 
 _DENSE: Final = 4
-"""Where more than one of so many is wanted they are drawn from a list of all that may be, and not until they fit."""
+"""A sample larger than the roster divided by this is drawn from a filtered list instead of by rejection sampling."""
 
 
 class Roster:
-    """Those nodes of which something holds, in a list, for random choice without copying.
+    """A set of node ids that supports random sampling without copying.
 
-    ``belongs(node)`` tells whether it holds; each time it begins to, ``add`` must follow, and ``remove`` when it ends.
-    ``changes``: how often any of that has happened.
+    ``belongs(node)`` tests membership. The caller must call ``add`` or ``remove`` whenever its result changes.
+    ``changes`` counts those calls.
     """
 
     def __init__(self, belongs: Callable[[str], bool]) -> None:
         self._belongs = belongs
-        # The list is these two, one after the other. The first one may be shared with many and never changes.
+        # The list is ``_base`` followed by ``_nodes``. ``_base`` may be shared and never changes.
         self._base: Sequence[str] = ()
         self._nodes: list[str] = []
-        # Still in the list, until all of it is gone through anyway: where in the list they are is not known.
+        # Removed nodes stay in the list until the next full pass, because their positions are not known.
         self._removed: set[str] = set()
         self._size = 0
         self.changes = 0
@@ -50,7 +50,7 @@ class Roster:
         return (node for node in chain(self._base, self._nodes) if node not in self._removed)
 
     def add(self, node: str) -> None:
-        """``node`` belongs here from now on."""
+        """Add ``node``, which must not be in the roster yet."""
         self.changes += 1
         self._size += 1
         if node in self._removed:
@@ -59,30 +59,30 @@ class Roster:
             self._nodes.append(node)
 
     def remove(self, node: str) -> None:
-        """``node`` belongs here no more."""
+        """Remove ``node``, which must be in the roster."""
         self.changes += 1
         self._size -= 1
         self._removed.add(node)
         if 2 * len(self._removed) > len(self._base) + len(self._nodes):
-            self._tidy()
+            self._compact()
 
     def adopt(self, nodes: Sequence[str]) -> None:
-        """Hold exactly ``nodes``, which are shared and must not change from now on."""
+        """Replace the roster's contents with ``nodes``, which is shared and must not change afterwards."""
         self._base, self._nodes, self._removed = nodes, [], set()
         self._size = len(nodes)
         self.changes += 1
 
     def first(self) -> str:
-        """One of the nodes, always the same for the same history. There must be one."""
+        """Return the first node id, which is deterministic for a given history. The roster must not be empty."""
         return next(iter(self))
 
     def sample(self, rng: random.Random, count: int, without: Iterable[str] = ()) -> list[str]:
-        """Up to ``count`` different nodes at random, none of ``without``."""
+        """Return up to ``count`` distinct random node ids, excluding those in ``without``."""
         excluded = set(without)
         wanted = min(count, len(self) - sum(node in self for node in excluded))
         places = len(self._base) + len(self._nodes)
         if wanted * _DENSE > places:
-            self._tidy()
+            self._compact()
             return rng.sample([node for node in self if node not in excluded], wanted)
         drawn: dict[str, None] = {}
         while len(drawn) < wanted:
@@ -91,7 +91,7 @@ class Roster:
                 drawn[node] = None
         return list(drawn)
 
-    def _tidy(self) -> None:
+    def _compact(self) -> None:
         if self._removed:
             self._nodes = list(self)
             self._base, self._removed = (), set()
@@ -102,7 +102,7 @@ class Roster:
 
 
 class Membership:
-    """All members this node knows, itself included."""
+    """The table of all cluster members that this node knows, including itself."""
 
     def __init__(self, myself: Member) -> None:
         self.node = myself.node
@@ -120,43 +120,43 @@ class Membership:
 
     @property
     def myself(self) -> Member:
-        """This node."""
+        """This node's own entry in the member table."""
         return self._members[self.node]
 
     @property
     def size(self) -> int:
-        """How many members are alive or suspect, this node included even when it has left."""
+        """The number of alive or suspect members. This node always counts, even after it has left."""
         return len(self.live_others) + 1
 
     @property
     def able_to_confirm(self) -> int:
-        """How many members could confirm a suspicion that one of them raised."""
+        """The number of members that could confirm a suspicion: all alive ones except the first accuser."""
         return max(0, self._unsuspected - 1)
 
     def get(self, node: str) -> Member | None:
-        """The member called ``node``."""
+        """Return the member with the id ``node``, or None if it is unknown."""
         return self._members.get(node)
 
     def at(self, address: str) -> str | None:
-        """The live member last known at ``address``."""
+        """Return the id of the live member last known at ``address``, or None."""
         return self._node_by_address.get(address)
 
     def nodes(self) -> Iterable[str]:
-        """The nodes of all members, in a fixed order."""
+        """Return the ids of all members, in a deterministic order."""
         return self._members
 
     def members(self) -> tuple[Member, ...]:
-        """All members, sorted by node."""
+        """Return all members, sorted by node id."""
         return tuple(member for _, member in sorted(self._members.items()))
 
     def alive(self) -> tuple[str, ...]:
-        """The nodes of all members that are alive or suspect, sorted."""
+        """Return the sorted ids of all members that are alive or suspect."""
         return tuple(sorted(member.node for member in self._members.values() if member.status.live))
 
     def put(self, member: Member, now: float, down_for_s: float = 0.0) -> None:
-        """Store ``member`` in place of what is held under its node. If it is down, it is since ``down_for_s``.
+        """Store ``member``, replacing the entry with the same node id.
 
-        Of a member that was known to be down already, it is known since when.
+        ``down_for_s`` is how long the member has been down. It is ignored if the member was already known to be down.
         """
         held = self._members.get(member.node)
         if held is not None:
@@ -164,10 +164,10 @@ class Membership:
         node, is_live = member.node, member.status.live
         self._members[node] = member
         if held is None:
-            self._enter(member)
+            self._index(member)
         elif held.address != member.address or not (is_live and held.status.live):
-            self._leave(held)
-            self._enter(member)
+            self._unindex(held)
+            self._index(member)
         else:
             self._unsuspected += (member.status is Status.ALIVE) - (held.status is Status.ALIVE)
         if is_live:
@@ -176,31 +176,33 @@ class Membership:
             self._down_since[node] = now - down_for_s
 
     def remove(self, node: str) -> None:
-        """Forget everything about ``node``."""
+        """Remove the member ``node`` from the table and all indexes."""
         held = self._members.pop(node)
-        assert held is not None, "only members are forgotten"
-        self._leave(held)
+        assert held is not None, "cannot remove a node that is not a member"
+        self._unindex(held)
         self._heard_at.pop(node)
         self._down_since.pop(node)
 
     def down_since(self, node: str) -> float:
-        """Since when ``node``, which is dead or has left, is down."""
+        """Return the time at which ``node`` went down. The node must be dead or have left."""
         return self._down_since[node]
 
     def down(self) -> list[tuple[str, float]]:
-        """All members that are dead or have left, with the time since when, in a fixed order."""
+        """Return the id of each dead or departed member and the time it went down, in a deterministic order."""
         return list(self._down_since.items())
 
     def heard(self, member: Member, now: float) -> None:
-        """A frame came from ``member``, which is held here, itself."""
+        """Record that a frame arrived directly from the known ``member`` at the time ``now``."""
         self._heard_at[member.node] = now
 
     def heard_at(self, node: str) -> float | None:
-        """When the last frame came from ``node`` itself; None if none did since it is a member."""
+        """Return when the last frame arrived directly from ``node``, or None if none has since it became a member."""
         return self._heard_at.get(node)
 
     def adopt(self, roll: Roll, now: float) -> None:
-        """Hold exactly the members of ``roll``, all of them just heard, this node as it is among them."""
+        """Replace the table with the members of ``roll``, which must include this node, and mark all as just heard
+        from.
+        """
         self._members = Layered(roll.members)
         self._node_by_address = Layered(roll.node_by_address)
         self._node_by_address.pop(self.myself.address)
@@ -217,7 +219,7 @@ class Membership:
         member = self._members.get(node)
         return member is not None and member.status is Status.DEAD and node != self.node
 
-    def _enter(self, member: Member) -> None:
+    def _index(self, member: Member) -> None:
         self._unsuspected += member.status is Status.ALIVE
         if member.node == self.node:
             return
@@ -227,7 +229,7 @@ class Membership:
         elif member.status is Status.DEAD:
             self.dead.add(member.node)
 
-    def _leave(self, member: Member) -> None:
+    def _unindex(self, member: Member) -> None:
         self._unsuspected -= member.status is Status.ALIVE
         if member.node == self.node:
             return
@@ -240,7 +242,7 @@ class Membership:
 
 
 def _with_strings_of(held: Member, member: Member) -> Member:
-    """The same as ``member``, made of the strings of ``held`` where they are equal: those are kept anyway."""
+    """Return ``member`` rebuilt with the equal string objects of ``held``, to avoid storing duplicate strings."""
     address = held.address if held.address == member.address else member.address
     if member.node is held.node and member.address is address:
         return member

@@ -1,10 +1,10 @@
-"""Frames and messages: how the protocol looks on the wire.
+"""The wire format of the gossip protocol: frames and messages, encoded with msgpack.
 
-A frame is msgpack ``[version, cluster, sender, [message, ...], highest]`` and a message is ``[kind, field, ...]``. This
-outer shape holds for every version to come: also who cannot read a frame learns up to which version its sender speaks.
-Within a version fields are only ever added at the end: unknown trailing fields and unknown kinds are skipped. Node ids
-travel as 16 raw bytes, incarnations as two integers. Whatever is not of this shape is a ``BadFrame``; nothing else
-leaves the decoder.
+A frame is ``[version, cluster, sender, [message, ...], highest]``, and a message is ``[kind, field, ...]``. All future
+versions keep this outer structure, so a node that cannot read a frame still learns the highest version that its sender
+supports. Within a version, fields are only appended, and the decoder skips unknown trailing fields and unknown kinds.
+Node ids are 16 raw bytes and incarnations are two integers. The decoder raises ``BadFrame`` for any other input, and no
+other exception.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from gossip.member import DOWN_FOR_S_MAX, INCARNATION_MAX, STATUS_BY_RANK, Claim
 
 
 class VersionRange(NamedTuple):
-    """The versions of the protocol that a node speaks, both included."""
+    """The range of gossip protocol versions that a node supports, inclusive."""
 
     lowest: int
     highest: int
@@ -37,22 +37,22 @@ HASH_SIZE_BYTES: Final = 8
 ADDRESS_LENGTH_MAX: Final = 300
 ACCUSERS_MAX: Final = 8
 NAMES_MAX: Final = 4096
-# The decoder reserves room for an array as soon as it reads its length, at every depth: this bounds the sum.
+# msgpack allocates an array as soon as it reads the length, at every nesting level. This limit bounds the total.
 ARRAY_LENGTH_MAX: Final = 8192
 _INTEGER_MAX: Final = 2**63 - 1
-# Compiled, numbers below this are compared at once, and others by way of Python.
+# The compiled build compares integers below this natively, and larger ones through Python objects.
 _SMALL: Final = 2**62
-_NEWS_REMEMBERED_MAX: Final = 2048
-_INCARNATIONS_REMEMBERED_MAX: Final = 1024
-_REMEMBERED_NAMES_MAX: Final = 4
-_REMEMBERED_BODY_SIZE_BYTES_MAX: Final = 512
+_UPDATE_CACHE_SIZE: Final = 2048
+_INCARNATION_CACHE_SIZE: Final = 1024
+_CACHED_NAMES_MAX: Final = 4
+_CACHED_BODY_SIZE_BYTES_MAX: Final = 512
 
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class Ping:
-    """Are you there? Carries who asks (address and incarnation) and the hash of all that it knows.
+    """A liveness probe. It carries the sender's address and incarnation, and the digest (hash) of its membership state.
 
-    ``mark``: what the application shows in every ping and ack (``Swim.show``); 0 takes no bytes.
+    ``mark`` is the hash of application state that was set with ``Swim.show``. A mark of 0 is not encoded.
     """
 
     sequence: Final[int]
@@ -71,7 +71,10 @@ class Ping:
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class Ack:
-    """Yes, or: the one you asked me to ping is. ``digest`` and ``mark`` are the sender's own, as in a ping."""
+    """The reply to a ping, or a relay's report that the target of an indirect probe replied.
+
+    ``digest`` and ``mark`` are the hashes of the sender's own membership state and application state.
+    """
 
     sequence: Final[int]
     digest: Final[int]
@@ -85,7 +88,7 @@ class Ack:
 
 @dataclass(frozen=True, slots=True)
 class PingRequest:
-    """Ping ``target`` for me."""
+    """A request to ping ``target`` on the sender's behalf (SWIM's indirect probe, ping-req)."""
 
     sequence: int
     target: str
@@ -93,21 +96,23 @@ class PingRequest:
 
 @dataclass(frozen=True, slots=True)
 class Nack:
-    """I am here, and the one you asked me to ping has not answered."""
+    """A negative reply to an indirect probe request: the sender is alive, but the target did not answer its ping."""
 
     sequence: int
 
 
 @dataclass(frozen=True, slots=True)
 class Buckets:
-    """Anti-entropy, first: one hash for every bucket of node ids."""
+    """Step 1 of a membership state sync (anti-entropy): the sender's hash for each bucket of node ids."""
 
     hashes: tuple[int, ...]
 
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class Version:
-    """How new the knowledge about one node is. ``rank`` is that of its status."""
+    """The version of the record about one node: its incarnation, the ``rank`` of its status, and its advertisement's
+    version.
+    """
 
     node: Final[str]
     incarnation: Final[Incarnation]
@@ -123,7 +128,7 @@ class Version:
 
 @dataclass(frozen=True, slots=True)
 class Versions:
-    """Anti-entropy, second: all that is known in the buckets that differ, as versions."""
+    """Step 2 of a membership state sync (anti-entropy): the record versions in the buckets whose hashes differ."""
 
     buckets: tuple[int, ...]
     versions: tuple[Version, ...]
@@ -131,14 +136,17 @@ class Versions:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """Anti-entropy, third: send me what you know about these."""
+    """Step 3 of a membership state sync (anti-entropy): a request for the records about ``nodes``."""
 
     nodes: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Records:
-    """Anti-entropy, last: knowledge as it is held, not news. Another's "dead" in it only raises a suspicion."""
+    """The last step of a membership state sync (anti-entropy): stored member states and advertisements.
+
+    The records may be old, so one that marks another member as dead only makes the receiver suspect that member.
+    """
 
     claims: tuple[Claim, ...]
     publications: tuple[Publication, ...]
@@ -146,7 +154,7 @@ class Records:
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """Let me in. ``attempt`` is random, and comes back with the answer."""
+    """A request to join the receiver's cluster. ``attempt`` is a random request id that the reply repeats."""
 
     attempt: int
     address: str
@@ -155,7 +163,9 @@ class Join:
 
 @dataclass(frozen=True, slots=True)
 class Welcome:
-    """You are in; the cluster is the one in the frame's head."""
+    """The reply that accepts a join request. The cluster id is in the frame header, and ``welcome`` is application
+    data.
+    """
 
     attempt: int
     welcome: bytes
@@ -163,7 +173,7 @@ class Welcome:
 
 @dataclass(frozen=True, slots=True)
 class Refuse:
-    """You cannot come in. ``reason`` is one of ``version``, ``identity``, ``leaving``, ``full``."""
+    """The reply that rejects a join request. ``reason`` is ``version``, ``identity``, ``leaving`` or ``full``."""
 
     attempt: int
     reason: str
@@ -172,21 +182,21 @@ class Refuse:
 
 @dataclass(frozen=True, slots=True)
 class Payload:
-    """Bytes of the application."""
+    """An application message for one node. The gossip layer does not interpret ``body``."""
 
     body: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class News:
-    """Bytes of the application for every node of the cluster, passed on by each to whom they are new."""
+    """An application broadcast for all nodes. Each node forwards it the first time it receives it."""
 
     body: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """My process ends, and another one takes its place within ``for_s`` seconds."""
+    """A notice that the sender's process is restarting and expects to be back within ``for_s`` seconds."""
 
     for_s: int
 
@@ -213,9 +223,9 @@ Message = (
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class Frame:
-    """A decoded frame. ``highest``: the highest version that its sender speaks.
+    """A decoded frame: a header and a list of messages. ``highest`` is the highest protocol version of the sender.
 
-    Of a ``version`` that is not spoken here, no messages are known. ``skipped`` counts messages of unknown kinds.
+    ``messages`` is empty if this node does not support ``version``. ``skipped`` counts messages of unknown kinds.
     """
 
     version: Final[int]
@@ -236,8 +246,8 @@ class Frame:
         self.skipped = skipped
 
 
-# Encoding. Messages are encoded one by one, so that news is encoded once however often it is sent. One packer serves
-# all: it keeps nothing from one message to the next, and making one takes longer than packing.
+# Encoding. Each message is encoded separately, so an update is encoded once however often it is sent. One packer is
+# shared, because it keeps no state between messages and creating one takes longer than packing.
 _PING: Final = 1
 _ACK: Final = 2
 _pack: Final = msgpack.Packer().pack
@@ -249,8 +259,8 @@ _unpack_hash: Final = _HASH.unpack
 
 
 def encode(message: Message) -> bytes:
-    """One message as it stands in a frame."""
-    if isinstance(message, Ping):  # these two are nearly all, and are not looked up
+    """Encode one message with msgpack, ready to be included in a frame."""
+    if isinstance(message, Ping):  # Fast path for the two most common kinds.
         fields = _encode_ping(_PING, message)
     elif isinstance(message, Ack):
         fields = _encode_ack(_ACK, message)
@@ -262,13 +272,13 @@ def encode(message: Message) -> bytes:
 
 
 def frame_head(cluster: bytes, sender: str, version: int = VERSIONS.highest) -> bytes:
-    """Everything of a frame that comes before its messages."""
+    """Encode the frame header: the protocol version, the cluster id and the sender's node id."""
     head: bytes = msgpack.packb([version, cluster, bytes.fromhex(sender), None, None])
     return head[:-2]
 
 
 def frame(head: bytes, messages: Sequence[bytes], highest: int = VERSIONS.highest) -> bytes:
-    """A frame from its head and encoded messages, at most ``ARRAY_LENGTH_MAX``."""
+    """Build a frame from an encoded header and at most ``ARRAY_LENGTH_MAX`` encoded messages."""
     count = len(messages)
     assert count <= ARRAY_LENGTH_MAX
     prefix = _BYTES[0x90 | count] if count < 16 else b"\xdc" + count.to_bytes(2, "big")
@@ -315,96 +325,96 @@ def _encode_hash(value: int) -> bytes:
     return _pack_hash(value)
 
 
-# Decoding. A reader takes the fields of one message and raises ``BadFrame`` for anything out of shape.
+# Decoding. Each reader takes the fields of one message and raises ``BadFrame`` if one is invalid.
 
 
 def decode(data: bytes, size_bytes_max: int, versions: VersionRange = VERSIONS) -> Frame:
-    """Read a frame, its messages if it is in one of ``versions``.
+    """Decode a frame. Its messages are decoded only if its protocol version is within ``versions``.
 
-    Raises ``BadFrame`` with cause ``oversized`` or ``malformed``, and nothing else.
+    Raises only ``BadFrame``, with the cause ``oversized`` or ``malformed``.
     """
     if len(data) > size_bytes_max:
-        raise BadFrame("oversized", f"{len(data)} bytes")
+        raise BadFrame("oversized", f"the frame has {len(data)} bytes, the limit is {size_bytes_max}")
     try:
         parts = _unpack(data, use_list=False, max_array_len=ARRAY_LENGTH_MAX, max_map_len=ARRAY_LENGTH_MAX)
     except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException) as error:
         raise BadFrame("malformed", type(error).__name__) from error
     if type(parts) is not tuple or len(parts) < 4:
-        raise BadFrame("malformed", "not a frame")
+        raise BadFrame("malformed", "expected a frame: an array of at least 4 fields")
     version = _integer(parts[0])
     cluster = _bytes(parts[1])
     if len(cluster) not in (0, CLUSTER_SIZE_BYTES):
-        raise BadFrame("malformed", "cluster id")
+        raise BadFrame("malformed", "the cluster id has the wrong length")
     sender = _node(parts[2])
     highest = _integer_to(parts[4], VERSION_MAX) if len(parts) > 4 else version
     if not versions.lowest <= version <= versions.highest:
         return Frame(version, cluster, sender, (), highest)
     messages: list[Message] = []
-    skipped = asked = 0
+    skipped = seen_kinds = 0
     for item in _sequence(parts[3]):
         if type(item) is not tuple or not item:
-            raise BadFrame("malformed", "not a message")
+            raise BadFrame("malformed", "expected a message: a non-empty array")
         if type(item[0]) is not int or item[0] not in _READERS:
             skipped += 1
             continue
         kind: int = item[0]
-        question = _ONCE & 1 << kind
-        if asked & question:
-            raise BadFrame("malformed", "a question twice")
-        asked |= question
+        kind_bit = _ONCE & 1 << kind
+        if seen_kinds & kind_bit:
+            raise BadFrame("malformed", "the frame has two requests or replies of the same kind")
+        seen_kinds |= kind_bit
         try:
-            if kind == _PING:  # as when they are written
+            if kind == _PING:  # Fast path, as in ``encode``.
                 messages.append(_read_ping(item))
             elif kind == _ACK:
                 messages.append(_read_ack(item))
             else:
                 messages.append(_READERS[kind](item))
         except IndexError as error:
-            raise BadFrame("malformed", "missing field") from error
+            raise BadFrame("malformed", "a message lacks a required field") from error
         except TypeError as error:
-            raise BadFrame("malformed", "a map") from error  # nothing else cannot be hashed, and none is expected
+            raise BadFrame("malformed", "a message contains an unexpected map") from error  # Only maps are unhashable.
     return Frame(version, cluster, sender, tuple(messages), highest, skipped)
 
 
 def _integer(value: object) -> int:
     if type(value) is not int or value < 0 or (value >= _SMALL and value > _INTEGER_MAX):
-        raise BadFrame("malformed", "integer")
+        raise BadFrame("malformed", "expected a non-negative 63-bit integer")
     return value
 
 
 def _integer_to(value: object, most: int) -> int:
     if type(value) is not int or not 0 <= value <= most:
-        raise BadFrame("malformed", "integer")
+        raise BadFrame("malformed", f"expected an integer from 0 to {most}")
     return value
 
 
 def _bytes(value: object) -> bytes:
     if type(value) is not bytes:
-        raise BadFrame("malformed", "bytes")
+        raise BadFrame("malformed", "expected a byte string")
     return value
 
 
 def _text(value: object, length_max: int) -> str:
     if type(value) is not str or len(value) > length_max:
-        raise BadFrame("malformed", "text")
+        raise BadFrame("malformed", f"expected a string of at most {length_max} characters")
     return value
 
 
 def _address(value: object) -> str:
     if not value:
-        raise BadFrame("malformed", "address")
+        raise BadFrame("malformed", "expected a non-empty address")
     return _text(value, ADDRESS_LENGTH_MAX)
 
 
 def _sequence(value: object, length_max: int = ARRAY_LENGTH_MAX) -> tuple[Any, ...]:
     if type(value) is not tuple or len(value) > length_max:
-        raise BadFrame("malformed", "array")
+        raise BadFrame("malformed", f"expected an array of at most {length_max} items")
     return value
 
 
 def _node(value: object) -> str:
     if type(value) is not bytes or len(value) != NODE_SIZE_BYTES:
-        raise BadFrame("malformed", "node id")
+        raise BadFrame("malformed", f"expected a node id of {NODE_SIZE_BYTES} bytes")
     return value.hex()
 
 
@@ -414,13 +424,13 @@ def _nodes(value: object, length_max: int = ARRAY_LENGTH_MAX) -> tuple[str, ...]
 
 def _hash(value: object) -> int:
     if type(value) is not bytes or len(value) != HASH_SIZE_BYTES:
-        raise BadFrame("malformed", "hash")
+        raise BadFrame("malformed", f"expected a hash of {HASH_SIZE_BYTES} bytes")
     number: int = _unpack_hash(value)[0]
     return number
 
 
-# Most members are at one of a few incarnations: those are kept once.
-@lru_cache(_INCARNATIONS_REMEMBERED_MAX, typed=True)
+# Most members have one of a few incarnations, so the cache lets them share the objects.
+@lru_cache(_INCARNATION_CACHE_SIZE, typed=True)
 def _incarnation(epoch: object, counter: object) -> Incarnation:
     return Incarnation(_integer_to(epoch, INCARNATION_MAX), _integer_to(counter, INCARNATION_MAX))
 
@@ -439,14 +449,14 @@ def _read_ack(item: tuple[Any, ...]) -> Ack:
 
 
 def _read_claim(item: tuple[Any, ...]) -> Claim:
-    # 1 and True are equal, and one of them is out of shape: what is remembered of one must not serve the other.
+    # Check types before the cache lookup: True equals 1 but is invalid, and must not hit the entry for 1.
     if not (type(item[3]) is type(item[4]) is type(item[5]) is type(item[7]) is int):
-        raise BadFrame("malformed", "integer")
+        raise BadFrame("malformed", "expected integers in a membership update")
     return _claim(item[1:8])
 
 
-# The same piece of news comes from many nodes.
-@lru_cache(_NEWS_REMEMBERED_MAX)
+# Cached, because the same update arrives from many nodes.
+@lru_cache(_UPDATE_CACHE_SIZE)
 def _claim(fields: tuple[Any, ...]) -> Claim:
     node, address, epoch, counter, rank, accusers, down_for_s = fields
     status = STATUS_BY_RANK[_integer_to(rank, len(STATUS_BY_RANK) - 1)]
@@ -456,11 +466,11 @@ def _claim(fields: tuple[Any, ...]) -> Claim:
 
 def _read_publication(item: tuple[Any, ...]) -> Publication:
     names, body = _sequence(item[4], NAMES_MAX), _bytes(item[5])
-    is_small = len(names) <= _REMEMBERED_NAMES_MAX and len(body) <= _REMEMBERED_BODY_SIZE_BYTES_MAX
+    is_small = len(names) <= _CACHED_NAMES_MAX and len(body) <= _CACHED_BODY_SIZE_BYTES_MAX
     return (_publication if is_small else _publication.__wrapped__)(item[1], item[2], item[3], names, body)
 
 
-@lru_cache(_NEWS_REMEMBERED_MAX, typed=True)
+@lru_cache(_UPDATE_CACHE_SIZE, typed=True)
 def _publication(node: object, epoch: object, counter: object, names: tuple[object, ...], body: bytes) -> Publication:
     texts = tuple(_text(name, ADDRESS_LENGTH_MAX) for name in names)
     return Publication(_node(node), _incarnation(epoch, counter), Advertisement(texts, body))
@@ -473,7 +483,9 @@ def _read_version(value: object) -> Version:
 
 
 def _each(value: object, read: Callable[[tuple[Any, ...]], Any]) -> Iterable[Any]:
-    """Nested records have the fields of the message of their kind, without the kind."""
+    """Decode each nested record in ``value`` with ``read``. A record has the fields of a message without the leading
+    kind.
+    """
     return (read((None, *_sequence(item))) for item in _sequence(value))
 
 
@@ -521,8 +533,8 @@ _READERS: dict[int, Callable[[tuple[Any, ...]], Message]] = {
     16: lambda f: Pause(_integer(f[1])),
 }
 
-# What others say may come many times in one frame. What they ask, or answer, comes once: a frame is never worth more
-# than one answer of each kind. As bits, by their kinds.
+# A bit mask of the message kinds that may occur only once per frame: all requests and replies. One frame can then
+# trigger at most one reply of each kind. Updates and application messages may repeat.
 _ONCE: Final[int] = sum(1 << kind for kind in _READERS) - sum(
-    1 << _ENCODERS[said][0] for said in (Claim, Publication, Payload, News)
+    1 << _ENCODERS[repeatable][0] for repeatable in (Claim, Publication, Payload, News)
 )

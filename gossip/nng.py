@@ -1,16 +1,16 @@
-"""The transport on nng: one polyamorous pair socket per lane, TCP below.
+"""The default transport: TCP or TLS through the nng messaging library, with one pair socket per lane.
 
-The probe lane listens at the configured port P, the bulk lane at P + 1; addresses name P. One socket serves any number
-of peers, and each connection (nng's word is pipe) both directions. ``gossip.connections`` decides who is connected to
-whom; here is what is nng's own.
+The probe lane listens on the configured port P and the bulk lane on P + 1. Addresses give only P. Each socket is in
+nng's polyamorous mode and serves any number of peers, and each connection (a pipe, in nng's terms) carries both
+directions. ``gossip.connections`` manages the connections; this module has only the nng-specific code.
 
-nng calls back on its own threads when a connection comes or goes: those callbacks only hand over to the event loop. A
-dial blocks a worker thread, since only a blocking dial tells that it was refused; the loop bounds it by closing the
-dialer, and nng's own redialling is never used.
+nng reports opened and closed connections on its own threads, and those callbacks only hand over to the event loop. A
+dial blocks a worker thread, because only a blocking dial reports a refused connection. The event loop enforces the
+timeout by closing the dialer. nng's automatic reconnection is never used.
 
-With credentials the sockets speak TLS, and nng has checked both certificates before it tells of a connection. Who was
-turned away in a handshake is known to nng's statistics alone. What a listener shows and trusts is fixed when it starts,
-so new credentials need a new listener at the old port.
+With credentials, the sockets use mutual TLS, and nng verifies both certificates before it reports a connection.
+Rejected handshakes appear only in nng's statistics. A listener's TLS configuration is fixed when it starts, so new
+credentials require a new listener on the same port.
 """
 
 from __future__ import annotations
@@ -35,7 +35,19 @@ from gossip.framing import Hello
 from gossip.handshake_limiter import HandshakeLimiter
 from gossip.nng_endpoints import Endpoints
 from gossip.traffic import Traffic
-from gossip.transport import NOT_TRUSTED, REFUSED, SERVER_NAME, Credentials, Lane, Peer, Receiver, TransportConfig
+from gossip.transport import (
+    NOT_GARY,
+    NOT_TRUSTED,
+    PEER_CLOSED,
+    REFUSED,
+    SERVER_NAME,
+    TIMED_OUT,
+    Credentials,
+    Lane,
+    Peer,
+    Receiver,
+    TransportConfig,
+)
 
 pynng: Any = untyped_pynng
 ffi: Any = pynng.ffi
@@ -46,10 +58,10 @@ PORT_PAIR_ATTEMPTS = 64
 RELISTEN_ATTEMPTS = 100
 RELISTEN_DELAY_S = 0.01
 RELISTEN_AGAIN_S = 10.0
-"""When a port could not be had again and nobody can be told."""
+"""Retry delay after a background attempt to reopen the listener could not bind its port."""
 SETTLE_S = 0.01
-"""Between the last message on a connection and its end. nng sends on a thread of its own, and drops what is not sent
-by then; and over TLS it may miss, at the other side, an end that comes in the very moment after a message.
+"""Delay between the last message on a connection and closing it. nng sends on its own thread and drops unsent messages
+on close. Over TLS, the peer may also miss a close that immediately follows a message.
 """
 COUNTERS = (
     "dials",
@@ -76,8 +88,8 @@ _NNG_THREADS = {
 }
 _HEADER_BYTES = 4
 _TLS_VERSION = lib.NNG_TLS_1_2
-"""Not 1.3: for that Mbed TLS keeps keys in a table of its own, which this build does not lock. Of handshakes that run
-on several of nng's threads at once about one in a hundred then fails.
+"""The TLS version to use. For TLS 1.3, Mbed TLS keeps keys in a table that this build does not lock, so about 1 % of
+concurrent handshakes fail.
 """
 _HANDSHAKES = {
     b"auth": "handshakes_refused",
@@ -86,30 +98,31 @@ _HANDSHAKES = {
     b"disconnect": "handshakes_abandoned",
     b"other": "handshakes_abandoned",
 }
-"""Under which names this counts what nng's listeners count of handshakes that came to nothing: the certificate would
-not do, or it was no TLS; it was no node; the other side went away."""
+"""Maps nng's listener statistics to this transport's counters of failed handshakes: refused (bad certificate or no
+TLS), foreign (the client is not a Gary node), and abandoned (the client disconnected or timed out).
+"""
 _NEVER_MS = 2**31 - 1
 _RECEIVE_BUFFER_MESSAGES = {Lane.PROBE: 64, Lane.BULK: 8}
 _SEND_BUFFER_MESSAGES = 128
 
-_REFUSED = f"{NOT_TRUSTED}: its certificate or this node's own is refused, or it does not speak TLS"
+_TLS_REJECTED = f"{NOT_TRUSTED}: one side rejected the other's certificate, or the peer does not use TLS"
 
 _REASONS = {
-    lib.NNG_ECRYPTO: _REFUSED,
-    lib.NNG_EPEERAUTH: _REFUSED,
+    lib.NNG_ECRYPTO: _TLS_REJECTED,
+    lib.NNG_EPEERAUTH: _TLS_REJECTED,
     lib.NNG_ECONNREFUSED: REFUSED,
-    lib.NNG_ETIMEDOUT: "timed out",
+    lib.NNG_ETIMEDOUT: TIMED_OUT,
     lib.NNG_EADDRINVAL: "no such host",
     lib.NNG_EUNREACHABLE: "no route to host",
-    lib.NNG_EPROTO: "not a Gary node: handshake failed",
-    lib.NNG_ECONNRESET: "not a Gary node: it hung up during the handshake",
-    lib.NNG_ECONNSHUT: "not a Gary node: it hung up during the handshake",
+    lib.NNG_EPROTO: f"{NOT_GARY}: handshake failed",
+    lib.NNG_ECONNRESET: f"{NOT_GARY}: the peer {PEER_CLOSED} during the handshake",
+    lib.NNG_ECONNSHUT: f"{NOT_GARY}: the peer {PEER_CLOSED} during the handshake",
 }
 
 
 def _limit_threads() -> None:
-    """By default nng starts several threads per core, for a process that does nothing else. Counts once per process,
-    before the first socket.
+    """Limit nng's thread pools, which default to several threads per CPU core. Takes effect only before the first
+    socket.
     """
     for parameter, threads in _NNG_THREADS.items():
         lib.nng_init_set_parameter(parameter, threads)
@@ -117,14 +130,14 @@ def _limit_threads() -> None:
 
 @dataclass(frozen=True, slots=True)
 class _Tls:
-    """nng's form of credentials, for what listens and for what dials."""
+    """The nng TLS configurations for inbound (``server``) and outbound (``client``) connections."""
 
     server: Any
     client: Any
 
 
 class _Socket:
-    """What is used of an nng pair socket, in Python's terms: a ``gossip.connections.Link``."""
+    """A wrapper around one nng pair socket that implements ``gossip.connections.Link``."""
 
     def __init__(self, lane: Lane, frame_size_bytes_max: int, tls: _Tls | None) -> None:
         self._pynng = pynng.Pair1(
@@ -141,59 +154,61 @@ class _Socket:
         self._endpoints = Endpoints()
         self._listener: Any = None
         self._bound = ("", 0)
-        self._door = ""
+        self._listen_address = ""
         self._handshakes_before: Counter[str] = Counter(dict.fromkeys(_HANDSHAKES.values(), 0))
-        # By connection: our dialer, or -1, and the remote address. Written on nng's threads.
+        # The local dialer id (-1 if inbound) and remote address of each connection. Written on nng's threads.
         self._present: dict[int, tuple[int, str]] = {}
         self._message = ffi.new("nng_msg **")
         self._attached = True
-        # On the bulk lane, which is silent at rest, what counts is how soon the next message can leave.
+        # The bulk lane is not corked: it is silent when idle, and under load the delay would limit throughput.
         self._is_corked = tls is not None and lane == Lane.PROBE and Corks.work_here()
 
     def attach(self, end: LaneEnd) -> None:
-        """Tell ``end``, on the running loop, of what comes and goes and can be received."""
+        """Start reporting opened and closed connections and incoming messages to ``end``, on the running event loop."""
         self._loop = asyncio.get_running_loop()
         self._corks = Corks(self._loop.call_later)
         self._receive_fd = int(self._pynng.recv_fd)
         self._loop.add_reader(self._receive_fd, end.readable)
-        self._pynng.add_pre_pipe_connect_cb(self._come)
-        self._pynng.add_post_pipe_connect_cb(lambda pipe: self._hand_over(end.added, pipe.id, self._dialer(pipe.id)))
-        self._pynng.add_post_pipe_remove_cb(lambda pipe: self._gone(end, pipe.id))
+        self._pynng.add_pre_pipe_connect_cb(self._on_connect)
+        self._pynng.add_post_pipe_connect_cb(lambda pipe: self._call_on_loop(end.added, pipe.id, self._dialer(pipe.id)))
+        self._pynng.add_post_pipe_remove_cb(lambda pipe: self._on_disconnect(end, pipe.id))
 
     def detach(self) -> None:
-        """Tell nobody from now on."""
+        """Stop reporting connection events and incoming messages to the event loop."""
         self._attached = False
         self._loop.remove_reader(self._receive_fd)
 
-    def _come(self, pipe: Any) -> None:
-        """Remember what nng has forgotten by the time when it tells the end of a connection. Of one that breaks at once
-        it may tell that before the beginning, or tell no beginning at all.
+    def _on_connect(self, pipe: Any) -> None:
+        """Record the dialer and remote address of a new connection, because nng no longer has them when it reports the
+        close.
+
+        If a connection breaks immediately, nng may report the close before the open, or never report the open.
         """
-        remote = _end_of(pipe.pipe, b"remote-address")
+        remote = _pipe_address(pipe.pipe, b"remote-address")
         self._present[pipe.id] = _dialer_of(pipe.pipe), remote
         if self._is_corked and remote:
-            self._corks.found(pipe.id, _end_of(pipe.pipe, b"local-address"), remote)
+            self._corks.found(pipe.id, _pipe_address(pipe.pipe, b"local-address"), remote)
 
-    def _gone(self, end: LaneEnd, pipe: int) -> None:
+    def _on_disconnect(self, end: LaneEnd, pipe: int) -> None:
         dialer = self._dialer(pipe)
         self._present.pop(pipe, None)
         self._corks.gone(pipe)
-        self._hand_over(end.removed, pipe, dialer)
+        self._call_on_loop(end.removed, pipe, dialer)
 
     def _dialer(self, pipe: int) -> int:
         return self._present.get(pipe, (-1, ""))[0]
 
     def remotes(self) -> list[str]:
-        """The addresses (``host:port``) at the other ends of the connections that were made."""
+        """Return the remote addresses (``host:port``) of the established connections."""
         return [address for _, address in tuple(self._present.values())]
 
-    def _hand_over(self, tell: Callable[..., None], *arguments: int) -> None:
-        """Runs on nng's threads, also while the socket closes."""
+    def _call_on_loop(self, callback: Callable[..., None], *arguments: int) -> None:
+        """Schedule ``callback`` on the event loop. Runs on nng's threads, even while the socket is closing."""
         if self._attached:
-            self._loop.call_soon_threadsafe(tell, *arguments)
+            self._loop.call_soon_threadsafe(callback, *arguments)
 
     def listen(self, host: str, port: int) -> int:
-        """Listen, and return the port."""
+        """Listen on ``host`` and ``port``, and return the bound port. Raises ``TransportError``."""
         address = join_address(host, port)
         listener, bound = ffi.new("nng_listener *"), ffi.new("nng_sockaddr *")
         error = lib.nng_listener_create(listener, self._id, f"{self._scheme}://{address}".encode())
@@ -205,16 +220,18 @@ class _Socket:
             self._endpoints.close("listener", listener.id)
             raise TransportError(f"cannot listen at {address}: {_reason(error)}")
         self._endpoints.add("listener", listener.id)
-        self._door = _address(bound)
-        self._listener, self._bound = listener[0], (host, split_address(self._door)[1])
+        self._listen_address = _address(bound)
+        self._listener, self._bound = listener[0], (host, split_address(self._listen_address)[1])
         return self._bound[1]
 
-    def door(self) -> str:
-        """The numeric address (``host:port``) at which it listens or did."""
-        return self._door
+    def listen_address(self) -> str:
+        """Return the numeric address (``host:port``) that the socket listens on, or last listened on."""
+        return self._listen_address
 
     def renew(self, tls: _Tls | None) -> None:
-        """Show and trust ``tls`` from now on, or what it did. Who listened does so again only after ``relisten``."""
+        """Close the listener, and use the TLS configuration ``tls`` from now on if given. ``relisten`` reopens the
+        listener.
+        """
         self._tls = tls or self._tls
         if self._listener is not None:
             self._handshakes_before = self.handshakes_failed()
@@ -222,8 +239,8 @@ class _Socket:
             self._listener = None
 
     def relisten(self) -> None:
-        """Listen again where it did, if it did. Raises ``TransportError``."""
-        if self._listener is None and self._door:
+        """Reopen the listener on its previous address, if it had one. Raises ``TransportError``."""
+        if self._listener is None and self._listen_address:
             self.listen(*self._bound)
 
     def transmit(self, pipe: int, data: bytes) -> bool:
@@ -276,7 +293,7 @@ class _Socket:
         return int(dialer.id)
 
     def handshakes_failed(self) -> Counter[str]:
-        """Handshakes of others with this node that came to nothing, by reason; of many nng counts ten a second."""
+        """Return the counts of failed inbound handshakes, by reason. During a flood, nng counts only ten per second."""
         failed = self._handshakes_before.copy()
         if self._listener is None:
             return failed
@@ -307,7 +324,7 @@ class _Socket:
 
     @staticmethod
     def close_all(sockets: list[_Socket]) -> None:
-        """Together, since each has to wait a moment. No callback comes after this has returned."""
+        """Close ``sockets`` together, so that their shutdown delays overlap. No callback runs after this returns."""
         for sock in sockets:
             sock._endpoints.close_all()
         for sock in sockets:
@@ -317,35 +334,37 @@ class _Socket:
 
 
 def _tls(credentials: Credentials) -> _Tls:
-    """Raises ``TransportError`` for credentials that cannot be used."""
+    """Build nng's mutual TLS configurations from ``credentials``. Raises ``TransportError`` if they are invalid."""
     server, client = pynng.TLSConfig.MODE_SERVER, pynng.TLSConfig.MODE_CLIENT
-    shown = {
+    options = {
         "ca_string": "".join(credentials.roots),
         "own_key_string": credentials.key,
         "own_cert_string": credentials.certificate,
         "auth_mode": pynng.TLSConfig.AUTH_MODE_REQUIRED,
     }
     try:
-        tls = _Tls(pynng.TLSConfig(server, **shown), pynng.TLSConfig(client, server_name=SERVER_NAME, **shown))
+        tls = _Tls(pynng.TLSConfig(server, **options), pynng.TLSConfig(client, server_name=SERVER_NAME, **options))
         for config in (tls.server, tls.client):
             pynng.check_err(lib.nng_tls_config_version(config._tls_config, _TLS_VERSION, _TLS_VERSION))
         return tls
     except pynng.NNGException as error:
-        raise TransportError(f"the credentials cannot be used: {str(error).lower()}") from error
+        raise TransportError(f"invalid TLS credentials: {str(error).lower()}") from error
 
 
 def _dialer_of(pipe: object) -> int:
     return int(lib.nng_dialer_id(lib.nng_pipe_dialer(pipe)))
 
 
-def _end_of(pipe: object, which: bytes) -> str:
-    """``host:port`` of one end of a connection; empty if nng does not know."""
+def _pipe_address(pipe: object, which: bytes) -> str:
+    """Return the local or remote ``host:port`` of a connection, as selected by ``which``. Empty if nng does not know
+    it.
+    """
     address = ffi.new("nng_sockaddr *")
     return "" if lib.nng_pipe_get_addr(pipe, which, address) else _address(address)
 
 
 def _address(address: Any) -> str:
-    """``host:port`` of a socket address of nng's."""
+    """Format an nng socket address as ``host:port``."""
     if address.s_family == lib.NNG_AF_INET6:
         host = socket.inet_ntop(socket.AF_INET6, bytes(address.s_in6.sa_addr))
         return join_address(host, socket.ntohs(address.s_in6.sa_port))
@@ -358,16 +377,20 @@ def _reason(error: int) -> str:
 
 
 def _diagnosis(dial: Dial) -> str:
-    """Why nothing came of ``dial`` in its time: nobody there, or somebody who does not speak as we do."""
+    """Return why ``dial`` timed out. A plain TCP connection tells an unreachable host from a server that does not
+    respond.
+    """
     try:
         socket.create_connection((dial.host, dial.port), DIAGNOSIS_TIMEOUT_S).close()
     except OSError:
-        return "timed out"
-    return "not a Gary node, or one that hangs: it accepts connections and does not shake hands"
+        return TIMED_OUT
+    return f"{NOT_GARY}, or an unresponsive one: the peer accepts connections but does not complete the handshake"
 
 
 async def persevere(attempt: Callable[[], None], attempts: int, delay_s: float) -> None:
-    """Call ``attempt`` until it raises no ``TransportError``; that of the last of ``attempts`` is raised on."""
+    """Call ``attempt`` up to ``attempts`` times, ``delay_s`` apart, until it raises no ``TransportError``; re-raise the
+    last one.
+    """
     for left in reversed(range(attempts)):
         try:
             attempt()
@@ -383,7 +406,7 @@ _limit_threads()
 
 
 class NngTransport:
-    """``gossip.transport.Transport`` on nng."""
+    """The default ``gossip.transport.Transport``, which sends frames over TCP or mutual TLS with the nng library."""
 
     def __init__(self, config: TransportConfig) -> None:
         self._config = config
@@ -397,17 +420,20 @@ class NngTransport:
 
     @property
     def address(self) -> str:
-        """``host:port`` of the probe lane, the bulk lane being at the next port; empty if it only dials."""
+        """The ``host:port`` of the probe lane; the bulk lane uses the next port. Empty if the transport does not
+        listen.
+        """
         return self._address
 
     @property
     def ports(self) -> int:
-        """One for each lane."""
+        """The number of consecutive ports that the transport listens on: one for probes and one for bulk data."""
         return len(Lane)
 
     async def start(self, receiver: Receiver) -> None:
-        """Listen at both ports, or at none without an address to bind. Raises ``TransportError`` if one is taken, an
-        address cannot be understood, or the credentials cannot be used.
+        """Start the transport, and listen on both ports if a bind address is configured.
+
+        Raises ``TransportError`` if a port is in use, or an address or the credentials are invalid.
         """
         tls = None if self._config.credentials is None else _tls(self._config.credentials)
         self._dialler = Dialler(asyncio.get_running_loop(), self._config.dials_max)
@@ -415,7 +441,7 @@ class NngTransport:
             self._address = self._listen(receiver, tls)
             if HandshakeLimiter.works_here():
                 self._handshake_limiter = HandshakeLimiter(self._remotes, self._reopen_soon)
-                self._handshake_limiter.watch([sock.door() for sock in self._sockets.values()])
+                self._handshake_limiter.watch([sock.listen_address() for sock in self._sockets.values()])
         else:
             self._attach(receiver, tls)
         instance = os.urandom(framing.INSTANCE_BYTES)
@@ -423,8 +449,9 @@ class NngTransport:
             end.open(Hello(self._config.node, instance, self._address, lane))
 
     def _listen(self, receiver: Receiver, tls: _Tls | None) -> str:
-        """Listen at the port to bind and the next, or for port 0 at the first free pair of neighbours that comes along.
-        Returns the address to advertise.
+        """Listen on the configured port and the next one, and return the address to advertise.
+
+        Port 0 picks any two consecutive free ports.
         """
         try:
             host, port = split_address(self._config.bind)
@@ -466,7 +493,7 @@ class NngTransport:
         return sockets
 
     def send(self, peer: Peer, lane: Lane, frame: bytes) -> None:
-        """Queue ``frame``; before ``start`` and after ``close`` it is dropped."""
+        """Queue ``frame`` for ``peer``. Before ``start`` and after ``close``, the frame is dropped."""
         end = self._ends.get(lane)
         if end is None:
             self._traffic.count["dropped_closed"] += 1
@@ -474,12 +501,12 @@ class NngTransport:
             end.send(peer, frame)
 
     def forget(self, peer: Peer) -> None:
-        """Drop the connections to ``peer`` and what is queued for it, on both lanes."""
+        """Close the connections to ``peer`` and drop its queued frames, on both lanes."""
         for end in self._ends.values():
             end.forget(peer)
 
     def expel(self, node: str) -> None:
-        """Cut off ``node`` on both lanes, and refuse it from now on."""
+        """Disconnect ``node`` on both lanes and block all traffic to and from it from now on."""
         self._traffic.expelled.add(node)
         for end in self._ends.values():
             end.expel(node)
@@ -488,8 +515,10 @@ class NngTransport:
         return [remote for sock in self._sockets.values() for remote in sock.remotes()]
 
     def counters(self) -> Mapping[str, int]:
-        """What ``Traffic`` counts, ``COUNTERS`` included, the handshakes that came to nothing, of which
-        ``handshakes_shed`` were too many or too slow, and ``connections``: how many there are now.
+        """Return the counters for traffic, connections and failed handshakes, by name.
+
+        ``handshakes_shed`` counts handshakes that were closed for exceeding the limit or the timeout. ``connections``
+        is the current number of connections.
         """
         handshakes = [sock.handshakes_failed() for sock in self._sockets.values()]
         return {
@@ -500,21 +529,25 @@ class NngTransport:
         }
 
     async def renew(self, credentials: Credentials) -> None:
-        """Show and trust ``credentials`` from now on, and make every connection anew.
+        """Switch to new TLS ``credentials`` and reopen every connection.
 
-        Raises ``TransportError``: for credentials that cannot be used and if this transport does not run with any, in
-        both cases without a change; and if a port cannot be had again, when nobody can dial this node until another
-        ``renew`` succeeds.
+        Raises ``TransportError``, without changing anything, if the credentials are invalid or the transport is not
+        running with credentials. Also raises it if a port cannot be bound again; peers then cannot connect until
+        another ``renew`` succeeds.
         """
         if self._config.credentials is None or not self._sockets:
-            raise TransportError("only a transport that was started with credentials can be given new ones")
+            raise TransportError(
+                "cannot renew TLS credentials: the transport is not running, or was started without any"
+            )
         await self._listen_again(_tls(credentials))
 
     def _reopen_soon(self) -> None:
         self._reopening = asyncio.get_running_loop().create_task(self._reopen())
 
     async def _reopen(self) -> None:
-        """Have nng close what it has forgotten, which it does together with whatever listens."""
+        """Reopen the listeners, retrying until it works. Closing a listener makes nng free the connections that it
+        leaked.
+        """
         self._traffic.count["doors_reopened"] += 1
         while True:
             try:
@@ -523,7 +556,9 @@ class NngTransport:
                 await asyncio.sleep(RELISTEN_AGAIN_S)
 
     async def _listen_again(self, tls: _Tls | None) -> None:
-        """Make every connection anew, with ``tls`` if that is given. Raises ``TransportError`` as ``renew`` does."""
+        """Reopen the listeners and all connections, with ``tls`` if given. Raises ``TransportError`` if a port cannot
+        be bound.
+        """
         async with self._renewing:
             for end in self._ends.values():
                 end.hold()
@@ -535,19 +570,19 @@ class NngTransport:
                 self._ends[lane].reconnect()
             for lane in Lane:
                 if lane not in self._sockets:
-                    raise TransportError("the transport was closed while it was to listen anew")
-                # The kernel gives the port back at once, as far as anybody has seen.
+                    raise TransportError("cannot reopen the listener: the transport was closed")
+                # The retries are a precaution: in practice the kernel releases the port immediately.
                 await persevere(self._sockets[lane].relisten, RELISTEN_ATTEMPTS, RELISTEN_DELAY_S)
             if self._handshake_limiter is not None:
-                self._handshake_limiter.watch([sock.door() for sock in self._sockets.values()])
+                self._handshake_limiter.watch([sock.listen_address() for sock in self._sockets.values()])
 
     async def close(self) -> None:
-        """Close both sockets and end the threads that dial."""
+        """Close both sockets and stop the dial threads."""
         sockets = self._detach()
         if sockets:
             await asyncio.sleep(SETTLE_S)
-            await asyncio.to_thread(self._let_go, sockets)
+            await asyncio.to_thread(self._release, sockets)
 
-    def _let_go(self, sockets: list[_Socket]) -> None:
+    def _release(self, sockets: list[_Socket]) -> None:
         _Socket.close_all(sockets)
         self._dialler.close()

@@ -1,12 +1,13 @@
-"""Closing nng's dialers and listeners, which it calls endpoints, without running into two races of nng 1.11.
+"""Close nng dialers and listeners (endpoints) while avoiding two race conditions in nng 1.11.
 
-It frees a closed endpoint without waiting for a callback that is just being dispatched, which ends the process
-(nanomsg/nng, issue 2208). To give up a dial to a dead host is enough for that. So a reference keeps each endpoint for a
-while after it was closed. nng has no public call for references; pynng's library exports the inner ones.
+First, nng frees a closed endpoint without waiting for a callback that is being dispatched, which crashes the process
+(nanomsg/nng, issue 2208). Aborting a dial to a dead host can trigger this. This module therefore holds a reference to
+each endpoint for a while after closing it. nng has no public API for references, but pynng's library exports the
+internal functions.
 
-And a blocking dial never returns if its dialer is closed in the moment in which it starts. So none is closed then.
+Second, a blocking dial never returns if its dialer is closed just as the dial starts, so closing is delayed then.
 
-nng tells the end of neither moment. Both take microseconds, and the times here are thousands of times that.
+nng does not signal the end of either window. Both last microseconds, and the delays here are thousands of times longer.
 """
 
 from __future__ import annotations
@@ -25,32 +26,32 @@ ffi: Any = _nng.ffi
 _inner: Final = ctypes.CDLL(_nng.__file__)
 
 KEPT_S: Final = 1.0
-"""How long a closed endpoint is kept. Its port and its connections are given up at once."""
+"""How long a reference to a closed endpoint is held. Its port and connections are released immediately."""
 KEPT_S_MIN: Final = 0.05
-"""The same when the transport closes, and somebody waits for that."""
+"""How long a reference to a closed endpoint is held during transport shutdown, when the caller is waiting."""
 STARTING_S: Final = 0.25
-"""How long a dial that has no answer yet counts as starting."""
+"""How long after the start of a pending dial its dialer must not be closed."""
 
 Kind = Literal["dialer", "listener"]
 
 
 class Endpoints:
-    """The endpoints of one nng socket, by their numbers."""
+    """The open dialers and listeners of one nng socket, identified by nng's integer ids."""
 
     def __init__(self) -> None:
         self._open: set[tuple[Kind, int]] = set()
         self._starting_until: dict[int, float] = {}
         self._changed = threading.Condition()
         self._ending = threading.Event()
-        # Not the loop's timers: a reference that outlived its loop would keep the process from ending.
+        # A thread instead of event loop timers: a reference that outlived its loop would keep the process from exiting.
         self._releases = ThreadPoolExecutor(1, thread_name_prefix="gary-release")
 
     def add(self, kind: Kind, number: int) -> None:
-        """One that was just created."""
+        """Register a newly created nng dialer or listener by its id."""
         self._open.add((kind, number))
 
     def dial(self, dialer: int) -> int:
-        """Block until ``dialer`` has a connection (0) or nng's error. Runs on any thread."""
+        """Connect ``dialer``, blocking the thread. Return 0 on success, or an nng error code. Safe on any thread."""
         with self._changed:
             if ("dialer", dialer) not in self._open:
                 return int(lib.NNG_ECLOSED)
@@ -63,7 +64,9 @@ class Endpoints:
                 self._changed.notify_all()
 
     def close(self, kind: Kind, number: int) -> None:
-        """Close one, if it is open: at once, or a dialer when it has started. Runs on the loop."""
+        """Close a dialer or listener if it is open, with a delay if its dial has just started. Call this on the event
+        loop.
+        """
         with self._changed:
             if wait_s := self._starting_s(kind, number):
                 asyncio.get_running_loop().call_later(wait_s, self.close, kind, number)
@@ -71,7 +74,7 @@ class Endpoints:
                 self._close(kind, number)
 
     def close_all(self) -> None:
-        """Close all that are open. Blocks while dials start."""
+        """Close all open dialers and listeners. Blocks while any dial has only just started."""
         self._ending.set()
         with self._changed:
             for kind, number in tuple(self._open):
@@ -80,7 +83,7 @@ class Endpoints:
                 self._close(kind, number)
 
     def join(self) -> None:
-        """Block until nng may free all that were closed."""
+        """Block until the references to all closed dialers and listeners are released, so that nng can free them."""
         self._releases.shutdown()
 
     def _starting_s(self, kind: Kind, number: int) -> float:
@@ -95,6 +98,6 @@ class Endpoints:
 
     def _release(self, kind: Kind, reference: ctypes.c_void_p, closed_at: float) -> None:
         self._ending.wait(closed_at + KEPT_S - time.monotonic())
-        # Not ``time.sleep``, which raises where libfaketime sets the clock.
+        # ``time.sleep`` raises an error under libfaketime.
         threading.Event().wait(closed_at + KEPT_S_MIN - time.monotonic())
         getattr(_inner, f"nni_{kind}_rele")(reference)

@@ -1,9 +1,9 @@
-"""Where everything that leaves the core is collected: effects, frames and armed timers.
+"""Collect the output of the membership protocol: effects, outgoing frames and timers.
 
-A timer is known by its kind and key; arming it again cancels the earlier one. Only armed timers are remembered.
+A timer is identified by its kind and key, and arming it again cancels the previous one. Only armed timers are stored.
 
-A frame is written in the highest version of the protocol that both ends are known to speak. Of a peer that has not
-spoken yet, nothing is known: it gets the lowest that this node speaks.
+Each frame uses the highest protocol version that both nodes are known to support. A peer that has not sent a frame yet
+gets the lowest version that this node supports.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from gossip.transport import Lane, Peer
 
 
 class Outbox:
-    """The effects of the input that is being handled, in order.
+    """An ordered buffer for the effects of the current input, with the armed timers and the gossip broadcast queues.
 
-    ``claim_about(node)`` and ``publication_of(node)`` give what is news about a node, encoded.
+    ``claim_about(node)`` and ``publication_of(node)`` return the encoded state and advertisement of a node.
     """
 
     def __init__(
@@ -36,14 +36,14 @@ class Outbox:
         publication_of: Callable[[str], bytes],
     ) -> None:
         self.has_news = False
-        """Anything is left to spread."""
+        """Whether any update or application broadcast is queued for gossip."""
         self.has_view_news = False
-        """Anything is left to spread of what the views of nodes consist of."""
+        """Whether any membership or advertisement update is queued for gossip."""
         self.membership_news = Broadcasts(encoded=claim_about, changed=self._news_changed)
         self.advertisement_news = Broadcasts(encoded=publication_of, changed=self._news_changed)
         self.application_news = Broadcasts(config.gossip_news_max, changed=self._news_changed)
         self.now = float("-inf")
-        """When the input that is being handled came."""
+        """The time at which the input that is being handled arrived."""
         self.frames_sent = 0
         self.bytes_sent = 0
         self._node = node
@@ -61,27 +61,27 @@ class Outbox:
 
     @property
     def cluster(self) -> bytes:
-        """The cluster that frames are for."""
+        """The cluster id that is written into outgoing frames."""
         return self._cluster
 
     @cluster.setter
     def cluster(self, cluster: bytes) -> None:
         self._cluster = cluster
         self._head = frame_head(cluster, self._node, self._versions.lowest)
-        self.application_news.clear()  # it was for the cluster before
+        self.application_news.clear()  # These were meant for the previous cluster.
 
     def _news_changed(self) -> None:
         self.has_view_news = bool(len(self.membership_news) or len(self.advertisement_news))
         self.has_news = self.has_view_news or bool(len(self.application_news))
 
     def resize(self, members: int) -> None:
-        """The cluster has so many members: news is sent as often as that needs."""
+        """Recompute how often gossip updates are retransmitted, for a cluster of ``members`` nodes."""
         self.view_retransmit_limit = self._config.view_retransmit_limit(members)
         self._news_retransmit_limit = self._config.retransmit_limit(members)
 
     @property
     def sizes(self) -> Mapping[str, int]:
-        """How many pieces of news are left to spread, by kind, and how many timers are armed."""
+        """Gauges by name: the length of each gossip queue, and the number of armed timers."""
         return {
             "membership_news": len(self.membership_news),
             "advertisement_news": len(self.advertisement_news),
@@ -90,16 +90,16 @@ class Outbox:
         }
 
     def drain(self) -> list[Effect]:
-        """All effects since the last call."""
+        """Return the effects collected since the last call, and clear the buffer."""
         effects, self._effects = self._effects, []
         return effects
 
     def emit(self, effect: Effect) -> None:
-        """Add one effect."""
+        """Append ``effect`` to the effects that are returned to the caller."""
         self._effects.append(effect)
 
     def arm(self, kind: TimerKind, delay_s: float, key: str = "") -> None:
-        """Set the timer, in place of the one that is armed under the same kind and key."""
+        """Set a timer to fire in ``delay_s`` seconds, replacing any timer with the same kind and key."""
         place = kind, key
         armed = self._armed.get(place)
         if armed is not None:
@@ -110,7 +110,7 @@ class Outbox:
         self._effects.append(SetTimer(timer, delay_s))
 
     def disarm(self, kind: TimerKind, key: str = "") -> None:
-        """Cancel the armed timer, if there is one."""
+        """Cancel the timer with this kind and key, if it is armed."""
         place = kind, key
         armed = self._armed.get(place)
         if armed is not None:
@@ -118,11 +118,11 @@ class Outbox:
             self._effects.append(CancelTimer(armed))
 
     def is_armed(self, kind: TimerKind, key: str = "") -> bool:
-        """Such a timer is armed."""
+        """Whether a timer with this kind and key is pending."""
         return (kind, key) in self._armed
 
     def fired(self, timer: Timer) -> bool:
-        """Take note that ``timer`` went off; whether it had not become stale."""
+        """Mark ``timer`` as fired. Return False if it had been cancelled or replaced."""
         place = timer.kind, timer.key
         armed = self._armed.get(place)
         if armed is None or armed.token != timer.token:
@@ -131,7 +131,7 @@ class Outbox:
         return True
 
     def speaks(self, node: str, highest: int) -> None:
-        """``node`` has said up to which version it understands frames."""
+        """Record the highest protocol version that ``node`` supports."""
         common = min(highest, self._versions.highest)
         if common > self._versions.lowest:
             self._higher[node] = common
@@ -139,29 +139,29 @@ class Outbox:
             self.forget(node)
 
     def forget(self, node: str) -> None:
-        """Nothing is known of what ``node`` understands any more."""
+        """Forget which protocol versions ``node`` supports."""
         if node in self._higher:
             del self._higher[node]
 
     def send(self, peer: Peer, lane: Lane, *messages: Message) -> None:
-        """Send one frame with exactly these messages. One that is too large is dropped and counted."""
+        """Send ``peer`` one frame with exactly these messages. An oversized frame is dropped and counted."""
         self._send(peer, lane, [encode(message) for message in messages])
 
     def frame_for_all(self, messages: Sequence[Message]) -> bytes:
-        """One frame with these messages that everybody of the cluster can read."""
+        """Return a frame with ``messages`` in the lowest supported protocol version, so every member can read it."""
         return frame(self._head, [encode(message) for message in messages], self._versions.highest)
 
     def send_joining(self, peer: Peer, message: Message) -> None:
-        """Send one message in a frame of no cluster."""
+        """Send ``message`` in a frame with an empty cluster id, as a node does when it requests to join."""
         self._put(peer, Lane.PROBE, frame(self._joining_head, [encode(message)], self._versions.highest))
 
     def send_with_news(
         self, peer: Peer, messages: list[Message], *, view_news: bool = True, counts: bool = True
     ) -> None:
-        """Send one frame on the probe lane with these messages and as much news as its budgets hold.
+        """Send ``messages`` on the probe lane, and piggyback as many queued gossip updates as fit in the frame.
 
-        Without messages and news nothing is sent. ``view_news``: also what the views of nodes consist of. ``counts``:
-        towards how often the news is sent.
+        An empty frame is not sent. ``view_news=False`` leaves out membership and advertisement updates. With
+        ``counts=False``, this send does not count towards the retransmit limit.
         """
         config, limit = self._config, self.view_retransmit_limit
         parts = [encode(message) for message in messages]

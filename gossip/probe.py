@@ -1,21 +1,22 @@
-"""Finding out who does not answer.
+"""SWIM failure detection: direct and indirect probes of cluster members.
 
-One member is pinged per interval. A ping that is not acked in time, or is refused outright, is tried again through
-relays, and directly once more; what is not acked within its window has failed, and the member is accused. An
-accusation is not yet a death: see ``gossip.suspicion``.
+A node pings one member per interval. If the ack is late or the connection is refused, it asks other members (relays) to
+ping the target, and pings it directly once more. Without an ack within the probe window, the probe fails and the member
+becomes a suspect. ``gossip.suspicion`` decides when a suspect is dead.
 
-The second direct ping is for connections: one that breaks takes the ping with it, and while a member opens its listener
-anew everybody is refused for a moment, relays as well. Where everybody is refused again, the probe has failed at once.
+The second direct ping covers connection failures. A connection that breaks loses the ping, and a member that reopens
+its listener briefly refuses all connections, including those of relays. If the second ping is refused and all relays
+fail too, the probe fails immediately.
 
-All these times are longer for a node that is itself unwell (``gossip.health``): relays say so when they have no answer,
-so that of one who hears neither acks nor that, it can be told who is to blame.
+The timeouts grow with a node's local health score (``gossip.health``). Relays send a nack when the target does not
+reply, so a node that receives neither acks nor nacks knows that the problem may be its own.
 
-Members are also probed out of turn, soon and with jitter, when there is reason to doubt them: somebody else accuses
-them, a frame to them was refused, or they were asked to relay and stayed silent. That is what brings confirmations
-within one probe's time, and it finds the many that vanish at once.
+A member is also probed early, after a short random delay, if another node suspects it, a frame to it was refused, or it
+ignored an indirect probe request. Early probes confirm a suspicion within one probe window and quickly detect mass
+failures.
 
-A member whose process is started again says so before it ends. It is not accused while its host refuses connections:
-who loses power refuses nothing.
+A member announces a restart before its process exits. It is not suspected while its host refuses connections, because a
+host that has lost power cannot refuse them.
 """
 
 from __future__ import annotations
@@ -39,15 +40,15 @@ from gossip.outbox import Outbox
 from gossip.suspicion import Suspicions
 from gossip.transport import Lane, Peer
 
-# A relay says that it has no answer a little before the one who asked stops waiting (Lifeguard).
+# The share of the probe timeout after which a relay sends its nack, so that it arrives in time (Lifeguard).
 _NACK_AT: Final = 0.8
-# As a share of the time for a direct ping: how long after a refusal it is tried again.
-_AGAIN_AT: Final = 0.25
-_NOBODY: Final[dict[str, None]] = {}
+# The share of the probe timeout after which a refused ping is retried.
+_RETRY_AT: Final = 0.25
+_NO_RELAYS: Final[dict[str, None]] = {}
 
 
 class Rotation:
-    """Whose turn it is: round-robin over a subset of the members, in an order drawn by chance, that slowly changes."""
+    """Chooses the next member to probe: round-robin over a shuffled, slowly changing subset of the members."""
 
     def __init__(self, config: SwimConfig, rng: random.Random, candidates: Roster) -> None:
         self._config = config
@@ -56,11 +57,13 @@ class Rotation:
         self._subset: list[str] = []
         self._turn: list[str] = []
         self._rounds = 0
-        # As of then, everybody in the subset was a candidate.
+        # The value of ``candidates.changes`` when all members of the subset were last known to be candidates.
         self._changes_seen = -1
 
-    def take_in(self, node: str) -> None:
-        """Let ``node`` have its turn soon, in place of another: it is new, and few others know that it is there."""
+    def prioritize(self, node: str) -> None:
+        """Put ``node`` into the probed subset in place of a random member, because it is new and few nodes probe it
+        yet.
+        """
         is_full = len(self._subset) >= self._config.probe_subset
         if is_full and node in self._candidates and node not in self._subset:
             self._subset[self._rng.randrange(len(self._subset))] = node
@@ -68,11 +71,11 @@ class Rotation:
 
     @property
     def subset(self) -> Sequence[str]:
-        """The members whose turn comes, and perhaps some that are gone."""
+        """The ids of the members that this node probes in turn. It may include members that are no longer live."""
         return self._subset
 
     def next(self) -> str | None:
-        """The next member to probe; None when there is none."""
+        """Return the id of the next member to probe, or None if there is no other live member."""
         for _ in range(2):
             while self._turn:
                 node = self._turn.pop()
@@ -82,8 +85,8 @@ class Rotation:
         return None
 
     def _new_round(self) -> None:
-        # The order stays from round to round: each member's turn then comes after the same time, where a new shuffle
-        # could leave almost two rounds between two probes of one member.
+        # Keep the order between rounds, so that each member is probed at a constant interval. Reshuffling could leave
+        # almost two rounds between two probes of one member.
         subset = self._subset
         if self._candidates.changes != self._changes_seen:
             self._changes_seen = self._candidates.changes
@@ -101,13 +104,13 @@ class Rotation:
 
 
 @dataclass(slots=True, init=False)
-class Flight:
-    """A probe of our own that is under way: of each node there is one at most.
+class PendingProbe:
+    """The state of a liveness probe that this node has in progress. There is at most one per target node.
 
-    ``pings`` counts the direct ones so far, at most two, and ``refused`` is about the
-    second. ``silent`` holds the relays that have said nothing yet. ``excused``: it got more time, because this node
-    stood still. At ``ends_at`` it has failed; the timer for that is set in place of that for the direct ping, since
-    most probes are over by then.
+    ``pings`` counts the direct pings, at most two, and ``refused`` is set if the second was refused. ``silent`` holds
+    the relays that have not replied yet. ``excused`` is set if the probe was extended because this process stalled. The
+    probe fails at ``ends_at``. That timer is armed only after the direct ping times out, because most probes finish
+    earlier.
     """
 
     node: str
@@ -127,12 +130,12 @@ class Flight:
         self.pings = 1
         self.relayed = self.refused = self.excused = False
         self.relays = ()
-        self.silent = _NOBODY
+        self.silent = _NO_RELAYS
 
 
 @dataclass(slots=True)
 class Relayed:
-    """A ping sent for somebody else."""
+    """An indirect probe in progress: a ping that this node sent to ``target`` on behalf of ``requester``."""
 
     target: str
     requester: str
@@ -141,7 +144,7 @@ class Relayed:
 
 
 class Prober:
-    """The probes that this node makes, for itself and for others."""
+    """The failure detector of one node. It pings members, and runs indirect probes on behalf of other members."""
 
     def __init__(
         self,
@@ -167,35 +170,35 @@ class Prober:
         self._counters = counters
         self._digest = digest
         self.mark = mark
-        """What each ping and ack shows."""
+        """The hash of application state that is included in every ping and ack."""
         self._claim_about = claim_about
         self._accuse = accuse
         self.probes = 0
         self._rotation = Rotation(config, rng, membership.live_others)
         self._sequence = rng.getrandbits(32)
-        self._flights: dict[str, Flight] = {}
+        self._pending: dict[str, PendingProbe] = {}
         self._relayed: dict[int, Relayed] = {}
         self._early: dict[str, None] = {}
         self._contacts: list[str] = []
         self._pausing: dict[str, tuple[Incarnation, float]] = {}
-        """Until when a life of a member is followed by the next."""
+        """The members that announced a restart, each with its incarnation and the end of its grace period."""
 
-    # Whom to probe, and when
+    # Scheduling probes
 
     def start(self) -> None:
-        """Begin to probe, at a random point of the interval."""
+        """Start periodic probing after a random part of the probe interval."""
         self._outbox.arm(TimerKind.PROBE, self._rng.uniform(0, self._config.probe_period_s(self._membership.size)))
 
     def stop(self) -> None:
-        """Probe nobody any more, except for others."""
+        """Cancel this node's own probes. Indirect probes on behalf of other members continue."""
         self._outbox.disarm(TimerKind.PROBE)
-        for flight in list(self._flights.values()):
-            self._land(flight)
+        for probe in list(self._pending.values()):
+            self._finish(probe)
         for node in list(self._early):
             self._cancel_early(node)
 
     def turn(self, now: float) -> None:
-        """It is time to probe the next member."""
+        """Probe the next member in the rotation, and schedule the following probe."""
         period_s = self._config.probe_period_s(self._membership.size)
         self._outbox.arm(TimerKind.PROBE, self._health.scaled(period_s))
         node = self._rotation.next()
@@ -203,92 +206,97 @@ class Prober:
             self._probe(node, now)
 
     def audience(self, count: int) -> list[str]:
-        """Up to ``count`` members to tell news to: suspects last, if it is sure that pings tell them of it soon."""
-        return self._near(count, suspects_last=self._config.buddy and self._config.probe_early_peers > 0)
+        """Return up to ``count`` members to gossip to. Suspects come last if pings will soon notify them anyway."""
+        return self._choose_peers(count, suspects_last=self._config.buddy and self._config.probe_early_peers > 0)
 
-    def _near(self, count: int, *, without: str = "", suspects_last: bool) -> list[str]:
-        """Up to ``count`` members to talk to, at random: those that most likely listen, and at least expense.
+    def _choose_peers(self, count: int, *, without: str = "", suspects_last: bool) -> list[str]:
+        """Return up to ``count`` random live members, preferring those that are already connected.
 
-        In a large cluster these are members whose turn comes anyway. Who has been heard of late is connected; a member
-        that has just joined, or is back, opens a few connections, and not one to everybody in the same moment.
+        In a large cluster they come from the probed subset. A member counts as connected if it sent a frame recently. A
+        node that has just joined or restarted therefore opens a few connections instead of connecting to all members at
+        once.
         """
-        everybody, fanout = self._membership.live_others, self._config.gossip_fanout
-        is_large = len(everybody) > self._config.probe_subset
-        undrawn = list(self._rotation.subset if is_large else everybody)
-        recently = self._recently()
-        # Drawn one after the other, since almost always the first few will do.
+        live_others, fanout = self._membership.live_others, self._config.gossip_fanout
+        is_large = len(live_others) > self._config.probe_subset
+        undrawn = list(self._rotation.subset if is_large else live_others)
+        recently = self._connected_cutoff()
+        # Draw one at a time, because the first few are almost always enough.
         connected: list[str] = []
-        strangers: list[str] = []
+        unconnected: list[str] = []
         suspects: list[str] = []
         while undrawn and len(connected) < max(count, fanout + 1):
             index = int(self._rng.random() * len(undrawn))
             node, undrawn[index] = undrawn[index], undrawn[-1]
             del undrawn[-1]
-            if node == without or node not in everybody:
+            if node == without or node not in live_others:
                 continue
             if suspects_last and self._suspicions.is_suspect(node):
                 suspects.append(node)
                 continue
             is_connected = (self._membership.heard_at(node) or -math.inf) > recently
-            (connected if is_connected else strangers).append(node)
+            (connected if is_connected else unconnected).append(node)
         if len(connected) <= fanout:
-            listening = strangers if connected or strangers else suspects
+            listening = unconnected if connected or unconnected else suspects
             connected += self._first_contacts(fanout + 1 - len(connected), listening)
         return self._rng.sample(connected, min(count, len(connected)))
 
-    def _recently(self) -> float:
-        """Whoever was heard since then is connected."""
+    def _connected_cutoff(self) -> float:
+        """Return the cutoff time: a member that has sent a frame since then is assumed to be connected."""
         return self._outbox.now - 2 * self._config.probe_subset * self._config.probe_interval_s
 
-    def _first_contacts(self, count: int, strangers: Sequence[str]) -> list[str]:
-        """``count`` members to open a connection to; the same ones again until they have answered."""
-        self._contacts = [node for node in self._contacts if node in strangers]
-        others = [node for node in strangers if node not in self._contacts]
+    def _first_contacts(self, count: int, unconnected: Sequence[str]) -> list[str]:
+        """Return up to ``count`` members to open a connection to. The same members are returned until they respond."""
+        self._contacts = [node for node in self._contacts if node in unconnected]
+        others = [node for node in unconnected if node not in self._contacts]
         missing = min(count - len(self._contacts), len(others))
         self._contacts += self._rng.sample(others, max(0, missing))
         return self._contacts[:count]
 
     @property
     def sizes(self) -> Mapping[str, int]:
-        """How many probes are under way for others, and how many wait that are out of turn."""
+        """Gauges by name: the indirect probes in progress for other members, and the scheduled early probes."""
         return {"relayed_probes": len(self._relayed), "early_probes": len(self._early)}
 
     def doubt(self, node: str) -> None:
-        """There is reason to probe ``node`` out of turn."""
-        doubted = node in self._early or node in self._flights or self._accuses(node)
+        """Schedule an early probe of ``node``, which may have failed, unless one is pending or the limit is reached."""
+        doubted = node in self._early or node in self._pending or self._accuses(node)
         if doubted or len(self._early) >= self._config.probe_early_peers:
             return
         self._early[node] = None
         self._outbox.arm(TimerKind.PROBE_EARLY, self._rng.uniform(0, self._config.probe_early_jitter_s), node)
 
     def doubt_with_others(self, node: str) -> None:
-        """Likewise, when all the cluster has the same reason: enough members do it, wherever the cluster is large."""
+        """Schedule an early probe of ``node`` at random, so that about ``probe_early_peers`` members of the cluster do
+        so.
+        """
         if self._rng.random() * self._membership.size < self._config.probe_early_peers:
             self.doubt(node)
 
     def early(self, node: str, now: float) -> None:
-        """The time for a probe out of turn has come."""
+        """Run the scheduled early probe of ``node``, unless this node already accuses it of having failed."""
         self._early.pop(node, None)
         if not self._accuses(node):
             self._probe(node, now, is_doubted=True)
 
     def forget(self, node: str) -> None:
-        """``node`` is down or gone: what is under way to it ends without a verdict."""
+        """Cancel all probes of ``node``, which is down or forgotten, without counting them as failed."""
         self._pausing.pop(node, None)
         self._cancel_early(node)
-        flight = self._flights.get(node)
-        if flight is not None:
-            self._land(flight)
+        probe = self._pending.get(node)
+        if probe is not None:
+            self._finish(probe)
 
     def connected(self) -> list[str]:
-        """The live members that have been heard of late: those that probe this one are among them."""
-        recently = self._recently()
+        """Return the live members that sent a frame recently. They include the members that probe this node."""
+        recently = self._connected_cutoff()
         return [
             node for node in self._membership.live_others if (self._membership.heard_at(node) or -math.inf) > recently
         ]
 
     def pauses(self, node: str, for_s: float, now: float) -> None:
-        """``node`` ends and will be back. Once it should be, it is looked after."""
+        """Start a grace period for ``node``, which announced a restart, and schedule a probe for the end of that
+        period.
+        """
         member = self._membership.get(node)
         if member is None or not member.status.live:
             return
@@ -303,35 +311,36 @@ class Prober:
         return member is not None and paused is not None and paused[0] == member.incarnation and now < paused[1]
 
     def ping(self, peer: Peer, now: float) -> None:
-        """Ping without waiting for an answer: whoever is there will make itself known."""
+        """Ping ``peer`` without tracking the ack. If a node is at that address, its reply shows that it is alive."""
         self._sequence += 1
         self._send_ping(peer, self._sequence, now)
 
     def ping_with_others(self, peer: Peer, now: float) -> None:
-        """Likewise, when all the cluster has the same reason."""
+        """Ping ``peer`` at random, so that about ``probe_early_peers`` members of the cluster do so."""
         if self._rng.random() * self._membership.size < self._config.probe_early_peers:
             self.ping(peer, now)
 
-    # What is heard
+    # Incoming messages
 
     def pinged(self, sender: Peer, ping: Ping, now: float, lacking: Sequence[Claim | Publication]) -> None:
-        """Somebody asks whether we are there, and lacks ``lacking``, as can be seen from the digest in its question.
+        """Reply to a ping with an ack and with ``lacking``, the updates that the ping's digest shows the sender is
+        missing.
 
-        Whoever knows what we know, or would with that, gets no other news about members.
+        No other membership updates are piggybacked if the sender is then in sync with this node.
         """
         if self._membership.heard_at(sender.node) is None:
-            self._rotation.take_in(sender.node)
-        ack, doubts = Ack(ping.sequence, self._digest.total, self.mark), self._doubts_about(sender, now)
-        is_level = self._config.tell_lacking and (bool(lacking) or ping.digest == ack.digest)
-        self._outbox.send_with_news(sender, [ack, *doubts, *lacking], view_news=not is_level)
+            self._rotation.prioritize(sender.node)
+        ack, doubts = Ack(ping.sequence, self._digest.total, self.mark), self._claims_to_refute(sender, now)
+        is_in_sync = self._config.tell_lacking and (bool(lacking) or ping.digest == ack.digest)
+        self._outbox.send_with_news(sender, [ack, *doubts, *lacking], view_news=not is_in_sync)
 
     def acked(self, sender: str, ack: Ack) -> None:
-        """An ack, from the member that was pinged or from a relay."""
-        flight = self._flights.get(sender)
-        if flight is None or flight.sequence != ack.sequence:
-            flight = self._relayed_to(sender, ack.sequence)
-        if flight is not None:
-            self._land(flight)
+        """Handle an ack from a pinged member or a relay: complete the probe, or forward an indirect probe's ack."""
+        probe = self._pending.get(sender)
+        if probe is None or probe.sequence != ack.sequence:
+            probe = self._relayed_to(sender, ack.sequence)
+        if probe is not None:
+            self._finish(probe)
             self._health.better()
             return
         relayed = self._relayed.get(ack.sequence)
@@ -340,7 +349,7 @@ class Prober:
             self._answer(relayed, Ack(relayed.requester_sequence, self._digest.total, self.mark))
 
     def asked(self, sender: str, request: PingRequest, now: float) -> None:
-        """Somebody asks us to ping another member."""
+        """Handle an indirect probe request: ping the target on behalf of ``sender``, within the concurrency limits."""
         target = self._membership.get(request.target)
         of_sender = sum(relayed.requester == sender for relayed in self._relayed.values())
         if len(self._relayed) >= self._config.relayed_probes_max or of_sender >= self._config.relayed_probes_per_member:
@@ -354,65 +363,72 @@ class Prober:
         self._relayed[self._sequence] = relayed
         delay_s = self._config.probe_timeout_s * _NACK_AT
         self._outbox.arm(TimerKind.RELAY, delay_s, str(self._sequence))
-        self._ping_doubted(Peer(target.node, target.address), self._sequence, now)
+        self._ping_without_gossip(Peer(target.node, target.address), self._sequence, now)
 
     def nacked(self, sender: str, nack: Nack, now: float) -> None:
-        """A relay is there, but has got no answer."""
-        flight = self._relayed_to(sender, nack.sequence)
-        if flight is not None and sender in flight.silent:
-            self._without_relay(flight, sender, now)
+        """Handle a nack: the relay ``sender`` is alive, but the target of the indirect probe did not reply to it."""
+        probe = self._relayed_to(sender, nack.sequence)
+        if probe is not None and sender in probe.silent:
+            self._relay_failed(probe, sender, now)
 
     def hung_up(self, node: str) -> None:
-        """``node`` has ended the connection, as it does to everybody when its process ends: some look after it."""
+        """Handle a connection that ``node`` closed, as happens when its process exits: a few random members probe it
+        early.
+        """
         if node in self._membership.live_others:
             self.doubt_with_others(node)
 
     def refused(self, node: str, now: float) -> None:
-        """A frame to ``node`` could not be delivered, for certain."""
-        flight = self._flights.get(node)
-        if flight is None:
-            # Whoever relays has not found out by itself: if each of them asked relays in turn, soon everybody would.
+        """Handle a definite failure to deliver a frame to ``node``, and update the probes in which it is target or
+        relay.
+        """
+        probe = self._pending.get(node)
+        if probe is None:
+            # Only a few relays start their own probe. If every relay asked further relays, the probes would flood the
+            # cluster.
             is_relayed = any(relayed.target == node for relayed in self._relayed.values())
             if node in self._membership.live_others:
                 (self.doubt_with_others if is_relayed else self.doubt)(node)
         else:
-            self._refused(flight, now)
+            self._refused(probe, now)
         for own_sequence, relayed in list(self._relayed.items()):
             if relayed.target == node and not relayed.nacked:
                 self._end_relayed(own_sequence)
                 self._answer(relayed, Nack(relayed.requester_sequence))
-        for flight in list(self._flights.values()):
-            if node in flight.silent:
-                self._without_relay(flight, node, now)
+        for probe in list(self._pending.values()):
+            if node in probe.silent:
+                self._relay_failed(probe, node, now)
 
-    # What times out
+    # Timeouts
 
     def direct_timeout(self, node: str, now: float) -> None:
-        """The direct ping was not acked in time, or it was refused a moment ago."""
-        flight = self._flights.get(node)
-        if flight is None:
+        """Handle a direct ping to ``node`` that timed out or was refused: ask relays to ping it, and ping it again."""
+        probe = self._pending.get(node)
+        if probe is None:
             return
-        if not flight.relayed:
-            self._ask_relays(flight)
-        flight.pings += 1
-        self._outbox.arm(TimerKind.PROBE_END, flight.ends_at - now, node)
+        if not probe.relayed:
+            self._ask_relays(probe)
+        probe.pings += 1
+        self._outbox.arm(TimerKind.PROBE_END, probe.ends_at - now, node)
         member = self._membership.get(node)
-        assert member is not None, "the flight to a member that is forgotten has ended"
-        self._ping_doubted(Peer(node, member.address), flight.sequence, now)
+        assert member is not None, "a pending probe must target a known member"
+        self._ping_without_gossip(Peer(node, member.address), probe.sequence, now)
 
     def end(self, node: str, now: float) -> None:
-        """The whole time of a probe has passed without an ack."""
-        flight = self._flights.get(node)
-        if flight is None:
+        """Fail the probe of ``node``, which timed out without an ack. It is extended once if this process has just
+        stalled.
+        """
+        probe = self._pending.get(node)
+        if probe is None:
             return
-        if not flight.excused and now < self._health.caught_up_at:
-            flight.excused = True
+        if not probe.excused and now < self._health.caught_up_at:
+            probe.excused = True
             self._outbox.arm(TimerKind.PROBE_END, self._config.probe_timeout_s, node)
             return
-        self._fail(flight, now)
+        self._fail(probe, now)
 
     def relay_timeout(self, sequence: int) -> None:
-        """A ping for somebody else was not acked in time. A late ack is still passed on."""
+        """Send a nack for an indirect probe that timed out. An ack that arrives late is still forwarded."""
         relayed = self._relayed.get(sequence)
         if relayed is None:
             return
@@ -423,74 +439,76 @@ class Prober:
         self._outbox.arm(TimerKind.RELAY, self._config.probe_window_s, str(sequence))
         self._answer(relayed, Nack(relayed.requester_sequence))
 
-    # The course of one probe
+    # The steps of one probe
 
     def _probe(self, node: str, now: float, *, is_doubted: bool = False) -> None:
         member = self._membership.get(node)
-        if node in self._flights or member is None or not member.status.live:
+        if node in self._pending or member is None or not member.status.live:
             return
         self.probes += 1
         self._sequence += 1
         window_s = self._health.scaled(self._config.probe_window_s)
-        self._flights[node] = Flight(node, self._sequence, now + window_s)
+        self._pending[node] = PendingProbe(node, self._sequence, now + window_s)
         timeout_s = self._health.scaled(self._config.probe_timeout_s)
         self._outbox.arm(TimerKind.PROBE_DIRECT, timeout_s, node)
         peer = Peer(node, member.address)
         if is_doubted:
-            self._ping_doubted(peer, self._sequence, now)
+            self._ping_without_gossip(peer, self._sequence, now)
         else:
             self._send_ping(peer, self._sequence, now)
 
-    def _refused(self, flight: Flight, now: float) -> None:
-        if flight.pings > 1:
-            flight.refused = True
-            self._fail_if_hopeless(flight, now)
-        elif not flight.relayed:
-            delay_s = self._config.probe_timeout_s * _AGAIN_AT
-            self._outbox.arm(TimerKind.PROBE_DIRECT, delay_s, flight.node)
-            self._ask_relays(flight)
+    def _refused(self, probe: PendingProbe, now: float) -> None:
+        if probe.pings > 1:
+            probe.refused = True
+            self._fail_if_all_refused(probe, now)
+        elif not probe.relayed:
+            delay_s = self._config.probe_timeout_s * _RETRY_AT
+            self._outbox.arm(TimerKind.PROBE_DIRECT, delay_s, probe.node)
+            self._ask_relays(probe)
 
-    def _ask_relays(self, flight: Flight) -> None:
-        flight.relayed = True
-        relays = self._near(self._config.probe_relays, without=flight.node, suspects_last=True)
+    def _ask_relays(self, probe: PendingProbe) -> None:
+        probe.relayed = True
+        relays = self._choose_peers(self._config.probe_relays, without=probe.node, suspects_last=True)
         if len(relays) < self._config.probe_relays:
             others = self._membership.live_others
-            relays += others.sample(self._rng, self._config.probe_relays - len(relays), (flight.node, *relays))
-        flight.relays = tuple(relays)
-        flight.silent = dict.fromkeys(relays)
+            relays += others.sample(self._rng, self._config.probe_relays - len(relays), (probe.node, *relays))
+        probe.relays = tuple(relays)
+        probe.silent = dict.fromkeys(relays)
         self._counters["probes_indirect"] += 1
         for relay in relays:
-            self._send_to(relay, PingRequest(flight.sequence, flight.node))
+            self._send_to(relay, PingRequest(probe.sequence, probe.node))
 
-    def _relayed_to(self, relay: str, sequence: int) -> Flight | None:
-        """The flight of that number, if ``relay`` was asked to help with it."""
-        return next((f for f in self._flights.values() if f.sequence == sequence and relay in f.relays), None)
+    def _relayed_to(self, relay: str, sequence: int) -> PendingProbe | None:
+        """Return the pending probe with the number ``sequence`` if ``relay`` was asked to ping its target, or else
+        None.
+        """
+        return next((f for f in self._pending.values() if f.sequence == sequence and relay in f.relays), None)
 
-    def _without_relay(self, flight: Flight, relay: str, now: float) -> None:
-        del flight.silent[relay]
-        self._fail_if_hopeless(flight, now)
+    def _relay_failed(self, probe: PendingProbe, relay: str, now: float) -> None:
+        del probe.silent[relay]
+        self._fail_if_all_refused(probe, now)
 
-    def _fail_if_hopeless(self, flight: Flight, now: float) -> None:
-        if flight.refused and not flight.silent:
-            self._fail(flight, now)
+    def _fail_if_all_refused(self, probe: PendingProbe, now: float) -> None:
+        if probe.refused and not probe.silent:
+            self._fail(probe, now)
 
-    def _fail(self, flight: Flight, now: float) -> None:
-        self._land(flight)
-        if flight.refused and self._is_pausing(flight.node, now):
+    def _fail(self, probe: PendingProbe, now: float) -> None:
+        self._finish(probe)
+        if probe.refused and self._is_pausing(probe.node, now):
             self._counters["probes_excused"] += 1
             return
         self._counters["probes_failed"] += 1
-        if not flight.relays and not flight.refused:
+        if not probe.relays and not probe.refused:
             self._health.worse()
-        for relay in flight.silent:
+        for relay in probe.silent:
             if not any(accuser != self._membership.node for accuser in self._suspicions.accusers(relay)):
                 self._health.silence(relay)
             self.doubt(relay)
-        self._accuse(flight.node, now)
+        self._accuse(probe.node, now)
 
-    def _land(self, flight: Flight) -> None:
-        del self._flights[flight.node]
-        self._outbox.disarm(TimerKind.PROBE_DIRECT if flight.pings == 1 else TimerKind.PROBE_END, flight.node)
+    def _finish(self, probe: PendingProbe) -> None:
+        del self._pending[probe.node]
+        self._outbox.disarm(TimerKind.PROBE_DIRECT if probe.pings == 1 else TimerKind.PROBE_END, probe.node)
 
     def _end_relayed(self, sequence: int) -> None:
         del self._relayed[sequence]
@@ -502,11 +520,16 @@ class Prober:
             self._outbox.disarm(TimerKind.PROBE_EARLY, node)
 
     def _accuses(self, node: str) -> bool:
-        """This node accuses it already. However many others do: a suspect that answers learns of it by being probed."""
+        """Whether this node has itself reported ``node`` as suspect.
+
+        Reports by other nodes do not count, because a live suspect learns of the suspicion by being probed.
+        """
         return self._membership.node in self._suspicions.accusers(node)
 
-    def _doubts_about(self, peer: Peer, now: float) -> tuple[Claim, ...]:
-        """What a member must hear that is held to be down, suspect or elsewhere, so that it can refute."""
+    def _claims_to_refute(self, peer: Peer, now: float) -> tuple[Claim, ...]:
+        """Return the claim to send to ``peer`` if it is recorded as down, suspect or at another address, so that it can
+        refute it.
+        """
         member = self._membership.get(peer.node)
         if member is None or (member.status is Status.ALIVE and member.address == peer.address):
             return ()
@@ -519,12 +542,12 @@ class Prober:
         return Ping(sequence, self._digest.total, myself.address, myself.incarnation, self.mark)
 
     def _send_ping(self, peer: Peer, sequence: int, now: float) -> None:
-        self._outbox.send_with_news(peer, [self._ping(sequence), *self._doubts_about(peer, now)])
+        self._outbox.send_with_news(peer, [self._ping(sequence), *self._claims_to_refute(peer, now)])
 
-    def _ping_doubted(self, peer: Peer, sequence: int, now: float) -> None:
-        # News is not spent on somebody who is likely to be silent: each piece is sent a few times only, and several of
-        # these pings leave at once when many have vanished.
-        self._outbox.send(peer, Lane.PROBE, self._ping(sequence), *self._doubts_about(peer, now))
+    def _ping_without_gossip(self, peer: Peer, sequence: int, now: float) -> None:
+        # Do not piggyback updates for a peer that is probably down. Each update is sent only a few times, and a mass
+        # failure triggers several of these pings at once.
+        self._outbox.send(peer, Lane.PROBE, self._ping(sequence), *self._claims_to_refute(peer, now))
 
     def _answer(self, relayed: Relayed, message: Ack | Nack) -> None:
         self._send_to(relayed.requester, message)

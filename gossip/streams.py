@@ -1,11 +1,11 @@
-"""A transport over anything that opens streams of messages: HTTP/2, WebSockets, QUIC, TLS over TCP.
+"""A base class for transports over message streams, such as HTTP/2, WebSockets, QUIC or TLS over TCP.
 
-``StreamTransport`` does what every such transport has to do and none has a reason to do differently: a bounded queue
-for each peer and lane, one dial at a time for each, replies on the stream that is there, guests, the expelled, the
-least recently used stream that makes room, new credentials. What differs is left to the author: how to listen, how to
-dial, and how each side knows whom it talks with. A stream is one lane to one peer, used in both directions.
+``StreamTransport`` implements the common parts: a bounded queue and at most one dial per peer and lane, replies on
+existing streams, guests (joining nodes), expelled nodes, eviction of the least recently used stream, and credential
+renewal. A subclass implements listening, dialling and peer identification. A stream carries one lane to one peer, in
+both directions.
 
-(``gossip.nng`` does not build on it: nng has no streams to wait for, but one socket for all connections of a lane.)
+``gossip.nng`` does not use this class, because nng has one socket for all connections of a lane instead of streams.
 """
 
 from __future__ import annotations
@@ -23,29 +23,30 @@ from gossip.traffic import Traffic
 from gossip.transport import GUEST, GUEST_GONE, Credentials, Lane, Peer, Receiver, TransportConfig
 
 STALL_LIMIT_S = 10.0
-"""A stream that takes nothing for so long is given up, and so is one that does not end when it is asked to."""
+"""Timeout for a write to a stream, and for a stream to shut down gracefully. The stream is then closed."""
 
 
 class Wire(Protocol):
-    """One open stream of messages. Everything that breaks it is an ``OSError``."""
+    """An open, bidirectional stream of messages to a peer. Its methods raise ``OSError`` if the stream breaks."""
 
     async def read(self) -> bytes | None:
-        """The next message; None after the last one."""
+        """Return the next message, or None at the end of the stream."""
 
     async def write(self, message: bytes) -> None:
-        """Return when there is room for another one. Never called twice at a time."""
+        """Write ``message``, and return when the stream can accept another one. Never called concurrently."""
 
     async def finish(self) -> None:
-        """Write no more. What was written still arrives, and then the other side reads None and finishes as well."""
+        """Close the sending side. Written messages still arrive, and then the peer reads None and finishes too."""
 
     async def close(self) -> None:
-        """Let go of it, whatever is on its way; also of one that is finished or broken."""
+        """Close the stream immediately, even with messages in flight. Also called on finished and broken streams."""
 
 
 @dataclass(slots=True, eq=False)
 class Stream:
-    """``wire`` leads to ``peer``, whose address is the one that was dialled, or where the connection of a peer that
-    dialled comes from. ``turn`` is held by whoever writes.
+    """The state of one open stream (``wire``) to ``peer``.
+
+    The peer's address is the dialled address, or the origin of an inbound connection. ``turn`` is the write lock.
     """
 
     peer: Peer
@@ -61,14 +62,20 @@ class Stream:
         return self.peer.node.startswith(GUEST)
 
     def leads_to(self, peer: Peer) -> bool:
-        """Several guests have one name, and of a peer without a name there is only the address."""
+        """Whether this stream can carry frames for ``peer``.
+
+        A peer without a node id is matched by address. Guests (joining nodes) can share an id, so both must match for
+        them.
+        """
         if not peer.node:
             return self.is_dialled and self.peer.address == peer.address
         return self.peer.node == peer.node and (not self.is_guest or self.peer.address == peer.address)
 
 
 class StreamTransport(ABC):
-    """A ``gossip.transport.Transport``. An author's class has the five methods that are abstract here."""
+    """A base class for a ``gossip.transport.Transport`` over message streams. Subclasses implement five abstract
+    methods.
+    """
 
     def __init__(self, config: TransportConfig, counters: tuple[str, ...] = ()) -> None:
         self.config = config
@@ -79,50 +86,52 @@ class StreamTransport(ABC):
         self._dialling: dict[tuple[Peer, Lane], asyncio.Event] = {}
         self._streams: list[Stream] = []
         self._farewells: dict[str, bytes] = {}
-        """What expelled nodes are to hear on the streams that they were promised."""
+        """The expulsion notices to send to expelled nodes whose streams were admitted but not accepted yet."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._dials = asyncio.Semaphore(config.dials_max)
         self._renewing = asyncio.Lock()
 
-    # What differs
+    # Methods that subclasses implement
 
     @abstractmethod
     async def check(self, credentials: Credentials) -> None:
-        """Raise ``TransportError`` for credentials that cannot be used."""
+        """Validate TLS ``credentials``, and raise ``TransportError`` if they cannot be used."""
 
     @abstractmethod
     async def listen(self, bind: str) -> int:
-        """Listen at ``bind``, showing ``config.credentials``, and return the port. Raises ``TransportError``.
+        """Listen on ``bind`` with ``config.credentials``, and return the bound port. Raises ``TransportError``.
 
-        For each stream that somebody opens ask ``admits``, and if it does, ``await accept(...)``.
+        For each inbound stream, call ``admits``, and if it returns True, ``await accept(...)``.
         """
 
     @abstractmethod
     async def hang_up(self, patience_s: float) -> None:
-        """Listen no more, wait at most so long for the streams that were accepted to end, and close what is left."""
+        """Stop listening, wait up to ``patience_s`` seconds for the inbound streams to finish, and close the rest."""
 
     @abstractmethod
     async def ask(self, address: str) -> str:
-        """The name that whoever lives at ``address`` gives itself. Raises ``PeerUnreachable``."""
+        """Connect to ``address`` and return the node id that the server there reports. Raises ``PeerUnreachable``."""
 
     @abstractmethod
     async def dial(self, address: str, node: str, lane: Lane) -> Wire:
-        """A new stream to ``node`` and to nobody else, who has admitted this node. Raises ``PeerUnreachable``."""
+        """Open a stream to ``address``, after verifying that the server is ``node`` and admits this node. Raises
+        ``PeerUnreachable``.
+        """
 
-    # What is the same
+    # The Transport interface
 
     @property
     def address(self) -> str:
-        """``host:port`` at which peers reach this node; empty if it does not listen."""
+        """The ``host:port`` at which peers reach this node. Empty if it does not listen."""
         return self._address
 
     @property
     def ports(self) -> int:
-        """One, unless an author's class says otherwise."""
+        """The number of consecutive ports that the transport listens on: 1, unless a subclass overrides it."""
         return 1
 
     async def start(self, receiver: Receiver) -> None:
-        """Listen, if there is an address to bind. Raises ``TransportError``."""
+        """Start the transport, and listen if a bind address is configured. Raises ``TransportError``."""
         if self.config.credentials is not None:
             await self.check(self.config.credentials)
         self._receiver = receiver
@@ -136,10 +145,14 @@ class StreamTransport(ABC):
             self._bound = join_address(host, port)
 
     async def renew(self, credentials: Credentials) -> None:
-        """End every stream and listen anew; what waits leaves on new streams."""
+        """Switch to new TLS ``credentials``: close every stream, reopen the listener, and send queued frames on new
+        streams.
+        """
         async with self._renewing:
             if self._receiver is None or self.config.credentials is None:
-                raise TransportError("only a transport that was started with credentials can be given new ones")
+                raise TransportError(
+                    "cannot renew TLS credentials: the transport is not running, or was started without any"
+                )
             await self.check(credentials)
             self.config = replace(self.config, credentials=credentials)
             for stream in tuple(self._streams):
@@ -150,7 +163,7 @@ class StreamTransport(ABC):
                     await self.listen(self._bound)
 
     async def close(self) -> None:
-        """Close every stream. Nothing is delivered from here on."""
+        """Stop listening and close every stream. No frame is delivered afterwards."""
         was_open, self._receiver = not self._is_closed(), None
         tasks = tuple(self._tasks)
         for task in tasks:
@@ -160,42 +173,42 @@ class StreamTransport(ABC):
             await self.hang_up(0.0)
 
     def send(self, peer: Peer, lane: Lane, frame: bytes) -> None:
-        """Queue ``frame``; before ``start`` and after ``close`` it is dropped."""
+        """Queue ``frame`` for ``peer``. Before ``start`` and after ``close``, the frame is dropped."""
         if self._is_closed() or not self._traffic.admits(peer, frame):
             return
         peers = [peer]
         if peer.node.startswith(GUEST):
             guests = [stream.peer for stream in self._streams if (stream.peer.node, stream.lane) == (peer.node, lane)]
             peers = guests or [Peer(peer.node, "")]
-        for one in peers:
-            if (one, lane) not in self._queues:
-                self._queues[one, lane] = deque()
-                self._spawn(self._pump(one, lane, self._queues[one, lane]))
-            self._traffic.enqueue(self._queues[one, lane], frame)
+        for target in peers:
+            if (target, lane) not in self._queues:
+                self._queues[target, lane] = deque()
+                self._spawn(self._pump(target, lane, self._queues[target, lane]))
+            self._traffic.enqueue(self._queues[target, lane], frame)
 
     def forget(self, peer: Peer) -> None:
-        """Drop what waits for the node, and end its streams."""
+        """Drop the queued frames for the node of ``peer`` and close its streams."""
         self._discard(peer.node, "dropped_forgotten")
 
     def expel(self, node: str) -> None:
-        """The same, and neither take in nor make another one."""
+        """Drop the queued frames for ``node``, close its streams, and block all traffic to and from it from now on."""
         self._traffic.expelled.add(node)
         self._discard(node, "dropped_expelled")
 
     def counters(self) -> Mapping[str, int]:
-        """Those of ``Traffic``; ``connections`` is how many streams there are now."""
+        """Return the traffic counters since the start, by name. ``connections`` is the current number of streams."""
         return {**self._traffic.count, "connections": len(self._streams)}
 
     def count(self, counter: str) -> None:
-        """Count one more of what an author's class told the constructor that it counts."""
+        """Increment ``counter``, one of the additional counters that the subclass passed to the constructor."""
         self._traffic.count[counter] += 1
 
-    # Streams that others open
+    # Inbound streams
 
     def admits(self, node: str) -> bool:
-        """Whether ``node`` may have a stream; to be asked before it hears or is heard. A refusal is counted.
+        """Whether ``node`` may open a stream. Call this before exchanging any data with it. Refusals are counted.
 
-        An expelled node may have one now and then, on which ``accept`` says ``TransportConfig.farewell`` and no more.
+        An expelled node is admitted occasionally, and ``accept`` then sends it only ``TransportConfig.farewell``.
         """
         if node in self._traffic.expelled:
             self.count("dropped_expelled")
@@ -206,31 +219,33 @@ class StreamTransport(ABC):
         return not self._is_closed()
 
     async def accept(self, node: str, origin: str, lane: Lane, wire: Wire) -> None:
-        """Use a stream that was opened by ``node``, from ``origin`` (any name of its connection), until it ends."""
+        """Serve an inbound stream from ``node`` until it closes. ``origin`` is any string that identifies the
+        connection.
+        """
         if node in self._traffic.expelled:
-            await self._bid_farewell(wire, self._farewells.pop(node, b""))
+            await self._send_farewell(wire, self._farewells.pop(node, b""))
             return
-        await self._converse(self._begin(Stream(Peer(node, origin), lane, wire, False, self._now())))
+        await self._run_stream(self._begin(Stream(Peer(node, origin), lane, wire, False, self._now())))
 
-    async def _bid_farewell(self, wire: Wire, frame: bytes) -> None:
+    async def _send_farewell(self, wire: Wire, frame: bytes) -> None:
         try:
             async with asyncio.timeout(STALL_LIMIT_S):
                 if frame:
                     await wire.write(frame)
                 await wire.finish()
         except OSError:
-            return  # It is gone, and hears it when it comes again.
+            return  # The node disconnected. It gets the notice when it connects again.
         finally:
             await wire.close()
 
     # Sending
 
     async def _pump(self, peer: Peer, lane: Lane, queue: deque[bytes]) -> None:
-        """Write what waits for ``peer``, and look for a way as long as there is none."""
+        """Send all frames in ``queue`` to ``peer``, and dial the peer whenever there is no stream to it."""
         while queue:
             stream = self._stream_to(peer, lane)
             if stream is None:
-                await self._way_to(peer, lane)
+                await self._wait_for_stream(peer, lane)
             else:
                 await self._write(stream, queue)
         del self._queues[peer, lane]
@@ -251,23 +266,30 @@ class StreamTransport(ABC):
                 stream.used = self._now()
 
     def _stream_to(self, peer: Peer, lane: Lane) -> Stream | None:
-        """The newest, which is the last to break."""
-        return next((one for one in reversed(self._streams) if one.lane is lane and one.leads_to(peer)), None)
+        """Return the newest stream to ``peer`` on ``lane``, which is the least likely to be broken, or None."""
+        return next(
+            (stream for stream in reversed(self._streams) if stream.lane is lane and stream.leads_to(peer)), None
+        )
 
-    async def _way_to(self, peer: Peer, lane: Lane) -> None:
-        """Dial, if nobody does, and wait until that has ended or the peer has opened a stream itself."""
+    async def _wait_for_stream(self, peer: Peer, lane: Lane) -> None:
+        """Dial ``peer`` unless a dial is in progress, and wait until the dial finishes or the peer opens a stream
+        itself.
+        """
         if (peer, lane) not in self._dialling:
             if not self._traffic.may_dial(peer, (other for other, its_lane in self._dialling if its_lane is lane)):
                 self._traffic.drop("dropped_unreachable", self._queues[peer, lane])
                 return
             self._dialling[peer, lane] = asyncio.Event()
-            self._spawn(self._reach(peer, lane))
+            self._spawn(self._dial_or_report(peer, lane))
         change = self._dialling[peer, lane]
         change.clear()
         await change.wait()
 
-    async def _reach(self, peer: Peer, lane: Lane) -> None:
-        """Dial; what waits is unreachable if that fails, unless there is a way by now or new credentials."""
+    async def _dial_or_report(self, peer: Peer, lane: Lane) -> None:
+        """Dial ``peer``. If that fails, drop its queued frames and report it unreachable.
+
+        Nothing is dropped if another stream has opened or the credentials have changed in the meantime.
+        """
         credentials, reason = self.config.credentials, ""
         try:
             async with self._dials:
@@ -297,21 +319,23 @@ class StreamTransport(ABC):
         if node in self._traffic.expelled:
             raise PeerUnreachable(f"the node {node} was expelled")
         if node.startswith(GUEST):
-            raise PeerUnreachable("a guest answers there, which is nobody to be dialled")
+            raise PeerUnreachable("the address belongs to a joining node, which cannot be dialled")
         wire = await self.dial(peer.address, node, lane)
         stream = self._begin(Stream(Peer(node, peer.address), lane, wire, True, self._now()))
-        self._spawn(self._converse(stream))
+        self._spawn(self._run_stream(stream))
         return stream
 
     # Streams
 
     def _begin(self, stream: Stream) -> Stream:
-        """Take ``stream`` into use. The least recently used makes room, and no guest takes a node's place."""
+        """Register ``stream``, and close the least recently used one if over the limit. Joining nodes have a separate
+        limit.
+        """
         self._streams.append(stream)
-        kin = [one for one in self._streams if (one.lane, one.is_guest) == (stream.lane, stream.is_guest)]
-        if len(kin) > self.config.connections_max:
+        same_pool = [other for other in self._streams if (other.lane, other.is_guest) == (stream.lane, stream.is_guest)]
+        if len(same_pool) > self.config.connections_max:
             self.count("streams_evicted")
-            self._end(min(kin, key=lambda one: one.used))
+            self._end(min(same_pool, key=lambda other: other.used))
         if stream.peer.node in self._traffic.expelled:
             self._end(stream)
         for (peer, lane), change in self._dialling.items():
@@ -324,8 +348,8 @@ class StreamTransport(ABC):
             self._streams.remove(stream)
         stream.ended.set()
 
-    async def _converse(self, stream: Stream) -> None:
-        """Take in what comes until one side ends it. Who dialled then waits for what is still on its way."""
+    async def _run_stream(self, stream: Stream) -> None:
+        """Receive frames on ``stream`` until either side closes it. The client then waits for frames in flight."""
         reading = self._spawn(self._read(stream))
         try:
             await stream.ended.wait()
@@ -346,7 +370,7 @@ class StreamTransport(ABC):
                 if self._traffic.accepts(frame):
                     self._receiver.received(stream.peer.node, stream.lane, frame)
         except OSError:
-            return  # The other side is gone.
+            return  # The peer disconnected.
         finally:
             self._end(stream)
 

@@ -1,15 +1,15 @@
-"""How long a suspect has to speak up.
+"""Suspicion timeouts: how long an unresponsive member has to prove that it is alive before it is declared dead.
 
-A suspicion starts at the longest time and shortens with every further member that says, from own experience, that it
-gets no answer either (Lifeguard, Dadgar, Phillips and Currey 2018, section IV-B):
+The timeout starts at its maximum and shrinks with each further member whose own probe of the suspect fails (Lifeguard,
+Dadgar, Phillips and Currey 2018, section IV-B):
 
     timeout = max(Min, Max - (Max - Min) x ln(C + 1) / ln(K + 1))
 
-K is the number of confirmations that bring it down to Min. Nobody waits for confirmations that cannot come: only
-members that are themselves alive and unsuspected can confirm, so K shrinks when most of a cluster vanishes at once.
+C is the number of confirmations, and K of them reduce the timeout to Min. Only alive, unsuspected members can confirm,
+so K shrinks when most of a cluster fails at once.
 
-Nor does anybody take a death, or a leave, from others on trust: it only says that the wait may be as short as can be.
-So whoever answers has had the time to object, at every node, before that node holds it dead.
+Another node's report that a member is dead or has left only reduces the timeout to Min. Every node therefore gives a
+live member time to refute the report before declaring it dead.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from gossip.config import SwimConfig
 from gossip.member import Status
 
 _STALE: Final = 4
-"""So many times as many entries as suspicions are kept of when these end."""
+"""The heap of deadlines is rebuilt when it has this many times more entries than there are suspicions."""
 
 
 def suspicion_timeout_s(confirmations: int, wanted: int, min_s: float, max_s: float) -> float:
-    """Lifeguard's timeout after ``confirmations`` (C) of the ``wanted`` (K) ones."""
+    """Return Lifeguard's suspicion timeout after ``confirmations`` (C) of the ``wanted`` (K) confirmations."""
     if wanted <= 0:
         return min_s
     share = math.log(confirmations + 1) / math.log(wanted + 1)
@@ -37,11 +37,11 @@ def suspicion_timeout_s(confirmations: int, wanted: int, min_s: float, max_s: fl
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """On what a member is held suspect or dead, for decisions that cost more than a view does (Rapid: Suresh and
-    others 2018, section 4: several observers must agree before anything is changed).
+    """The evidence that a member has failed: which nodes observed the failure, and since when.
 
-    ``observers``: members, perhaps this one among them, that are known to have got no answer from it, or to hold it
-    dead; at most as many as can make a difference. ``since``: from when on this node has suspected it.
+    Use it for costly decisions, on which several observers should agree (Rapid: Suresh and others 2018, section 4).
+    ``observers`` are the members, possibly including this node, that got no reply from it or consider it dead; only as
+    many are kept as affect the timeout. ``since`` is when this node began to suspect it.
     """
 
     observers: tuple[str, ...]
@@ -50,7 +50,11 @@ class Evidence:
 
 @dataclass(slots=True)
 class Suspicion:
-    """One running suspicion: since when, until when, how it ends, whether others hold it ended, and who accuses."""
+    """The state of the suspicion that one member has failed.
+
+    ``outcome`` is the status that the member gets at the deadline ``ends``. ``is_over_elsewhere`` is set if another
+    node already reports it as dead or left. ``accusers`` are the nodes that reported it.
+    """
 
     started: float
     ends: float = math.inf
@@ -60,35 +64,37 @@ class Suspicion:
 
 
 class Suspicions:
-    """All suspicions that run at this node."""
+    """The members that this node currently suspects of having failed, with their deadlines."""
 
     def __init__(self, config: SwimConfig) -> None:
         self._config = config
         self._running: dict[str, Suspicion] = {}
-        # A heap of when they end. What has been timed anew since, or is over, is left in it until its time comes.
+        # A heap of deadlines. Entries of rescheduled or finished suspicions stay until they reach the top.
         self._ends: list[tuple[float, str]] = []
         self._bounds_s = (1, config.suspicion_bounds_s(1))
 
     @property
     def sizes(self) -> Mapping[str, int]:
-        """How many run, and how many times are kept of when they end: few for each."""
+        """Gauges by name: the active suspicions, and the entries in the heap of deadlines (a few per suspicion)."""
         return {"suspicions": len(self._running), "suspicion_ends": len(self._ends)}
 
     def nodes(self) -> tuple[str, ...]:
-        """The suspects, longest suspected first."""
+        """Return the ids of the suspected members, oldest suspicion first."""
         return tuple(self._running)
 
     def is_suspect(self, node: str) -> bool:
-        """Whether a suspicion of ``node`` runs."""
+        """Whether ``node`` is currently suspected of having failed."""
         return node in self._running
 
     def start(self, node: str, accusers: tuple[str, ...], now: float) -> None:
-        """Suspect ``node``; an earlier suspicion, of an older incarnation, ends."""
+        """Start suspecting that ``node`` has failed, replacing any suspicion of an older incarnation."""
         self._running[node] = Suspicion(now)
         self.accuse(node, accusers)
 
     def accuse(self, node: str, accusers: tuple[str, ...]) -> bool:
-        """Add accusers, as many as can make a difference. True if any was new: that is worth passing on."""
+        """Add ``accusers`` (nodes that cannot reach ``node``), up to the number that affects the timeout. Return True
+        if any was new.
+        """
         running = self._running[node]
         known = before = running.accusers
         for accuser in accusers:
@@ -100,28 +106,30 @@ class Suspicions:
         return len(known) > len(before)
 
     def postpone(self, by_s: float) -> None:
-        """This node stood still for so long: that was no time in which a suspect could have been heard."""
+        """Extend all suspicions by ``by_s`` seconds, during which this process was stalled and could not receive
+        refutations.
+        """
         for running in self._running.values():
             running.started += by_s
 
     def evidence(self, node: str) -> Evidence | None:
-        """On what ``node`` is suspected; None if it is not."""
+        """Return which nodes suspect ``node`` and since when, or None if it is not suspected."""
         running = self._running.get(node)
         return Evidence(running.accusers, running.started) if running else None
 
     def over_elsewhere(self, node: str, outcome: Status) -> None:
-        """Others hold ``node`` dead, or say that it left."""
+        """Record that another node reports the suspect ``node`` as dead or left, which minimizes its timeout."""
         running = self._running[node]
         running.is_over_elsewhere = True
         if outcome.rank > running.outcome.rank:
             running.outcome = outcome
 
     def outcome(self, node: str) -> Status:
-        """What the suspect is, unless it refutes: dead, or left."""
+        """Return the status that the suspect ``node`` gets if its suspicion times out: dead or left."""
         return self._running[node].outcome
 
     def disregard(self, accuser: str) -> tuple[str, ...]:
-        """Strike ``accuser`` from all suspicions, as if it had never spoken; returns whom it had accused."""
+        """Remove ``accuser`` from all suspicions, and return the nodes that it had reported as suspect."""
         accused = tuple(node for node, running in self._running.items() if accuser in running.accusers)
         for node in accused:
             running = self._running[node]
@@ -129,16 +137,16 @@ class Suspicions:
         return accused
 
     def accusers(self, node: str) -> tuple[str, ...]:
-        """Who accuses ``node``, first accuser first; empty when nobody does."""
+        """Return the nodes that reported ``node`` as suspect, earliest first. Empty if it is not suspected."""
         running = self._running.get(node)
         return running.accusers if running else ()
 
     def wanted(self, able: int) -> int:
-        """K: confirmations to wait for when ``able`` members could give one."""
+        """Return how many confirmations (Lifeguard's K) a suspicion waits for when ``able`` members can confirm."""
         return max(0, min(self._config.suspicion_confirmations, able))
 
     def deadline(self, node: str, able: int, members: int) -> float:
-        """When ``node`` is given up, with ``able`` possible confirmers in a cluster of ``members``."""
+        """Return when the suspect ``node`` is declared dead, if ``able`` of the cluster's ``members`` could confirm."""
         running = self._running[node]
         if members != self._bounds_s[0]:
             self._bounds_s = (members, self._config.suspicion_bounds_s(members))
@@ -149,7 +157,7 @@ class Suspicions:
         return running.started + suspicion_timeout_s(confirmations, self.wanted(able), min_s, max_s)
 
     def time(self, node: str, ends: float) -> None:
-        """The suspicion of ``node`` ends at that time, unless something comes between."""
+        """Set the deadline of the suspicion of ``node`` to the time ``ends``."""
         running = self._running[node]
         if running.ends != ends:
             running.ends = ends
@@ -160,13 +168,16 @@ class Suspicions:
 
     @property
     def next_end(self) -> float:
-        """When the next suspicion ends; infinite if none does."""
+        """The earliest deadline of any suspicion, or infinity if there is none."""
         while self._ends and not self._is_valid(*self._ends[0]):
             heappop(self._ends)
         return self._ends[0][0] if self._ends else math.inf
 
     def take_due(self, at: float) -> list[str]:
-        """The suspects whose time is over by ``at``, each once: who is not given up has to be timed anew."""
+        """Return the suspects whose deadline has passed at the time ``at``, and clear their deadlines.
+
+        The caller must either declare each one dead or set a new deadline.
+        """
         due = []
         while self.next_end <= at:
             _, node = heappop(self._ends)
@@ -175,7 +186,7 @@ class Suspicions:
         return due
 
     def end(self, node: str) -> None:
-        """The suspect refuted, died or left."""
+        """Stop suspecting ``node``, because it refuted the suspicion, died or left."""
         self._running.pop(node, None)
 
     def _is_valid(self, ends: float, node: str) -> bool:

@@ -1,16 +1,17 @@
-"""SWIM membership without IO: inputs in, effects out.
+"""The SWIM membership protocol as a state machine without IO: methods take inputs and return effects.
 
-Das, Gupta and Motivala, "SWIM: Scalable Weakly-consistent Infection-style Process Group Membership Protocol" (2002),
-with Lifeguard (Dadgar, Phillips and Currey 2018), on connections instead of datagrams. The rules:
+It follows Das, Gupta and Motivala, "SWIM: Scalable Weakly-consistent Infection-style Process Group Membership Protocol"
+(2002), with Lifeguard (Dadgar, Phillips and Currey 2018), over connections instead of datagrams. The rules:
 
-- Claims about a member are totally ordered by (incarnation, status); the greater one holds (``gossip.member``).
-- Only a member raises its incarnation: at every boot, and to refute what it hears about itself.
-- A member that answers no probe is suspected; one that does not refute in time is dead (``probe``, ``suspicion``).
-- What is new here is passed on (``dissemination``); what was lost is found by comparing views (``antientropy``).
-- The dead are dialled, and told that they are held dead, so that partitions heal by themselves.
+- Claims (updates) about a member are totally ordered by (incarnation, status), and the greater one wins
+  (``gossip.member``).
+- Only a member raises its own incarnation: at every start, and to refute a claim about itself.
+- A member that fails a probe is suspected, and is declared dead unless it refutes in time (``probe``, ``suspicion``).
+- New updates are gossiped (``dissemination``), and a state sync repairs lost ones (``antientropy``).
+- Dead members are pinged and notified of their status, so partitions heal automatically.
 
-``Swim`` reads no clock and draws no randomness but the one it is given. Every input returns the effects to perform, in
-order. Whatever bytes arrive, no input raises: what cannot be used is dropped and counted by name.
+``Swim`` reads no clock and uses only the random generator that it is given. The caller must perform the returned
+effects in order. Network input never raises an exception: invalid input is dropped and counted by cause.
 """
 
 from __future__ import annotations
@@ -62,19 +63,22 @@ from gossip.transport import HUNG_UP, Lane, Peer
 from gossip.view import View
 
 _PEERS_MAX: Final = 256
-# So many members, on average over a large cluster, tell news to one that is held dead since a short while.
-_TELL_THE_DEAD: Final = 10
-# What is learned right after a join is old news to everybody else.
+# Average number of members in a large cluster that gossip to a recently dead member in each round.
+_GOSSIP_TO_DEAD_PEERS: Final = 10
+# Records received just after a join are not gossiped, because the rest of the cluster already has them.
 _QUIET_AFTER_WELCOME_S: Final = 2.0
 
 
 class Swim:
-    """One node's part in the membership protocol.
+    """One node's state machine for cluster membership, failure detection and gossip (the SWIM protocol). No IO.
 
-    ``node``: 32 lowercase hex characters. ``cluster``: 16 bytes. ``epoch`` is greater than at any earlier start of this
-    node. ``welcome()`` gives the opaque bytes that whoever joins through this node receives. ``mark``: see ``show``.
-    ``expelled``: the nodes that have been expelled so far (``expel``). ``versions``: the lowest and the highest version
-    of the protocol that this node speaks; two nodes talk in the highest that both do.
+    - ``node``: the node id, 32 lowercase hex characters.
+    - ``cluster``: the cluster id, 16 bytes.
+    - ``epoch``: the boot epoch, which must be greater than at any earlier start of this node.
+    - ``welcome``: returns the application data that is sent to each node that joins through this one.
+    - ``mark``: a hash of application state; see ``show``.
+    - ``expelled``: the nodes that have been expelled so far; see ``expel``.
+    - ``versions``: the supported protocol versions. Two nodes use the highest version that both support.
     """
 
     def __init__(
@@ -148,14 +152,14 @@ class Swim:
             config=config, rng=rng, membership=self._membership, outbox=self._outbox, ping=self._prober.ping
         )
         self._welcomes = RateLimit(config.join_retry_s / 2, each=1, all_=config.joins_answered_max)
-        self._greetings = RateLimit(config.answer_interval_s, each=1, all_=config.joins_answered_max)
+        self._version_replies = RateLimit(config.answer_interval_s, each=1, all_=config.joins_answered_max)
         self._quiet_from = ""
         self._quiet_until = float("-inf")
-        # What is counted all the time is not in the table of counters, which takes longer.
+        # These change with every frame, and attributes are faster than the dict of counters.
         self._frames_received = 0
         self._bytes_received = 0
 
-    # Reads
+    # Queries
 
     @property
     def cluster(self) -> bytes:
@@ -164,61 +168,63 @@ class Swim:
 
     @property
     def incarnation(self) -> Incarnation:
-        """This node's present incarnation."""
+        """This node's current incarnation: the version of its state, which it raises to refute a suspicion."""
         return self._membership.myself.incarnation
 
     def member(self, node: str) -> Member | None:
-        """The member called ``node``, in whatever state."""
+        """Return the member with the id ``node``, whatever its status, or None if it is unknown."""
         return self._membership.get(node)
 
     @property
     def known(self) -> int:
-        """How many members are known, this node and down ones included."""
+        """The number of known members, including this node and members that are down."""
         return len(self._membership)
 
     def members(self) -> list[Member]:
-        """Every member known, this node and down ones included, sorted by node."""
+        """Return all known members, including this node and members that are down, sorted by node id."""
         return list(self._membership.members())
 
     def alive(self) -> tuple[str, ...]:
-        """The nodes that are alive or suspect, this one included, sorted."""
+        """Return the sorted ids of the members that are alive or suspect, including this node."""
         return self._membership.alive()
 
     def last_heard(self, node: str) -> float | None:
-        """When the last frame from ``node`` itself arrived; None if never."""
+        """Return when the last frame arrived directly from ``node``, or None if none has."""
         return self._membership.heard_at(node)
 
     def advertisement(self, node: str) -> Advertisement | None:
-        """What ``node`` has published about itself; kept while it is down."""
+        """Return the metadata that ``node`` has published about itself, or None. It is kept while the node is down."""
         publication = self.directory.publication(node)
         return publication.advertisement if publication else None
 
     def publication(self, node: str) -> Publication | None:
-        """The same as it travels, with its version."""
+        """Return the advertisement (metadata) of ``node`` together with its version, or None."""
         return self._view.directory.publication(node)
 
     @property
     def digest(self) -> int:
-        """Equal at two nodes exactly if they know the same of members and of what these publish (but for chance)."""
+        """A hash of all member states and advertisements. Equal on two nodes if those match, barring collisions."""
         return self._view.digest.total
 
     @property
     def has_news(self) -> bool:
-        """Something is left to pass on to others."""
+        """Whether any update or broadcast is still queued for gossip to other nodes."""
         return self._outbox.has_news
 
     @property
     def local_health(self) -> int:
-        """How unwell this node finds itself: 0 is well, ``awareness_max - 1`` the worst."""
+        """This node's health score (Lifeguard), from 0 (healthy) to ``awareness_max - 1`` (overloaded or cut off)."""
         return self._health.score
 
     def evidence(self, node: str) -> Evidence | None:
-        """On what ``node`` is held suspect or dead; None for whoever is alive, has left or is unknown."""
+        """Return which nodes reported ``node`` as failed and since when. None if it is alive, left or is unknown."""
         return self._view.evidence(node)
 
     @property
     def sizes(self) -> Mapping[str, int]:
-        """How much is held, by name, of all that others can make grow; each has its limit, most in ``SwimConfig``."""
+        """The current size of each table or queue that peers can make grow, by name. Each is limited, most by
+        ``SwimConfig``.
+        """
         return {
             "members": len(self._membership),
             "recently_dead": len(self._view.recently_dead),
@@ -229,7 +235,7 @@ class Swim:
         }
 
     def counters(self) -> Mapping[str, int]:
-        """Totals since the start, by name; dropped input is under ``drop_...``."""
+        """Return the protocol's counters since the start, by name. Those starting with ``drop_`` count drops."""
         return {
             "frames_received": self._frames_received,
             "bytes_received": self._bytes_received,
@@ -240,10 +246,10 @@ class Swim:
         }
 
     def peers(self) -> list[Peer]:
-        """Whom to ask after a restart: known members other than this node, live ones first, a bounded number; and those
-        that were known before the last restart and have not been found since.
+        """Return the peers to save for rejoining after a restart, up to a limit.
 
-        Nobody, once this node has left: it does not come back by itself.
+        Live members come first, then dead members, then peers from before the last restart that have not been found
+        since. The list is empty once this node has left, so that it does not rejoin automatically.
         """
         if self._view.has_left:
             return []
@@ -257,36 +263,38 @@ class Swim:
     # Inputs
 
     def show(self, mark: int) -> None:
-        """Have each ping and ack show ``mark`` from now on, from 0 to 2^64 - 1.
+        """Include ``mark``, a hash of application state from 0 to 2^64 - 1, in every ping and ack from now on.
 
-        It is a digest of what the application wants to be alike on all nodes, 0 for nothing; whoever shows another one
-        is told of as ``MarkDiffers``.
+        The hash covers state that should be equal on all nodes, and 0 means none. A peer that sends a different mark is
+        reported with ``MarkDiffers``.
         """
         self._prober.mark = mark
 
     def adopt(self, roll: Roll, now: float) -> None:
-        """Know, and have just heard, everybody in ``roll``, as if that had been so for long: nothing is passed on.
+        """Replace the member list with ``roll``, without gossiping it, and mark all members as just heard from.
 
-        For simulations that begin with a formed cluster, before anything has been heard. What is held is replaced.
-        Raises ``ValueError`` if this node is not in the roll, as it is.
+        This is for simulations that start with a formed cluster; call it before any frame is received. Raises
+        ``ValueError`` unless ``roll`` contains this node in its current state.
         """
         self._view.adopt(roll, now)
 
     def start(self, now: float, seeds: Sequence[Peer] = ()) -> list[Effect]:
-        """Begin to probe and, with ``seeds``, look for the members known before a restart until one answers."""
+        """Start probing members, and rejoin the cluster through ``seeds``, the peers known before a restart."""
         self._outbox.now = now
         self._prober.start()
         self._joining.rejoin([seed for seed in seeds if seed.node not in self._view.expelled])
         return self._finish()
 
     def join(self, address: str, now: float) -> list[Effect]:
-        """Become part of the cluster of the node at ``address``; ends in ``Joined`` or ``JoinFailed``."""
+        """Start joining the cluster of the node at ``address``. The result is a ``Joined`` or ``JoinFailed`` effect."""
         self._outbox.now = now
         self._joining.begin(address, now)
         return self._finish()
 
     def leave(self, now: float) -> list[Effect]:
-        """Tell the cluster that this node goes. Keep delivering timers and frames for a second, so that all hear."""
+        """Announce that this node leaves the cluster. Keep delivering timers and frames for a second, so that it
+        spreads.
+        """
         self._outbox.now = now
         if self._view.has_left:
             return []
@@ -298,7 +306,9 @@ class Swim:
         return self._finish()
 
     def pause(self, now: float) -> list[Effect]:
-        """Tell the others that this node's process ends and is started again: for a while nobody accuses it."""
+        """Notify connected peers that this node's process is restarting, so that they do not suspect it for a grace
+        period.
+        """
         self._outbox.now = now
         if not self._view.has_left:
             for node in self._prober.connected():
@@ -308,9 +318,10 @@ class Swim:
         return self._finish()
 
     def advertise(self, advertisement: Advertisement, now: float) -> list[Effect]:
-        """Publish ``advertisement`` in place of the one before. The same again is no change.
+        """Publish ``advertisement`` as this node's metadata, replacing the previous one. An equal value changes
+        nothing.
 
-        Raises ``AdvertisementTooLarge``; the one before stays.
+        Raises ``AdvertisementTooLarge``, in which case the previous advertisement stays.
         """
         self._outbox.now = now
         size_bytes = advertisement.size_bytes
@@ -324,12 +335,12 @@ class Swim:
         return self._finish()
 
     def expel(self, node: str, now: float) -> list[Effect]:
-        """Have nothing to do with ``node`` any more, for ever: to this node it is as if it had never been.
+        """Remove ``node`` from the member list permanently, and ignore all messages from it and about it.
 
-        The application hears of it as of a member that left and is forgotten. Nothing is told to other nodes: that,
-        and why, is the application's to spread. An expulsion outlives a move to another cluster, and nothing takes it
-        back. Expelling a node again changes nothing; neither does expelling this node itself, which others will no
-        longer listen to: the application should stop.
+        The effects report it as a member that left and was forgotten. Other nodes are not notified; the application
+        must spread the expulsion and its reason. An expulsion cannot be undone, and persists if this node joins another
+        cluster. Expelling a node twice does nothing. Expelling this node itself also does nothing, but peers will
+        ignore it, so the application should stop.
         """
         self._outbox.now = now
         if node == self.node or node in self._view.expelled:
@@ -339,15 +350,18 @@ class Swim:
         return self._finish()
 
     def farewell(self, bodies: Sequence[bytes]) -> bytes:
-        """A frame with which somebody who is no member any more hears ``bodies``, as others hear what is broadcast."""
+        """Return a frame that delivers ``bodies`` as broadcasts to a node that is no longer a member, such as an
+        expelled one.
+        """
         return self._outbox.frame_for_all([News(body) for body in bodies])
 
     def broadcast(self, key: str, body: bytes, now: float) -> list[Effect]:
-        """Pass ``body`` on to other nodes, which hear it as ``Heard``, in place of earlier news under the same key.
+        """Gossip ``body`` to other nodes, which receive it as ``Heard``. It replaces a queued broadcast with the same
+        key.
 
-        It reaches the cluster if each node to which it is new passes it on likewise. Of many nodes one may miss it, and
-        so do those that are away: who must know all compares what it knows with others now and then. To a node
-        without live members, which has nobody to tell, this is nothing. Raises ``NewsTooLarge``.
+        It reaches the whole cluster if every node broadcasts it again on first receipt. Nodes that are down miss it,
+        and in a large cluster a live node may too, so an application that needs every message must also sync
+        periodically. Does nothing if there is no other live member. Raises ``NewsTooLarge``.
         """
         self._outbox.now = now
         if len(body) > self._config.news_bytes_max:
@@ -357,7 +371,9 @@ class Swim:
         return self._finish()
 
     def send(self, to: str, payload: bytes, lane: Lane = Lane.BULK) -> list[Effect]:
-        """Send bytes of the application to a known member; to anybody else it is a counted drop."""
+        """Send an application message to the member ``to``. A message to an unknown node or this node is dropped and
+        counted.
+        """
         member = self._membership.get(to)
         if member is None or to == self.node:
             self._counters["drop_payload_to_unknown"] += 1
@@ -366,7 +382,9 @@ class Swim:
         return self._finish()
 
     def unreachable(self, peer: Peer, reason: str, now: float) -> list[Effect]:
-        """A frame to ``peer`` could not be delivered. Reason to probe and to ask relays; never a death by itself."""
+        """Handle a failed delivery to ``peer``. This can trigger probes or fail a join, but never marks the peer dead
+        by itself.
+        """
         self._outbox.now = now
         self._counters["unreachable"] += 1
         if not peer.node:
@@ -381,7 +399,7 @@ class Swim:
         return self._finish()
 
     def receive(self, sender: str, lane: Lane, frame: bytes, now: float) -> list[Effect]:
-        """A frame came from ``sender``: the transport vouches for that, and what says it is from another is dropped."""
+        """Handle a frame from ``sender``, as identified by the transport. It is dropped if it names another sender."""
         self._outbox.now = now
         self._frames_received += 1
         self._bytes_received += len(frame)
@@ -397,19 +415,19 @@ class Swim:
         elif self._view.expelled and decoded.sender in self._view.expelled:
             self._counters["drop_expelled"] += 1
         elif not self._versions.lowest <= decoded.version <= self._versions.highest:
-            self._unspoken(decoded, now)
+            self._handle_unsupported_version(decoded, now)
         elif decoded.sender == self.node:
-            self._own_voice(decoded, now)
+            self._handle_own_id(decoded, now)
         elif not decoded.cluster:
-            self._strangers(decoded, now)
+            self._handle_join_frame(decoded, now)
         elif decoded.cluster == self.cluster:
-            self._converse(decoded, now)
+            self._handle_cluster_frame(decoded, now)
         else:
-            self._foreigners(decoded, now)
+            self._handle_foreign_frame(decoded, now)
         return self._finish()
 
     def timer(self, timer: Timer, now: float) -> list[Effect]:
-        """The delay of ``timer`` has passed; nothing happens if it is stale."""
+        """Handle a ``timer`` that has fired. A timer that was cancelled or replaced is ignored."""
         self._outbox.now = now
         if not self._outbox.fired(timer):
             self._counters["timers_stale"] += 1
@@ -444,10 +462,10 @@ class Swim:
                 self._joining.rejoin_again()
         return self._finish()
 
-    # Frames, by who speaks
+    # Incoming frames, by kind of sender
 
-    def _converse(self, frame: Frame, now: float) -> None:
-        """A frame of our cluster."""
+    def _handle_cluster_frame(self, frame: Frame, now: float) -> None:
+        """Handle a frame from a node in this cluster, and correct the sender if its membership state is outdated."""
         refuted: list[str] = []
         for message in frame.messages:
             if isinstance(message, Claim) and self._view.is_refuted(message):
@@ -465,38 +483,38 @@ class Swim:
             self._outbox.send(peer, Lane.PROBE, self._view.claim_about(frame.sender, now))
 
     def _handle(self, sender: str, message: Message, now: float) -> None:
-        if not isinstance(message, (Ping, Ack)):  # which nearly all are
+        if not isinstance(message, (Ping, Ack)):  # Fast path: nearly all messages are pings or acks.
             match message:
                 case Claim():
                     return self._view.hear(message, sender, now)
                 case Publication():
                     return self._view.hear_publication(message, sender)
                 case Records():
-                    return self._hear_records(message, sender, now)
+                    return self._handle_records(message, sender, now)
                 case Payload():
                     return self._outbox.emit(Deliver(sender, message.body))
                 case News():
-                    return self._hear_news(message, sender)
+                    return self._handle_broadcast(message, sender)
                 case Pause():
                     return self._prober.pauses(sender, message.for_s, now)
                 case Welcome():
-                    return self._welcomed(message, sender, now)
+                    return self._handle_welcome(message, sender, now)
                 case Refuse():
                     return self._joining.refused(message.attempt, message.reason, message.detail)
         member = self._membership.get(sender)
-        if isinstance(message, Ping) and (member is None or not _is_as_known(member, message)):
-            asker = Member(sender, message.address, message.incarnation, Status.ALIVE)
-            self._view.hear(Claim(asker), sender, now)
+        if isinstance(message, Ping) and (member is None or not _matches_member(member, message)):
+            pinger = Member(sender, message.address, message.incarnation, Status.ALIVE)
+            self._view.hear(Claim(pinger), sender, now)
             member = self._membership.get(sender)
         if member is None:
             self._counters["drop_unknown_sender"] += 1
             return None
-        # Whoever pings says where it is: there it gets its answer, even if others have us believe that it is elsewhere.
+        # Reply to the address in the ping, even if other nodes report a different address for the sender.
         address = message.address if isinstance(message, Ping) else member.address
         return self._reply(Peer(sender, address), message, now)
 
     def _reply(self, peer: Peer, message: Message, now: float) -> None:
-        """Messages that are answered, or were an answer."""
+        """Handle a probe or state sync message from the known member ``peer``, and reply if needed."""
         if isinstance(message, (Ping, Ack)):
             lacking = self._reconciliation.lacking(peer, message.digest, now)
             if isinstance(message, Ping):
@@ -523,16 +541,16 @@ class Swim:
             case _:
                 self._counters["drop_misplaced"] += 1
 
-    def _strangers(self, frame: Frame, now: float) -> None:
-        """A frame of no cluster: somebody asks to join."""
+    def _handle_join_frame(self, frame: Frame, now: float) -> None:
+        """Handle a frame without a cluster id, which may contain only join requests."""
         for message in frame.messages:
             if isinstance(message, Join):
-                self._let_in(frame.sender, message, now)
+                self._handle_join(frame.sender, message, now)
             else:
                 self._counters["drop_misplaced"] += 1
 
-    def _foreigners(self, frame: Frame, now: float) -> None:
-        """A frame of another cluster is heard only if it answers a join of ours."""
+    def _handle_foreign_frame(self, frame: Frame, now: float) -> None:
+        """Handle a frame from another cluster. It is dropped unless it replies to one of this node's join requests."""
         for message in frame.messages:
             attempt = self._joining.attempt(message.attempt) if isinstance(message, Welcome | Refuse) else None
             if attempt is None:
@@ -540,42 +558,45 @@ class Swim:
             if isinstance(message, Refuse):
                 self._joining.refused(message.attempt, message.reason, message.detail)
             elif len(self._membership.live_others) and not self._view.has_left:
-                detail = "this node is in another cluster, with other live members; it must leave that first"
+                detail = "this node is in another cluster that has other live members; leave that cluster first"
                 self._joining.fail(attempt, JoinFailure.REFUSED, detail)
             else:
                 self._view.forget_all()
                 self._joining.stop()
                 self._outbox.cluster = frame.cluster
-                self._converse(frame, now)
+                self._handle_cluster_frame(frame, now)
             return
         self._counters["drop_foreign_cluster"] += 1
 
-    def _unspoken(self, frame: Frame, now: float) -> None:
-        """A frame of a version that we do not speak.
+    def _handle_unsupported_version(self, frame: Frame, now: float) -> None:
+        """Handle a frame in a protocol version that this node does not support.
 
-        If there is one that both do, an empty frame says so. Otherwise it says so to whoever asks to join.
+        The reply is an empty frame that gives this node's versions. The sender can then switch to a common version, or
+        fail its join if there is none.
         """
         self._counters["drop_version"] += 1
         if frame.cluster:
             self._joining.version_not_spoken(frame.version)
-        if self._greetings.allows(frame.sender, now):
+        if self._version_replies.allows(frame.sender, now):
             member = self._membership.get(frame.sender)
             if member is not None:
                 self._outbox.speaks(frame.sender, frame.highest)
-            # Where an unknown sender lives is in the part that cannot be read; it has a connection to us.
+            # The address of an unknown sender is in the unreadable part of the frame, so use its existing connection.
             self._outbox.send(Peer(frame.sender, member.address if member else ""), Lane.PROBE)
 
-    def _own_voice(self, frame: Frame, now: float) -> None:
-        """Our own node id speaks to us: we have reached ourselves, or we live twice."""
+    def _handle_own_id(self, frame: Frame, now: float) -> None:
+        """Handle a frame with this node's own id: either the node connected to itself, or another process uses the same
+        id.
+        """
         self._counters["drop_own_voice"] += 1
         for message in frame.messages:
             if isinstance(message, Join):
                 attempt = self._joining.attempt(message.attempt)
                 if attempt is not None:
-                    self._joining.fail(attempt, JoinFailure.SELF, "this node itself answers at that address")
+                    self._joining.fail(attempt, JoinFailure.SELF, "the address belongs to this node")
                 elif not self._joining.is_rejoin(message.attempt):
                     self._view.conflict(message.address, now)
-                    refusal = Refuse(message.attempt, "identity", "another process lives under the same node id")
+                    refusal = Refuse(message.attempt, "identity", "another process uses the same node id")
                     self._outbox.send(Peer(self.node, message.address), Lane.PROBE, refusal)
             elif isinstance(message, Ping) and message.address != self.address:
                 self._view.conflict(message.address, now)
@@ -585,10 +606,12 @@ class Swim:
                     self._view.conflict(attempt.address, now)
                     self._joining.fail(attempt, JoinFailure.REFUSED, message.detail)
 
-    # Joiner
+    # Joins
 
-    def _let_in(self, sender: str, join: Join, now: float) -> None:
-        """Answer a join. Whoever asks becomes a member when it speaks as one of the cluster, not before."""
+    def _handle_join(self, sender: str, join: Join, now: float) -> None:
+        """Accept or refuse a join request. The sender becomes a member only when it sends a frame with this cluster's
+        id.
+        """
         if not self._welcomes.allows(sender, now):
             self._counters["drop_join"] += 1
             return
@@ -596,14 +619,16 @@ class Swim:
         held = self._membership.get(sender)
         refusal = None
         if self._view.has_left:
-            refusal = Refuse(join.attempt, "leaving", "the node there is leaving its cluster; try another one")
+            refusal = Refuse(
+                join.attempt, "leaving", "the node at that address is leaving its cluster; join through another node"
+            )
         elif held is None and not self._view.has_room:
-            refusal = Refuse(join.attempt, "full", f"the cluster has {len(self._membership)} members")
+            refusal = Refuse(join.attempt, "full", f"the cluster is full: it has {len(self._membership)} members")
         elif join.address == self.address:
-            refusal = Refuse(join.attempt, "identity", _cut(f"{join.address} is the address of another node"))
-        elif held is not None and _is_twin(held, join):
+            refusal = Refuse(join.attempt, "identity", _truncate(f"{join.address} is the address of another node"))
+        elif held is not None and _is_duplicate_id(held, join):
             self._view.contradict(held, join.address, now)
-            refusal = Refuse(join.attempt, "identity", _cut(f"this node id lives at {held.address} already"))
+            refusal = Refuse(join.attempt, "identity", _truncate(f"this node id is already in use at {held.address}"))
         if refusal is not None:
             self._counters["joins_refused"] += 1
             self._outbox.send(peer, Lane.PROBE, refusal)
@@ -617,8 +642,8 @@ class Swim:
                 break
             self._outbox.send(peer, Lane.BULK, piece)
 
-    def _welcomed(self, message: Welcome, sender: str, now: float) -> None:
-        """A join was answered: take over the cluster, if it is another one."""
+    def _handle_welcome(self, message: Welcome, sender: str, now: float) -> None:
+        """Complete a join that the peer accepted: emit ``Joined`` and announce this node to the cluster."""
         attempt = self._joining.attempt(message.attempt)
         if attempt is None and not self._joining.is_rejoin(message.attempt):
             return
@@ -633,7 +658,7 @@ class Swim:
         else:
             self._view.spread_myself()
 
-    def _hear_records(self, records: Records, sender: str, now: float) -> None:
+    def _handle_records(self, records: Records, sender: str, now: float) -> None:
         quiet, before = sender == self._quiet_from and now < self._quiet_until, self.digest
         for claim in records.claims:
             self._view.hear(claim, sender, now, record=True, quiet=quiet)
@@ -642,13 +667,13 @@ class Swim:
         if self.digest != before:
             self._reconciliation.brought_news()
 
-    def _hear_news(self, news: News, sender: str) -> None:
+    def _handle_broadcast(self, news: News, sender: str) -> None:
         if len(news.body) > self._config.news_bytes_max:
             self._counters["drop_news_too_large"] += 1
         else:
             self._outbox.emit(Heard(sender, news.body))
 
-    # Spreading news, and finding the lost again
+    # Gossip, and reconnecting to dead members
 
     def _doubted(self, node: str) -> None:
         if not self._view.has_left:
@@ -662,25 +687,26 @@ class Swim:
         self._prober.forget(node)
 
     def _gossip(self, now: float) -> None:
-        """One round: news to a few live members, and to one of those that are held dead since a short while.
+        """Run one gossip round: send the queued updates to a few live members and to one recently dead member.
 
-        In a large cluster not everybody tells these in each round: a host that is back would drown in it.
+        In a large cluster, only a few random nodes send to a dead member in each round, so a host that returns is not
+        flooded.
         """
         recent = self._view.recently_dead
         while recent and now >= recent[next(iter(recent))] + self._config.gossip_dead_window_s:
             del recent[next(iter(recent))]
-        if recent and self._rng.random() * self._membership.size < _TELL_THE_DEAD:
-            self._tell_news(self._rng.choice(list(recent)), counts=False)
+        if recent and self._rng.random() * self._membership.size < _GOSSIP_TO_DEAD_PEERS:
+            self._gossip_to(self._rng.choice(list(recent)), counts=False)
         for node in self._prober.audience(self._config.gossip_fanout):
-            self._tell_news(node, counts=True)
+            self._gossip_to(node, counts=True)
 
-    def _tell_news(self, node: str, *, counts: bool) -> None:
+    def _gossip_to(self, node: str, *, counts: bool) -> None:
         member = self._membership.get(node)
         if member is not None and self._outbox.has_news:
             self._outbox.send_with_news(Peer(node, member.address), [], counts=counts)
 
     def _redial(self, now: float) -> None:
-        """Ping some of the dead: whoever is back learns that it is held dead, and refutes."""
+        """Ping a few dead members. One that is running again learns that it is marked dead and refutes that."""
         for node in self._membership.dead.sample(self._rng, self._config.redial_peers):
             member = self._membership.get(node)
             if member is None or member.address == self.address:
@@ -693,7 +719,7 @@ class Swim:
         return self._rng.uniform(0.5, 1.0) * min(scaled, self._config.redial_interval_max_s)
 
     def _finish(self) -> list[Effect]:
-        """What every input ends with: timers run exactly while there is something for them to do."""
+        """Arm the gossip and reconnection timers if they have work to do, and return the collected effects."""
         outbox, view = self._outbox, self._view
         if (
             outbox.has_news
@@ -706,16 +732,16 @@ class Swim:
         return outbox.drain()
 
 
-def _is_as_known(held: Member, ping: Ping) -> bool:
-    """Who pings says of itself what is held: of what arrives, most is that."""
+def _matches_member(held: Member, ping: Ping) -> bool:
+    """Whether ``held`` is alive and already has the incarnation and address in ``ping``, which is the common case."""
     return held.status is Status.ALIVE and held.incarnation == ping.incarnation and held.address == ping.address
 
 
-def _cut(detail: str) -> str:
-    """Addresses are other people's words: with one of the longest, a sentence may be too long for a frame."""
+def _truncate(detail: str) -> str:
+    """Truncate ``detail`` to the length that the decoder accepts, since it may contain a long address from a peer."""
     return detail[:ADDRESS_LENGTH_MAX]
 
 
-def _is_twin(held: Member, join: Join) -> bool:
-    """Somebody asks to join under the id of a live member, at the same boot epoch, from somewhere else."""
+def _is_duplicate_id(held: Member, join: Join) -> bool:
+    """Whether ``join`` uses the id and boot epoch of the live member ``held`` but comes from another address."""
     return held.status.live and held.incarnation.epoch == join.incarnation.epoch and held.address != join.address

@@ -1,16 +1,16 @@
-"""What every transport promises, as tests that an outside author runs against their own.
+"""Contract tests that every transport must pass, for authors of third-party transports.
 
-Subclass ``SecureTransportContract``, say how a transport is built, and let pytest collect the subclass, with an asyncio
-plugin that runs ``async def`` tests (pytest-asyncio in auto mode does)::
+Subclass ``SecureTransportContract``, implement ``create``, and let pytest collect the subclass. The tests need a plugin
+that runs ``async def`` tests, such as pytest-asyncio in auto mode::
 
     class TestCarrierPigeon(SecureTransportContract):
         def create(self, config: TransportConfig) -> Transport:
             return CarrierPigeon(config)
 
-``TransportContract`` is what a transport keeps that has no credentials, or is not yet as far.
+Use ``TransportContract`` for a transport that does not support TLS credentials yet.
 
-Each test breaks one promise of ``gossip.transport`` if the transport does. They wait for events, never for time to
-pass; ``timeout_s`` only bounds a failure.
+Each test checks one guarantee of ``gossip.transport``. The tests wait for events instead of sleeping, and ``timeout_s``
+only limits how long a failure takes.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ REASONS_LOST_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """One call of ``Receiver.received``."""
+    """The arguments of one recorded call of ``Receiver.received``: a frame that arrived."""
 
     sender: str
     lane: Lane
@@ -40,61 +40,66 @@ class Received:
 
 @dataclass(frozen=True, slots=True)
 class Unreachable:
-    """One call of ``Receiver.unreachable``."""
+    """The arguments of one recorded call of ``Receiver.unreachable``: a delivery that failed."""
 
     peer: Peer
     reason: str
 
 
 class Recorder:
-    """A ``Receiver`` that remembers what it was told and wakes whoever waits for it. Who hung up is no failure."""
+    """A ``Receiver`` for tests that records frames and delivery failures, and lets a test wait for them.
+
+    Closed connections (``HUNG_UP``) are recorded in ``hang_ups``, not in ``failures``.
+    """
 
     def __init__(self, timeout_s: float) -> None:
         self.frames: list[Received] = []
         self.failures: list[Unreachable] = []
         self.hang_ups: list[Unreachable] = []
         self._timeout_s = timeout_s
-        self._told = asyncio.Event()
+        self._changed = asyncio.Event()
 
     def received(self, sender: str, lane: Lane, frame: bytes) -> None:
         self.frames.append(Received(sender, lane, frame))
-        self._told.set()
+        self._changed.set()
 
     def unreachable(self, peer: Peer, reason: str) -> None:
-        told = self.hang_ups if reason.startswith(HUNG_UP) else self.failures
-        told.append(Unreachable(peer, reason))
-        self._told.set()
+        reports = self.hang_ups if reason.startswith(HUNG_UP) else self.failures
+        reports.append(Unreachable(peer, reason))
+        self._changed.set()
 
     async def until(self, condition: Callable[[], bool]) -> None:
-        """Wait until ``condition`` holds after something was told; ``AssertionError`` if it does not come to that."""
+        """Wait until ``condition`` is true, checking after each recorded call. Raises ``AssertionError`` on timeout."""
         try:
             async with asyncio.timeout(self._timeout_s):
                 while not condition():
-                    self._told.clear()
-                    await self._told.wait()
+                    self._changed.clear()
+                    await self._changed.wait()
         except TimeoutError:
-            heard = f"{len(self.frames)} frames, the last {self.frames[-1:]!r:.200}; {self.failures!r:.500}"
-            raise AssertionError(f"waited {self._timeout_s} s in vain, having heard {heard}") from None
+            recorded = (
+                f"{len(self.frames)} frames (last: {self.frames[-1:]!r:.200}) and the failures {self.failures!r:.500}"
+            )
+            raise AssertionError(f"timed out after {self._timeout_s} s; the transport reported {recorded}") from None
 
     async def frame(self, frame: bytes) -> Received:
-        """Wait for ``frame``."""
+        """Wait until ``frame`` has been received, and return the record of its first delivery."""
         await self.until(lambda: any(received.frame == frame for received in self.frames))
         return next(received for received in self.frames if received.frame == frame)
 
     async def all_of(self, wanted: Iterable[Received]) -> None:
-        """Wait for each of ``wanted``."""
+        """Wait until all deliveries in ``wanted`` have been received."""
         missing = set(wanted)
         await self.until(lambda: missing <= set(self.frames))
 
     async def failure(self, peer: Peer) -> Unreachable:
-        """Wait to be told that ``peer`` is unreachable."""
+        """Wait until the transport reports ``peer`` as unreachable, and return the first such report."""
         await self.until(lambda: any(failure.peer == peer for failure in self.failures))
         return next(failure for failure in self.failures if failure.peer == peer)
 
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A started transport and what it heard. ``peer`` is how others address it."""
+    """A node in a transport test: its id, its transport, and the recorder (``heard``) of its incoming frames."""
 
     id: str
     transport: Transport
@@ -105,44 +110,44 @@ class Node:
         return Peer(self.id, self.transport.address)
 
     def tell(self, other: Node, frame: bytes, lane: Lane = Lane.PROBE) -> None:
-        """Send ``frame`` to ``other``."""
+        """Send ``frame`` from this test node to the node ``other``."""
         self.transport.send(other.peer, lane, frame)
 
 
 def node_id(number: int) -> str:
-    """A node id for tests."""
+    """Return a valid node id for tests: ``number`` as 32 hex digits."""
     return f"{number:032x}"
 
 
 class TransportContract(ABC):
-    """The promises, but for those about credentials: here there are none.
+    """The contract tests for a transport that runs without TLS credentials.
 
-    ``bind`` is an address at which any number of transports can be started, each at one of its own.
+    ``bind`` must be an address at which any number of transports can start, each on its own port.
     """
 
     bind = "127.0.0.1:0"
     timeout_s = 10.0
     bids_farewell = False
-    """True requires that it sends ``TransportConfig.farewell``. Otherwise it may send that or leave it out."""
+    """Whether the tests require the transport to send expelled nodes their notice (``TransportConfig.farewell``)."""
 
     @abstractmethod
     def create(self, config: TransportConfig) -> Transport:
-        """A transport that is not started yet."""
+        """Return a new, unstarted instance of the transport under test."""
 
     async def start(self, config: TransportConfig) -> Node:
-        """A started transport; whoever calls this closes it."""
+        """Create and start a transport from ``config``, and return it as a test node. The caller must close it."""
         transport = self.create(self.completed(config))
         heard = Recorder(self.timeout_s)
         await transport.start(heard)
         return Node(config.node, transport, heard)
 
     def completed(self, config: TransportConfig) -> TransportConfig:
-        """``config`` with what every transport of a test has to have."""
+        """Return ``config`` with the settings that every transport in the test needs. Subclasses add credentials."""
         return config
 
     @asynccontextmanager
     async def nodes(self, *configs: TransportConfig) -> AsyncIterator[list[Node]]:
-        """Started transports, closed at the end; by default two."""
+        """Start one test node per config, or two by default, and close them when the context exits."""
         async with AsyncExitStack() as stack:
             started = []
             for config in configs or (TransportConfig(node_id(1), self.bind), TransportConfig(node_id(2), self.bind)):
@@ -151,11 +156,11 @@ class TransportContract(ABC):
             yield started
 
     async def vacant_address(self) -> str:
-        """An address at which nobody listens any more."""
+        """Return an address at which no transport listens, by starting one and closing it."""
         async with self.nodes(TransportConfig(node_id(99), self.bind)) as (node,):
             return node.transport.address
 
-    # -- arriving
+    # -- delivery
 
     async def test_frames_arrive_whole_and_with_their_sender_on_both_lanes(self) -> None:
         async with self.nodes() as (alice, bob):
@@ -236,7 +241,7 @@ class TransportContract(ABC):
             assert sum(received.lane is Lane.BULK for received in bob.heard.frames) < 201
             await bob.heard.until(lambda: sum(received.lane is Lane.BULK for received in bob.heard.frames) == 201)
 
-    # -- not arriving
+    # -- delivery failures
 
     async def test_a_vacant_address_is_reported_with_a_reason_at_every_attempt(self) -> None:
         vacant = Peer(node_id(3), await self.vacant_address())
@@ -302,7 +307,9 @@ class TransportContract(ABC):
                 assert {received.frame for received in bob.heard.frames} == {b"through"}
 
     async def gets_through(self, alice: Node, bob: Node) -> None:
-        """Repeat a frame until it arrives, as protocols do."""
+        """Send a frame from ``alice`` to ``bob`` repeatedly until it arrives. Raises ``AssertionError`` if it never
+        does.
+        """
         for _ in range(200):
             alice.tell(bob, b"through")
             try:
@@ -311,7 +318,7 @@ class TransportContract(ABC):
             except TimeoutError:
                 continue
             return
-        raise AssertionError("nothing got through")
+        raise AssertionError("the transport delivered no frame in 200 attempts")
 
     async def test_an_unreachable_peer_holds_up_nobody_else(self) -> None:
         vacant = Peer(node_id(3), await self.vacant_address())
@@ -322,7 +329,7 @@ class TransportContract(ABC):
                 await bob.heard.frame(b"%d" % number)
             await alice.heard.failure(vacant)
 
-    # -- the expelled
+    # -- expelled nodes
 
     async def test_the_expelled_get_nothing_and_are_not_heard_and_nobody_else_notices(self) -> None:
         configs = [TransportConfig(node_id(number), self.bind) for number in (1, 2, 3)]
@@ -381,10 +388,10 @@ class TransportContract(ABC):
                 alice.tell(eve, b"a secret", lane)
             await self.fails(eve, alice.peer)
             assert alice.heard.frames == []
-            assert [(one.sender, one.frame) for one in eve.heard.frames] in ([], [(alice.id, farewell)])
+            assert [(received.sender, received.frame) for received in eve.heard.frames] in ([], [(alice.id, farewell)])
             assert alice.transport.counters()["dropped_expelled"] >= 1 + len(Lane)
 
-    # -- guests
+    # -- guests (joining nodes)
 
     async def test_a_guest_that_only_dials_is_heard_by_its_name_and_answered(self) -> None:
         async with self.nodes(TransportConfig(node_id(1), self.bind), self.guest(9)) as (alice, guest):
@@ -404,10 +411,10 @@ class TransportContract(ABC):
             for number, guest in enumerate(guests):
                 guest.tell(alice, b"%d" % number)
                 await alice.heard.frame(b"%d" % number)
-            for word in (b"to the first two", b"again"):
-                alice.transport.send(Peer(guests[0].id, ""), Lane.PROBE, word)
+            for frame in (b"to the first two", b"again"):
+                alice.transport.send(Peer(guests[0].id, ""), Lane.PROBE, frame)
                 for guest in guests[:2]:
-                    await guest.heard.frame(word)
+                    await guest.heard.frame(frame)
             alice.transport.send(Peer(guests[2].id, ""), Lane.PROBE, b"to the third")
             await guests[2].heard.frame(b"to the third")
             assert [len(guest.heard.frames) for guest in guests] == [2, 2, 1]
@@ -431,7 +438,7 @@ class TransportContract(ABC):
             assert len(alice.heard.frames) == 1
 
     def guest(self, number: int) -> TransportConfig:
-        """What a guest's transport is made from."""
+        """Return the transport config of a guest: a joining node that only dials and does not listen."""
         return TransportConfig(GUEST + node_id(number), bind="")
 
     # -- credentials
@@ -446,20 +453,20 @@ class TransportContract(ABC):
             await self.refuses(transport.renew(credentials))
 
     async def refuses(self, doing: Awaitable[object]) -> str:
-        """What ``TransportError`` says that ``doing`` raises."""
+        """Await ``doing``, assert that it raises ``TransportError``, and return the error message."""
         try:
             await doing
         except TransportError as error:
             return str(error)
-        raise AssertionError("no TransportError was raised")
+        raise AssertionError("expected a TransportError, but the transport raised none")
 
-    # -- coming and going
+    # -- starting and closing
 
     async def test_an_address_that_is_taken_is_an_error(self) -> None:
         async with self.nodes() as (alice, _):
-            complaint = await self.refuses(self.start(TransportConfig(node_id(3), alice.transport.address)))
-            assert alice.transport.address in complaint, (
-                "a second transport listens at the address, or does not say why not"
+            message = await self.refuses(self.start(TransportConfig(node_id(3), alice.transport.address)))
+            assert alice.transport.address in message, (
+                "the error for an address that is in use must contain the address"
             )
 
     async def test_forgetting_a_peer_drops_what_waits_for_it_and_nothing_else(self) -> None:
@@ -498,7 +505,9 @@ class TransportContract(ABC):
                 assert (await alice.heard.frame(b"pleased to meet you")).sender == new.id
 
     async def fails(self, alice: Node, peer: Peer) -> None:
-        """Repeat a frame until ``peer`` is reported unreachable, as protocols do."""
+        """Send frames from ``alice`` to ``peer`` until the transport reports it unreachable. Raises ``AssertionError``
+        otherwise.
+        """
         for _ in range(200):
             alice.transport.send(peer, Lane.PROBE, b"still there?")
             try:
@@ -507,7 +516,7 @@ class TransportContract(ABC):
             except TimeoutError:
                 continue
             return
-        raise AssertionError("a peer that is gone was not reported")
+        raise AssertionError("the transport did not report the peer as unreachable in 200 attempts")
 
     async def test_nothing_is_delivered_after_close(self) -> None:
         async with self.nodes() as (alice, bob):
@@ -531,16 +540,16 @@ class TransportContract(ABC):
             alice.transport.send(vacant, Lane.PROBE, b"still dialling when closed")
             await alice.transport.close()
             await alice.transport.close()
-        # A library's own may take a few turns of the loop to end.
+        # A library's own tasks may need a few event loop iterations to finish.
         if remaining := asyncio.all_tasks() - before:
             _, remaining = await asyncio.wait(remaining, timeout=self.timeout_s)
         assert not remaining
 
     async def test_counters_are_numbers_by_name_that_follow_what_happens(self) -> None:
         async with self.nodes() as (alice, bob):
-            for word in (b"four", b"eight888"):
-                alice.tell(bob, word)
-                await bob.heard.frame(word)
+            for frame in (b"four", b"eight888"):
+                alice.tell(bob, frame)
+                await bob.heard.frame(frame)
             sent, received = alice.transport.counters(), bob.transport.counters()
             assert all(isinstance(value, int) and value >= 0 for value in (*sent.values(), *received.values()))
             # The last frame may be counted a moment after it has arrived.
@@ -549,43 +558,46 @@ class TransportContract(ABC):
 
 
 class SecureTransportContract(TransportContract):
-    """All promises, with credentials: those of ``TransportContract``, and who gets no frame through.
+    """The contract tests for a transport with mutual TLS: those of ``TransportContract``, plus authentication and
+    renewal.
 
-    Only a transport that keeps them can run a cluster, since agents always have credentials.
+    A transport must pass them to run a cluster, because agents always use credentials.
     """
 
     @cached_property
     def authority(self) -> Authority:
-        """The root whose certificates the nodes of a test show each other."""
+        """The test CA that issues the certificates of the nodes in a test."""
         return Authority()
 
     def completed(self, config: TransportConfig) -> TransportConfig:
-        """``config`` with credentials of ``authority``, if it has none."""
+        """Return ``config``, with credentials from the test CA if it has none."""
         if config.credentials is not None:
             return config
         return replace(config, credentials=self.authority.credentials(config.node))
 
     def node(self, number: int, credentials: Credentials | None = None) -> TransportConfig:
-        """What node ``number`` is made from; by default with credentials of ``authority``."""
+        """Return the transport config of the test node ``number``. Without ``credentials``, the test CA issues them at
+        the start.
+        """
         return TransportConfig(node_id(number), self.bind, credentials=credentials)
 
-    # -- strangers
+    # -- untrusted peers
 
     def strangers(self) -> dict[str, Credentials]:
-        """Credentials of node 2 that no node of ``authority`` accepts."""
+        """Return credentials for node 2 that nodes of the test CA must reject, keyed by a description of the defect."""
         mine, elsewhere = self.authority, Authority()
         return {
-            "another root": elsewhere.credentials(node_id(2)),
-            "a certificate of another root": elsewhere.credentials(node_id(2), trusts=(mine.root,)),
-            "one of the same name": Authority("root").credentials(node_id(2), trusts=(mine.root,)),
-            "an expired certificate": mine.credentials(node_id(2), age_days=2, days=1),
-            "one that is not valid yet": mine.credentials(node_id(2), age_days=-1),
-            "one without a name": mine.credentials(""),
+            "issued by another CA, and trusts only that CA": elsewhere.credentials(node_id(2)),
+            "issued by another CA": elsewhere.credentials(node_id(2), trusts=(mine.root,)),
+            "issued by another CA with the same name": Authority("root").credentials(node_id(2), trusts=(mine.root,)),
+            "expired certificate": mine.credentials(node_id(2), age_days=2, days=1),
+            "certificate that is not valid yet": mine.credentials(node_id(2), age_days=-1),
+            "certificate without a common name": mine.credentials(""),
         }
 
     async def test_a_stranger_gets_no_frame_through_and_is_told_nothing(self) -> None:
-        for kind, shown in self.strangers().items():
-            async with self.nodes(self.node(1), self.node(2, shown)) as (alice, stranger):
+        for kind, credentials in self.strangers().items():
+            async with self.nodes(self.node(1), self.node(2, credentials)) as (alice, stranger):
                 await self.have_nothing_to_say_to_each_other(alice, stranger, kind)
 
     async def test_without_credentials_nobody_gets_a_frame_through(self) -> None:
@@ -598,10 +610,13 @@ class SecureTransportContract(TransportContract):
                 await self.have_nothing_to_say_to_each_other(alice, stranger, "no credentials")
 
     async def have_nothing_to_say_to_each_other(self, alice: Node, stranger: Node, kind: str) -> None:
-        """Both try; that somebody else is heard afterwards shows that the stranger's frame is not only late."""
-        for one, other in ((stranger, alice), (alice, stranger)):
-            one.tell(other, b"let me in")
-            assert (await one.heard.failure(other.peer)).reason, kind
+        """Assert that no frame passes in either direction between ``alice`` and the untrusted node ``stranger``.
+
+        A later frame from a trusted node shows that the stranger's frame was rejected and not just delayed.
+        """
+        for sender, other in ((stranger, alice), (alice, stranger)):
+            sender.tell(other, b"let me in")
+            assert (await sender.heard.failure(other.peer)).reason, kind
         async with self.nodes(self.node(3)) as (bob,):
             bob.tell(alice, b"I am expected")
             await alice.heard.frame(b"I am expected")
@@ -611,13 +626,14 @@ class SecureTransportContract(TransportContract):
     async def test_a_certificate_that_does_not_fit_is_given_as_the_reason(self) -> None:
         stranger = Authority().credentials(node_id(2), trusts=(self.authority.root,))
         async with self.nodes(self.node(1), self.node(2, stranger)) as (alice, bob):
-            for one, other in ((bob, alice), (alice, bob)):
+            for sender, other in ((bob, alice), (alice, bob)):
                 reasons: list[str] = []
-                # Who turns a stranger away hangs up, and now and then that overtakes the reason.
-                while len(reasons) < REASONS_LOST_MAX and not any(why.startswith(NOT_TRUSTED) for why in reasons):
-                    one.heard.failures.clear()
-                    one.tell(other, b"let me in")
-                    reasons.append((await one.heard.failure(other.peer)).reason)
+                # The side that rejects a certificate closes the connection, and the close can arrive before the TLS
+                # alert.
+                while len(reasons) < REASONS_LOST_MAX and not any(reason.startswith(NOT_TRUSTED) for reason in reasons):
+                    sender.heard.failures.clear()
+                    sender.tell(other, b"let me in")
+                    reasons.append((await sender.heard.failure(other.peer)).reason)
                 assert reasons[-1].startswith(NOT_TRUSTED), reasons
 
     async def test_nobody_is_taken_for_another_than_the_certificate_names(self) -> None:
@@ -639,14 +655,14 @@ class SecureTransportContract(TransportContract):
                 assert (await alice.heard.failure(peer)).reason
             assert listening.heard.frames == []
 
-    # -- what can be used
+    # -- invalid credentials
 
     def unusable(self) -> Iterator[Credentials]:
-        """Credentials of node 1 of which one part is none."""
-        sound = self.authority.credentials(node_id(1))
-        yield replace(sound, certificate="no certificate")
-        yield replace(sound, key="no key")
-        yield replace(sound, roots=("no root",))
+        """Yield credentials for node 1 in which the certificate, the key or the root certificate is invalid."""
+        valid = self.authority.credentials(node_id(1))
+        yield replace(valid, certificate="no certificate")
+        yield replace(valid, key="no key")
+        yield replace(valid, roots=("no root",))
 
     async def test_credentials_that_are_none_are_refused_at_the_start(self) -> None:
         for bad in self.unusable():
@@ -662,7 +678,7 @@ class SecureTransportContract(TransportContract):
     # -- new credentials
 
     async def renew(self, node: Node) -> None:
-        """Give ``node`` new credentials of the same root."""
+        """Renew the TLS credentials of ``node`` with a new certificate from the same test CA."""
         await node.transport.renew(self.authority.credentials(node.id))
 
     async def test_who_trusts_another_root_as_well_is_heard_by_both(self) -> None:
@@ -671,24 +687,24 @@ class SecureTransportContract(TransportContract):
         old_node = replace(self.authority.credentials(node_id(1)), roots=both)
         new_node = new.credentials(node_id(2), trusts=both)
         async with self.nodes(self.node(1, old_node), self.node(2, new_node)) as (alice, bob):
-            for one, other in ((alice, bob), (bob, alice)):
-                one.tell(other, b"hello")
-                assert (await other.heard.frame(b"hello")).sender == one.id
+            for sender, other in ((alice, bob), (bob, alice)):
+                sender.tell(other, b"hello")
+                assert (await other.heard.frame(b"hello")).sender == sender.id
 
     async def test_a_node_that_changes_its_root_leaves_those_of_the_old_one(self) -> None:
         new = Authority("new root")
         async with self.nodes(self.node(1), self.node(2), self.node(3, new.credentials(node_id(3)))) as nodes:
             alice, bob, eve = nodes
-            for one, other in ((alice, bob), (bob, alice)):
-                one.tell(other, b"hello")
+            for sender, other in ((alice, bob), (bob, alice)):
+                sender.tell(other, b"hello")
                 await other.heard.frame(b"hello")
             await alice.transport.renew(new.credentials(alice.id))
-            for one, other in ((alice, bob), (bob, alice)):
-                await self.fails(one, other.peer)
+            for sender, other in ((alice, bob), (bob, alice)):
+                await self.fails(sender, other.peer)
                 assert {received.frame for received in other.heard.frames} == {b"hello"}
-            for one, other in ((eve, alice), (alice, eve)):
-                one.tell(other, b"of the new root")
-                assert (await other.heard.frame(b"of the new root")).sender == one.id
+            for sender, other in ((eve, alice), (alice, eve)):
+                sender.tell(other, b"of the new root")
+                assert (await other.heard.frame(b"of the new root")).sender == sender.id
 
     async def test_the_expelled_are_refused_with_new_credentials_too(self) -> None:
         async with self.nodes() as (alice, eve):
@@ -701,13 +717,13 @@ class SecureTransportContract(TransportContract):
 
     async def test_new_credentials_change_neither_the_address_nor_who_is_reached(self) -> None:
         async with self.nodes() as (alice, bob):
-            for word in (b"before", b"after", b"after the second time"):
+            for frame in (b"before", b"after", b"after the second time"):
                 address = alice.transport.address
                 for lane in Lane:
-                    alice.tell(bob, word, lane)
-                    await bob.heard.all_of([Received(alice.id, lane, word)])
-                    bob.tell(alice, word, lane)
-                    await alice.heard.all_of([Received(bob.id, lane, word)])
+                    alice.tell(bob, frame, lane)
+                    await bob.heard.all_of([Received(alice.id, lane, frame)])
+                    bob.tell(alice, frame, lane)
+                    await alice.heard.all_of([Received(bob.id, lane, frame)])
                 await self.renew(alice)
                 assert alice.transport.address == address
             assert alice.heard.failures == bob.heard.failures == []
@@ -715,13 +731,13 @@ class SecureTransportContract(TransportContract):
     async def test_what_waits_outlives_new_credentials(self) -> None:
         for turns in (0, 1, 2, 5):
             async with self.nodes() as (alice, bob):
-                for word in (b"for a connection", b"for the end of this turn"):
+                for frame in (b"for a connection", b"for the end of this turn"):
                     for lane in Lane:
-                        alice.tell(bob, word, lane)
+                        alice.tell(bob, frame, lane)
                     for _ in range(0 if bob.heard.frames else turns):
                         await asyncio.sleep(0)
                     await self.renew(alice)
-                    await bob.heard.all_of(Received(alice.id, lane, word) for lane in Lane)
+                    await bob.heard.all_of(Received(alice.id, lane, frame) for lane in Lane)
                 assert alice.heard.failures == []
 
     async def test_what_is_sent_while_credentials_change_arrives(self) -> None:

@@ -1,4 +1,4 @@
-"""What every transport does with a frame before it looks for a way and after it has found one: refuse, queue, count."""
+"""Helpers shared by all transports: frame size limits, bounded queues, blocking of expelled nodes, and counters."""
 
 from __future__ import annotations
 
@@ -19,22 +19,22 @@ COUNTERS: Final = (
     "dropped_unreachable",
     "dropped_expelled",
 )
-"""Those that ``Transport.counters`` promises."""
+"""The counters that every transport must return from ``Transport.counters``."""
 
 FAREWELL_AGAIN_S: Final = 10.0
-"""An expelled node that keeps coming is told why it is refused once in so much time."""
+"""Minimum time between two expulsion notices to an expelled node that keeps connecting."""
 FAREWELLS_MAX: Final = 16
-"""So many of them are told in that time."""
-PLACES_OF_NODE_MAX: Final = 4
-"""Addresses at which one node is dialled at one time. Nodes themselves say where they are, and where nobody answers a
-dial takes its whole time.
+"""Maximum number of expelled nodes that receive an expulsion notice per ``FAREWELL_AGAIN_S``."""
+DIALS_PER_NODE_MAX: Final = 4
+"""Maximum number of addresses at which one node is dialled concurrently. Nodes report their own addresses, and a dial
+to an unresponsive address lasts until the timeout.
 """
 
 
 class Traffic:
-    """The counters of one transport, by name (``count``), and the nodes that it refuses (``expelled``).
+    """The counters (``count``), frame limits and blocked nodes (``expelled``) of one transport.
 
-    ``others``: what this transport counts besides ``COUNTERS``.
+    ``others`` names the counters that the transport has in addition to ``COUNTERS``.
     """
 
     def __init__(self, config: TransportConfig, others: tuple[str, ...] = ()) -> None:
@@ -46,7 +46,9 @@ class Traffic:
         self._farewells = RateLimit(FAREWELL_AGAIN_S, each=1, all_=FAREWELLS_MAX)
 
     def farewell(self, node: str, now: float) -> bytes:
-        """What ``node``, which was expelled and has connected, is to hear before it is hung up on; empty: nothing."""
+        """Return the expulsion notice for the expelled ``node`` that has connected. Empty if there is none or it is
+        rate limited.
+        """
         frame = self._farewell(node) if self._farewells.allows(node, now) else b""
         if not frame or len(frame) > self._frame_size_bytes_max:
             return b""
@@ -54,7 +56,9 @@ class Traffic:
         return frame
 
     def admits(self, peer: Peer, frame: bytes) -> bool:
-        """Whether ``frame`` may leave for ``peer``; if not it is counted as dropped."""
+        """Whether ``frame`` may be sent: it is within the size limit and ``peer`` is not expelled. If not, a drop is
+        counted.
+        """
         if len(frame) > self._frame_size_bytes_max:
             self.count["dropped_oversized"] += 1
             return False
@@ -64,28 +68,30 @@ class Traffic:
         return True
 
     def enqueue(self, queue: deque[bytes], frame: bytes) -> None:
-        """Append ``frame``; the oldest one makes room in a queue that is full, and is counted."""
+        """Append ``frame`` to ``queue``. A full queue drops its oldest frame and counts the drop."""
         if len(queue) >= self._queue_frames_max:
             queue.popleft()
             self.count["dropped_overflow"] += 1
         queue.append(frame)
 
     def may_dial(self, peer: Peer, dialled: Iterable[Peer]) -> bool:
-        """Whether ``peer`` may be dialled while all of ``dialled`` are; if not, what waits for it is to be dropped."""
-        return not peer.node or sum(other.node == peer.node for other in dialled) < PLACES_OF_NODE_MAX
+        """Whether ``peer`` may be dialled while the dials to ``dialled`` are in progress. If not, the caller drops its
+        frames.
+        """
+        return not peer.node or sum(other.node == peer.node for other in dialled) < DIALS_PER_NODE_MAX
 
     def drop(self, cause: str, queue: deque[bytes]) -> None:
-        """Empty ``queue`` and count what was in it as ``cause``."""
+        """Empty ``queue`` and add the number of dropped frames to the counter ``cause``."""
         self.count[cause] += len(queue)
         queue.clear()
 
     def sent(self, *frames: bytes) -> None:
-        """Count frames that have left."""
+        """Add ``frames`` to the counters of sent frames and bytes."""
         self.count["frames_sent"] += len(frames)
         self.count["bytes_sent"] += sum(map(len, frames))
 
     def accepts(self, frame: bytes) -> bool:
-        """Whether a frame that has arrived is one to deliver; it is counted either way."""
+        """Whether a received ``frame`` is within the size limit. It is counted as either received or dropped."""
         if len(frame) > self._frame_size_bytes_max:
             self.count["dropped_oversized"] += 1
             return False

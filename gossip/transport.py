@@ -1,14 +1,16 @@
-"""What gossip asks of a network: one-way, best-effort frames between nodes.
+"""The transport interface: one-way, best-effort delivery of frames (byte strings) between nodes.
 
-A transport never makes its caller wait. ``send`` queues a frame and returns; a full queue drops its oldest frame, a
-peer that cannot be reached is reported through ``Receiver.unreachable``, and everything else that goes wrong is a
-counted drop. Delivery, order and uniqueness are not promised: the protocols above are built for their absence.
+A transport never blocks its caller. ``send`` queues a frame and returns. A full queue drops its oldest frame, an
+unreachable peer is reported through ``Receiver.unreachable``, and any other failure drops the frame and increments a
+counter. Frames may be lost, reordered or duplicated; the protocols above tolerate that.
 
-Two lanes lead to every peer, so that an ack never waits behind a document: frames of one lane never queue behind
-frames of the other.
+Each peer has two independent queues, called lanes, so that a small ack never waits behind a large document.
 
-An implementation is found by name through the entry point group ``gary.transports``. ``gossip.testing`` holds the
-contract suite that every implementation passes, ``gossip.streams`` what most of them have in common.
+The reason passed to ``Receiver.unreachable`` is free text, except for the constants below that callers match. Their
+values are part of the interface and must never change.
+
+Implementations are found by name in the entry point group ``gary.transports``. ``gossip.testing`` has the contract
+tests that every implementation must pass, and ``gossip.streams`` has a base class that suits most of them.
 """
 
 from __future__ import annotations
@@ -22,32 +24,47 @@ from gossip.errors import UnknownTransport
 
 ENTRY_POINT_GROUP = "gary.transports"
 SERVER_NAME = "gary"
-"""An alternative name in everybody's certificate: TLS wants a server to have a name that the client knows before it
-connects, even where it does not know which node lives there."""
+"""A subject alternative name in every node's certificate. A TLS client must know a server name before it connects, even
+if it does not know which node is at the address.
+"""
 
 NOT_TRUSTED = "not trusted"
-"""How the reason begins for which a peer is unreachable when certificates do not fit."""
+"""Prefix of the reason for an unreachable peer when either side rejects the other's TLS certificate."""
 HUNG_UP = "it hung up"
-"""How the reason begins for which a peer may be unreachable without having been sent anything: its process has closed
-the last connection, on the probe lane, or the host has closed it for a process that ended."""
+"""Prefix of the reason when the peer closed its last connection on the probe lane, for example because its process
+exited. A transport may report this even if no frame was waiting for the peer.
+"""
 REFUSED = "connection refused"
-"""Why nobody is reached at an address whose host is up: its kernel says that nobody listens there."""
+"""The reason for an unreachable peer when its host is up but no process listens on the port."""
+TIMED_OUT = "timed out"
+"""Prefix of the reason for an unreachable peer when its host did not respond at all. A join keeps retrying."""
+NOT_GARY = "not a Gary node"
+"""Prefix of the reason for an unreachable peer when a server responds but does not use this transport's protocol."""
+NOT_GARY_PREFIXES = ("protocol", "not gary", "not a gary")
+"""All prefixes that mean the same as ``NOT_GARY``. They are compared with the reason in lowercase."""
+PEER_CLOSED = "hung up"
+"""Occurs anywhere in the reason when the peer closed the connection, even during the handshake. A joining node then
+retries, because the peer may have had too many connections.
+"""
 GUEST = "guest:"
-"""What the common name of a guest begins with, before 32 hexadecimal digits. A guest is about to join: it dials and is
-never dialled, and several at a time may show one certificate."""
-GUEST_GONE = "a guest, which is never dialled, has no connection"
-"""Why a guest is unreachable."""
+"""Prefix of the certificate common name of a guest (a node that is about to join), followed by 32 hex digits. A guest
+opens connections but is never dialled, and several guests may use one certificate at the same time.
+"""
+GUEST_GONE = "the joining node is no longer connected"
+"""The reason for an unreachable guest (joining node). Guests are never dialled, so a lost connection is final."""
 
 
 def server_names(node: str) -> tuple[str, ...]:
-    """The alternative names in the certificate of ``node``. A client that knows whom it means can ask TLS to check its
-    id. A guest has none: it is never dialled.
+    """Return the subject alternative names for the TLS certificate of ``node``.
+
+    They include the node id, so that a client can have TLS verify which node it reached. The id of a guest (joining
+    node) is left out, because guests are never dialled.
     """
     return (SERVER_NAME, node) if node and not node.startswith(GUEST) else (SERVER_NAME,)
 
 
 class Lane(IntEnum):
-    """Which of the two queues to a peer a frame travels in."""
+    """One of the two independent queues to a peer: ``PROBE`` for small, urgent frames and ``BULK`` for large data."""
 
     PROBE = 0
     BULK = 1
@@ -55,11 +72,11 @@ class Lane(IntEnum):
 
 @dataclass(slots=True, init=False, unsafe_hash=True)
 class Peer:
-    """Where to send: the node that is meant, and the address (``host:port``) at which it was last known.
+    """The destination of a frame: a node id and the last known address (``host:port``) of that node.
 
-    ``node`` is empty as long as nobody knows who lives at the address (the first message of a join). ``address`` is
-    empty when nobody knows where the node lives: then a frame reaches it only on a connection that is there. The
-    address of a guest says nothing; a frame to one goes to all who show its certificate and are connected.
+    ``node`` is empty if the node at the address is not known yet, as in a join request. ``address`` is empty if it is
+    unknown; the frame can then only use an existing connection. The address of a guest (joining node) is ignored: the
+    frame goes to all connected guests that use its certificate.
     """
 
     node: Final[str]
@@ -71,21 +88,21 @@ class Peer:
 
 
 class Receiver(Protocol):
-    """Who is told what the transport hears. Both methods run on the event loop's thread and return at once."""
+    """The callbacks for incoming frames and delivery failures. They run on the event loop and must not block."""
 
     def received(self, sender: str, lane: Lane, frame: bytes) -> None:
-        """A whole frame arrived from ``sender``, the node id that the connection vouches for."""
+        """Handle a complete frame from ``sender``, the node id that the connection was established with."""
 
     def unreachable(self, peer: Peer, reason: str) -> None:
-        """A frame to ``peer`` could not be delivered, and that is certain (for example: connection refused).
+        """Handle a definite failure to deliver a frame to ``peer``, such as a refused connection.
 
-        A transport that notices when a peer hangs up says so, too (``HUNG_UP``): of a process that ends, its peers then
-        know at once, and not when they next have something to say to it.
+        A transport that detects closed connections also reports them, with the reason ``HUNG_UP``. Peers then notice an
+        exited process immediately instead of at their next send.
         """
 
 
 Farewell = Callable[[str], bytes]
-"""The frame that an expelled node, given by its id, is to hear; empty: none."""
+"""A function that takes the id of an expelled node and returns the frame that notifies it, or ``b""`` for none."""
 
 
 def _no_farewell(node: str) -> bytes:
@@ -93,66 +110,68 @@ def _no_farewell(node: str) -> bytes:
 
 
 class Transport(Protocol):
-    """One node's end of the network."""
+    """The network endpoint of one node, which sends frames to peers and receives frames from them."""
 
     @property
     def address(self) -> str:
-        """``host:port`` at which peers reach this node; empty if it does not listen, or ``start`` has not returned."""
+        """The ``host:port`` at which peers reach this node. Empty if it does not listen or has not started."""
 
     @property
     def ports(self) -> int:
-        """At how many neighbouring ports, from that of its address on, a node listens: all have to be open to peers."""
+        """The number of consecutive ports that the node listens on, starting at its address. Peers must reach all of
+        them.
+        """
 
     async def start(self, receiver: Receiver) -> None:
-        """Listen. Raises ``gossip.errors.TransportError`` when the address cannot be bound, or the credentials cannot
-        be used.
+        """Start listening, and pass incoming frames to ``receiver``.
+
+        Raises ``gossip.errors.TransportError`` if the address cannot be bound or the credentials are invalid.
         """
 
     def send(self, peer: Peer, lane: Lane, frame: bytes) -> None:
-        """Queue ``frame`` for ``peer`` and return at once; the receiver is never called before it has returned.
+        """Queue ``frame`` for ``peer`` and return immediately. The receiver is never called before this method returns.
 
-        Replies travel on the connection that is there. A frame reaches the node that is meant or nobody: if another one
-        lives at the address by now, the peer is unreachable.
+        Replies use the existing connection. The frame is delivered only to the intended node: if another node now has
+        the address, the peer is reported unreachable.
         """
 
     def forget(self, peer: Peer) -> None:
-        """Drop the connections to ``peer`` and what is queued for it; it is gone for good."""
+        """Close the connections to ``peer`` and drop its queued frames. Called when the peer is gone permanently."""
 
     def expel(self, node: str) -> None:
-        """Send nothing to ``node`` and take nothing from it, from now on and whatever it shows.
+        """Block all traffic to and from ``node`` from now on, whichever certificate it presents.
 
-        Its connections are cut, those that it makes are refused before any of their frames is looked at, and frames to
-        it are dropped; nobody is told. May be called before ``start``, by a node that knows whom to refuse. All that it
-        may hear, now and then when it connects, is ``TransportConfig.farewell``.
+        The transport closes the node's connections, refuses new ones before reading any frame, and drops frames to the
+        node without reporting them. It may only send ``TransportConfig.farewell``, occasionally, when the node
+        connects. This method may be called before ``start``.
         """
 
     def counters(self) -> Mapping[str, int]:
-        """Totals since the start, by name: frames and bytes each way, drops by cause, and what else there is to count.
+        """Return the traffic counters since the start, by name: frames and bytes in each direction, and drops by cause.
 
         Every transport has ``frames_sent``, ``frames_received``, ``bytes_sent``, ``bytes_received``,
-        ``dropped_overflow`` (the oldest of a full queue), ``dropped_oversized``, ``dropped_unreachable`` and
-        ``dropped_expelled`` (frames to the expelled, and what they tried).
+        ``dropped_overflow`` (the oldest frame of a full queue), ``dropped_oversized``, ``dropped_unreachable`` and
+        ``dropped_expelled`` (frames to expelled nodes, and their attempts to connect or send). It may add others.
         """
 
     async def renew(self, credentials: Credentials) -> None:
-        """Show and trust ``credentials`` from now on; the address stays.
+        """Switch to new TLS ``credentials`` without changing the address.
 
-        Connections are made anew, and what waits, or is sent meanwhile, leaves on the new ones. Peers may notice that a
-        connection is gone, as happens at any time. Raises ``gossip.errors.TransportError``: for credentials that cannot
-        be used, and everything stays as it was; from a transport that does not run, or runs without any; and if the
-        address cannot be had again, when it is worth another try.
+        All connections are reopened, so peers may see a disconnect. Frames that are queued, or sent in the meantime,
+        use the new connections. Raises ``gossip.errors.TransportError`` if the credentials are invalid (nothing
+        changes), if the transport is not running with credentials, or if the address cannot be bound again (a retry may
+        succeed).
         """
 
     async def close(self) -> None:
-        """Stop listening and let go of every connection. Nothing is delivered afterwards."""
+        """Stop listening and close every connection. No frame is delivered afterwards."""
 
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """What a node shows its peers, and what it wants to be shown by them; PEM.
+    """A node's TLS certificate, its private key, and the root certificates that it trusts, all in PEM format.
 
-    ``certificate``: its common name is the node id, its alternative names are ``server_names``. ``roots``: whose
-    signature under a certificate is trusted.
+    The common name of ``certificate`` is the node id, and its alternative names are those from ``server_names``.
     """
 
     certificate: str
@@ -162,18 +181,20 @@ class Credentials:
 
 @dataclass(frozen=True, slots=True)
 class TransportConfig:
-    """What any transport is built from.
+    """The settings from which a transport is created.
 
-    ``node``: 32 hexadecimal digits, with ``GUEST`` before them if it is one. ``bind``: ``host:port`` to listen on (port
-    0: any free one); empty: do not listen, only dial. ``advertise``: ``host:port`` for peers to dial, when it
-    differs from ``bind``. ``frame_size_bytes_max``: larger frames are neither sent nor accepted.
-    ``queue_frames_max``: frames that may wait per peer and lane; raising it costs memory per unreachable peer.
-    ``connections_max``: connections that stay open on each lane; the least recently used one goes first.
-    ``dials_max``: connections being made at one time. ``credentials``: certificates are required on both sides of each
-    connection, and the sender of a frame is who its certificate names; None: nothing is encrypted, and the peer's word
-    is taken for who it is. A transport that cannot do as they ask raises ``TransportError`` when it starts.
-    ``farewell``: what an expelled node that connects is told before it is hung up on, for it may have been away. A
-    transport may leave that out.
+    - ``node``: the node id, 32 hex digits, prefixed with ``GUEST`` for a joining node.
+    - ``bind``: the ``host:port`` to listen on (port 0 picks a free one). If empty, the transport only dials.
+    - ``advertise``: the ``host:port`` for peers to dial, if it differs from ``bind``.
+    - ``frame_size_bytes_max``: larger frames are neither sent nor accepted.
+    - ``queue_frames_max``: the queue length per peer and lane. Raising it costs memory per unreachable peer.
+    - ``connections_max``: open connections per lane. The least recently used one is closed first.
+    - ``dials_max``: concurrent connection attempts.
+    - ``credentials``: enables mutual TLS, and the sender of a frame is the node that its certificate names. With None,
+      traffic is not encrypted and the id that a peer states is trusted. A transport that does not support the given
+      credentials raises ``TransportError`` when it starts.
+    - ``farewell``: returns the notice for an expelled node that connects, since it may have been down when it was
+      expelled. Sending it is optional.
     """
 
     node: str
@@ -191,8 +212,10 @@ TransportFactory = Callable[[TransportConfig], Transport]
 
 
 def load_transport(name: str) -> TransportFactory:
-    """Find the installed transport called ``name``; raises ``UnknownTransport`` naming those that are installed."""
-    # Imported here: an application that names its transport itself does without three megabytes.
+    """Return the factory of the installed transport ``name``. Raises ``UnknownTransport``, which lists the installed
+    ones.
+    """
+    # Imported lazily: it takes 3 MB of memory that an application with a fixed transport does not need.
     from importlib.metadata import entry_points
 
     found = {point.name: point for point in entry_points(group=ENTRY_POINT_GROUP)}

@@ -1,11 +1,11 @@
-"""What this node believes about the cluster, and how it changes its mind.
+"""This node's view of the cluster, and the rules for merging membership updates (claims) into it.
 
-A claim is taken over if it supersedes what is held (``gossip.member``); what is new here is passed on. Claims about
-this node itself are never taken over: they are answered, and refuted with a higher incarnation.
+A claim is applied if it overrides the stored state (``gossip.member``), and is then gossiped. Claims about this node
+are never applied: the node replies to them, and refutes them with a higher incarnation.
 
-Nodes trust each other's claims, but no single one of them can make a member that answers look dead: that another is
-down, has left, or gave way to somebody at its address, makes it a suspect here, which has the time to object
-(``gossip.suspicion``); only what a member says of itself holds at once.
+Nodes trust each other's claims, but no single node can make a responsive member appear dead. A report that another
+member is down, has left, or has lost its address only makes that member a suspect, with time to refute
+(``gossip.suspicion``). Only a member's claims about itself apply immediately.
 """
 
 from __future__ import annotations
@@ -27,22 +27,24 @@ from gossip.roll import Roll
 from gossip.suspicion import Evidence, Suspicions
 from gossip.transport import Lane, Peer
 
-# What is about to be forgotten is not taken up again from somebody whose clock started a little later.
+# Ignore an unknown down member after this share of ``forget_after_s``, so that a peer that forgets it slightly later
+# does not add it back.
 _TOO_OLD: Final = 0.98
 _CONFLICT_INTERVAL_S: Final = 10.0
-# What others say of a member's epoch is taken up to a number that no count of starts reaches, and to that many above
-# what is held: so nobody can be driven to the end of all incarnations, where it could refute no more.
+# A boot epoch reported by a third node is accepted only up to ``_EPOCH_CREDIBLE``, which no real start count reaches,
+# or ``_EPOCH_STEP`` above the stored epoch. A member therefore cannot be pushed to the highest incarnation, where it
+# could no longer refute.
 _EPOCH_CREDIBLE: Final = 2**32
 _EPOCH_STEP: Final = 2**16
-# Timers may come a hair early; a suspicion is not armed again for less than this.
+# Timers may fire slightly early. A deadline this close counts as reached.
 _EARLY_S: Final = 0.001
 
 
 class View:
-    """The members, their advertisements and the suspicions among them, as one node sees them.
+    """One node's view of the cluster: the members, their advertisements (metadata) and the active suspicions.
 
-    ``doubted(node)`` is called when others accuse a member, ``gone(node)`` when one is down, and ``moved(former)`` when
-    one is said to be no longer where it was.
+    ``doubted(node)`` is called when another node suspects a member, ``gone(node)`` when a member is down, and
+    ``moved(former, now)`` when a member is reported at a new address.
     """
 
     def __init__(
@@ -78,21 +80,21 @@ class View:
         self._reap_at = float("inf")
         self._conflict_at = float("-inf")
         self._answered_at: dict[str, float] = {}
-        self._objected_at = float("-inf")
-        self._objected_to: set[str] = set()
+        self._refuted_at = float("-inf")
+        self._refuted_to: set[str] = set()
 
     @property
     def has_left(self) -> bool:
-        """This node has said that it leaves."""
+        """Whether this node has announced that it leaves the cluster."""
         return self.membership.myself.status is Status.LEFT
 
     @property
     def has_room(self) -> bool:
-        """Another member can be known, perhaps in place of one that is dead."""
+        """Whether the member table can take another member, if necessary by evicting a dead one."""
         return len(self.membership) < self._config.members_max or bool(len(self.membership.dead))
 
     def claim_about(self, node: str, now: float) -> Claim:
-        """What this node would say about ``node``, which it knows."""
+        """Return the membership update (claim) that describes the current state of the known member ``node``."""
         member = self.membership.get(node)
         assert member is not None
         if member.status.live:
@@ -101,39 +103,39 @@ class View:
         return Claim(member, down_for_s=min(max(0, down_for_s), DOWN_FOR_S_MAX))
 
     def news_about(self, node: str) -> bytes:
-        """The same, encoded, as it is at this moment."""
+        """Return the encoded membership update (claim) that describes the current state of ``node``."""
         return encode(self.claim_about(node, self._outbox.now))
 
     def news_of_publication(self, node: str) -> bytes:
-        """What ``node`` publishes, encoded."""
+        """Return the encoded advertisement (metadata) of ``node``, which must have one."""
         publication = self.directory.publication(node)
         assert publication is not None
         return encode(publication)
 
     def evidence(self, node: str) -> Evidence | None:
-        """On what ``node`` is held suspect, or dead."""
+        """Return which nodes reported the suspect or dead ``node`` as failed and since when, or None."""
         return self.suspicions.evidence(node) or self._evidence_of_death.get(node)
 
     # Claims
 
     def hear(self, claim: Claim, sender: str, now: float, *, record: bool = False, quiet: bool = False) -> None:
-        """Take over ``claim`` if it supersedes what is held.
+        """Apply the membership update ``claim`` from ``sender`` if it overrides the stored state.
 
-        ``record``: it is not news but what ``sender`` holds, possibly for long: others still have to confirm a death.
-        ``quiet``: everybody else knows, so it is not passed on.
+        ``record`` marks a claim from a state sync, which may be old, so other nodes still have to confirm a death.
+        ``quiet`` marks a claim that the other nodes already have, so it is not gossiped.
         """
         member = claim.member
         held = self.membership.get(member.node)
         if self._is_dropped(member.node, sender, member.incarnation, held.incarnation if held else NEVER):
             return
         if member.node == self.node:
-            self._hear_about_myself(claim, sender, now)
+            self._handle_claim_about_self(claim, sender, now)
             return
         if claim.accusers and self.expelled:
             accusers = tuple([node for node in claim.accusers if node not in self.expelled])
             claim = Claim(member, accusers, claim.down_for_s)
         if held is None:
-            if not self._worth_knowing(claim):
+            if not self._admit_member(claim):
                 return
         elif held.status.live and not member.status.live and not self._is_trusted(sender, member, record):
             if member.precedence > held.precedence:
@@ -143,21 +145,23 @@ class View:
         self._merge(claim, held, sender, now, quiet)
 
     def is_refuted(self, claim: Claim) -> bool:
-        """Whether it says that another member is suspect or down which is known here to have refuted that."""
+        """Whether ``claim`` reports another member as suspect or down although that member has since proved to be
+        alive.
+        """
         if claim.member.status is Status.ALIVE or claim.member.node == self.node:
             return False
         held = self.membership.get(claim.member.node)
         return held is not None and held.status is Status.ALIVE and held.incarnation > claim.member.incarnation
 
     def accuse(self, node: str, now: float) -> None:
-        """This node itself has got no answer from ``node``."""
+        """Mark ``node`` as suspect, because this node's own probe of it failed."""
         held = self.membership.get(node)
         if held is None or not held.status.live:
             return
         self._merge(Claim(held.with_status(Status.SUSPECT), (self.node,)), held, self.node, now, quiet=False)
 
     def suspicions_over(self, now: float) -> None:
-        """The time of some suspects is over: they are dead, unless there is more of it meanwhile."""
+        """Declare the suspects whose timeout has expired dead (or left), unless their deadline has been extended."""
         self._suspicions_at = float("inf")
         for node in self.suspicions.take_due(now + _EARLY_S):
             held = self.membership.get(node)
@@ -170,21 +174,23 @@ class View:
             outcome = self.suspicions.outcome(node)
             self._counters["deaths_declared"] += outcome is Status.DEAD
             self._apply(Claim(held.with_status(outcome)), now, quiet=False)
-        self._wake_for_suspicions(now)
+        self._arm_suspicion_timer(now)
 
     def time_suspicions(self, now: float) -> None:
-        """Time all suspicions anew. A node that has left hears no refutations and lets none run out."""
+        """Recompute the deadlines of all suspicions. They never expire on a node that has left, as it gets no
+        refutations.
+        """
         for node in self.suspicions.nodes():
             self.suspicions.time(node, self._deadline(node))
-        self._wake_for_suspicions(now)
+        self._arm_suspicion_timer(now)
 
     def stood_still(self, duration_s: float, now: float) -> None:
-        """This node could hear nobody for so long: no suspect is given up for that."""
+        """Extend all suspicion timeouts by ``duration_s``, the time for which this process was stalled."""
         self.suspicions.postpone(duration_s)
         self.time_suspicions(now)
 
     def become(self, status: Status, incarnation: Incarnation, now: float) -> None:
-        """Change what this node is, and tell everybody."""
+        """Set this node's own status and incarnation, and gossip the change."""
         before = self.membership.myself
         self._put(Member(self.node, before.address, incarnation, status), now)
         self.spread_myself()
@@ -195,12 +201,12 @@ class View:
             self._outbox.emit(MemberChanged(self.membership.myself, before.status))
 
     def spread_myself(self) -> None:
-        """Pass on what this node is and publishes, again."""
+        """Queue this node's own state and advertisement for gossip again."""
         self._spread(self.node)
         self._spread_publication(self.node)
 
     def contradict(self, held: Member, address: str, now: float) -> None:
-        """One node id, one incarnation, two addresses: tell both who live under it."""
+        """Notify two processes that use the same node id and incarnation at different addresses of each other."""
         if not self.may_answer(held.node, now):
             return
         self._counters["identity_contradictions"] += 1
@@ -209,7 +215,9 @@ class View:
         self._outbox.send(Peer(held.node, address), Lane.PROBE, Claim(held.with_status(Status.ALIVE)))
 
     def conflict(self, address: str, now: float) -> bool:
-        """Another process is said to live under this node's own id. False if that was told not long ago."""
+        """Report that another process at ``address`` uses this node's id. Return False if a report was emitted
+        recently.
+        """
         if now < self._conflict_at + _CONFLICT_INTERVAL_S:
             return False
         self._conflict_at = now
@@ -218,7 +226,7 @@ class View:
         return True
 
     def may_answer(self, node: str, now: float) -> bool:
-        """Whether ``node`` may be told again what is held about it; counts as told."""
+        """Whether the rate limit allows sending ``node`` its recorded status again. If so, the send is counted."""
         member = self.membership.get(node)
         if member is None:
             return False
@@ -231,13 +239,15 @@ class View:
     # Advertisements
 
     def publish(self, advertisement: Advertisement) -> None:
-        """Publish ``advertisement`` as this node's own, in a version above all that anybody may hold."""
+        """Publish ``advertisement`` as this node's metadata, with a version higher than any that a peer may have
+        stored.
+        """
         version = self.directory.version(self.node).above(Incarnation(self.membership.myself.incarnation.epoch, 0))
-        self._take(Publication(self.node, version, advertisement))
+        self._store_publication(Publication(self.node, version, advertisement))
         self._spread_publication(self.node)
 
     def hear_publication(self, publication: Publication, sender: str, *, quiet: bool = False) -> None:
-        """Take over what a node publishes, if it is newer; if that node is not known yet, when it is."""
+        """Store another node's advertisement (metadata) if it is newer. Buffer it if that node is still unknown."""
         node = publication.node
         if publication is self.directory.publication(node):
             return
@@ -247,32 +257,34 @@ class View:
         if self._is_dropped(node, sender, publication.version, self.directory.version(node)):
             return
         if node == self.node:
-            self._hear_own_publication(publication)
+            self._handle_own_publication(publication)
             return
         if self.membership.get(node) is None:
             self.directory.set_aside(publication)
             return
-        if publication.version > self.directory.version(node) and not self._make_room_for(publication):
+        if publication.version > self.directory.version(node) and not self._evict_for(publication):
             self._counters["drop_directory_full"] += 1
             return
-        if self._take(publication):
+        if self._store_publication(publication):
             if not quiet:
                 self._spread_publication(node)
             self._outbox.emit(AdvertisementChanged(node))
 
-    # Knowing many at once, and forgetting
+    # Bulk loading and removal of members
 
     def adopt(self, roll: Roll, now: float) -> None:
-        """Know all of ``roll`` as if it had been so for long."""
+        """Replace the view with the members and advertisements of ``roll``, without gossiping them."""
         if roll.members.get(self.node) != self.membership.myself:
-            raise ValueError(f"the roll must hold this node as it is: {self.membership.myself}")
+            raise ValueError(
+                f"invalid member list: it must contain this node in its current state: {self.membership.myself}"
+            )
         self.membership.adopt(roll, now)
         self.directory.adopt(roll.directory)
         self.digest.copy_from(roll.digest)
         self._outbox.resize(self.membership.size)
 
     def reap(self, now: float) -> list[Peer]:
-        """Forget members that have been down for long enough. Returns those of them that have not left: the dead."""
+        """Remove the members that have been down for ``forget_after_s``. Return those that died rather than left."""
         dead: list[Peer] = []
         self._reap_at = float("inf")
         for node, down_since in self.membership.down():
@@ -290,7 +302,7 @@ class View:
         return dead
 
     def forget(self, node: str) -> None:
-        """Keep nothing about ``node``."""
+        """Remove all state about the member ``node`` and emit ``Forgotten``."""
         self.digest.change(node, self.membership.get(node), None)
         self.digest.change(node, self.directory.publication(node), None)
         self.membership.remove(node)
@@ -307,7 +319,9 @@ class View:
         self._outbox.emit(Forgotten(node))
 
     def expel(self, node: str, now: float) -> None:
-        """Keep nothing about ``node``, nor anything that is ever said about it or by it."""
+        """Remove ``node`` permanently, discard its suspicions of others, and ignore future updates from it and about
+        it.
+        """
         self.expelled.add(node)
         self.directory.claim_orphan(node)
         for accused in self.suspicions.disregard(node):
@@ -320,29 +334,35 @@ class View:
         self.time_suspicions(now)
 
     def forget_all(self) -> None:
-        """Keep nothing about anybody else: this node goes to another cluster."""
+        """Remove all other members, because this node is joining another cluster."""
         for member in self.membership.members():
             if member.node != self.node:
                 self.forget(member.node)
 
     # How a claim is merged
 
-    def _is_dropped(self, node: str, sender: str, said: Incarnation, held: Incarnation) -> bool:
-        """Whether what ``sender`` says about ``node``, in this incarnation or version, is not even considered."""
+    def _is_dropped(self, node: str, sender: str, claimed: Incarnation, held: Incarnation) -> bool:
+        """Whether to ignore an update about ``node``: the node is expelled, or a third node reports an implausible boot
+        epoch.
+        """
         if node in self.expelled:
             self._counters["drop_expelled"] += 1
             return True
-        if sender != node and said.epoch > max(_EPOCH_CREDIBLE, held.epoch + _EPOCH_STEP):
+        if sender != node and claimed.epoch > max(_EPOCH_CREDIBLE, held.epoch + _EPOCH_STEP):
             self._counters["drop_incredible"] += 1
             return True
         return False
 
     def _is_trusted(self, sender: str, member: Member, record: bool) -> bool:
-        """Whether it holds at once that ``member`` is down: it says so itself, or those who say so are believed."""
+        """Whether to accept immediately that ``member`` is down: it reports that itself, or ``deaths_on_trust``
+        applies.
+        """
         return sender == member.node or (self._config.deaths_on_trust and not record)
 
-    def _worth_knowing(self, claim: Claim) -> bool:
-        """A member that is not known yet should be."""
+    def _admit_member(self, claim: Claim) -> bool:
+        """Whether to add the unknown member in ``claim`` to the table. If the table is full, a dead member is evicted
+        for it.
+        """
         if not claim.member.status.live and claim.down_for_s >= self._config.forget_after_s * _TOO_OLD:
             return False
         if len(self.membership) >= self._config.members_max:
@@ -352,8 +372,10 @@ class View:
             self.forget(self.membership.dead.first())
         return True
 
-    def _make_room_for(self, publication: Publication) -> bool:
-        """Whether ``publication`` can be held. For that of a live member, the dead are forgotten one after another."""
+    def _evict_for(self, publication: Publication) -> bool:
+        """Whether ``publication`` fits in the directory's size limit. For a live member, dead members are evicted until
+        it fits.
+        """
         held = self.directory.publication(publication.node)
         growth_bytes = publication.advertisement.size_bytes - (held.advertisement.size_bytes if held else 0)
         while self.directory.size_bytes + growth_bytes > self._config.directory_bytes_max:
@@ -366,21 +388,21 @@ class View:
         member = claim.member
         if held is None or member.precedence > held.precedence:
             if member.status.live and member.address == self.membership.myself.address:
-                # Whoever lived at our address before does so no more.
+                # This node has the address now, so the member that was recorded there must be gone.
                 self._suspect_because_of(self.node, member, now, confirmed=True, quiet=quiet)
             else:
                 self._apply(claim, now, quiet=quiet)
         elif member.precedence == held.precedence and member.status is Status.SUSPECT:
             self._confirm(claim, sender, now)
-        elif _is_elsewhere(held, member):
+        elif _has_address_conflict(held, member):
             self.contradict(held, member.address, now)
         elif member == held:
-            self._told_again(member.node, sender)
+            self._count_duplicate(member.node, sender)
 
     def _suspect_because_of(self, accuser: str, member: Member, now: float, *, confirmed: bool, quiet: bool) -> None:
-        """``member`` is down, as far as ``accuser`` knows: here it has the time of a suspect to object.
+        """Mark ``member`` as suspect because ``accuser`` reports it as down, which gives it time to refute the report.
 
-        ``confirmed``: the shortest time, since others had to confirm it before.
+        ``confirmed`` selects the minimum timeout, because other nodes have already confirmed the failure.
         """
         node = member.node
         held = self.membership.get(node)
@@ -407,7 +429,7 @@ class View:
             if member.status is Status.DEAD and evidence is not None:
                 self._evidence_of_death[node] = evidence
             self.suspicions.end(node)
-            self._wake_for_suspicions(now)
+            self._arm_suspicion_timer(now)
         if not member.status.live:
             self._down(member, now)
         else:
@@ -429,7 +451,7 @@ class View:
         node = claim.member.node
         self._counters["suspicions"] += 1
         self.suspicions.start(node, claim.accusers, now)
-        self._explain(claim)
+        self._undo_health_penalty(claim)
         self._time_suspicion(node, now)
         if self.node not in claim.accusers:
             self._doubted(node)
@@ -437,17 +459,18 @@ class View:
     def _confirm(self, claim: Claim, sender: str, now: float) -> None:
         node = claim.member.node
         if self.suspicions.accuse(node, claim.accusers):
-            self._explain(claim)
+            self._undo_health_penalty(claim)
             self._time_suspicion(node, now)
             if self.node in claim.accusers:
                 self._spread(node)
             else:
-                # Few need it in time: once one member has heard enough of them, the others hear of a death instead.
+                # Do not restart the retransmissions: once one member has enough confirmations, it gossips the death
+                # instead.
                 self._outbox.membership_news.amend(node, self._outbox.view_retransmit_limit)
         else:
-            self._told_again(node, sender)
+            self._count_duplicate(node, sender)
 
-    def _explain(self, claim: Claim) -> None:
+    def _undo_health_penalty(self, claim: Claim) -> None:
         if self._health.has_silences and any(accuser != self.node for accuser in claim.accusers):
             self._health.explained(claim.member.node)
 
@@ -461,7 +484,9 @@ class View:
             self._outbox.arm(TimerKind.REAP, forget_at - now)
 
     def _replaced(self, former: str, successor: str, now: float) -> None:
-        """Another node lives at the address of ``former``. If that is not so, or old news, ``former`` refutes."""
+        """Suspect ``former``, because the node ``successor`` now has its address. If that is wrong or outdated,
+        ``former`` refutes.
+        """
         held = self.membership.get(former)
         if held is not None and held.status.live:
             self._counters["members_replaced"] += 1
@@ -480,11 +505,12 @@ class View:
 
     def _time_suspicion(self, node: str, now: float) -> None:
         self.suspicions.time(node, self._deadline(node))
-        self._wake_for_suspicions(now)
+        self._arm_suspicion_timer(now)
 
-    def _wake_for_suspicions(self, now: float) -> None:
-        """One timer serves all suspicions. That it may go off when the first of them is over already costs less than to
-        set it anew for each of them.
+    def _arm_suspicion_timer(self, now: float) -> None:
+        """Arm the single timer that serves all suspicions for the earliest deadline.
+
+        The timer is not moved to a later time, because an early wake-up costs less than rearming it for each suspicion.
         """
         ends = float("inf") if self.has_left else self.suspicions.next_end
         if ends == float("inf"):
@@ -495,66 +521,67 @@ class View:
             self._outbox.arm(TimerKind.SUSPICION, ends - now)
 
     def _review_suspicions(self, now: float) -> None:
-        """Time all suspicions anew if fewer, or more, members can confirm than before."""
+        """Recompute all suspicion deadlines if the number of confirmations that can be expected has changed."""
         wanted = self.suspicions.wanted(self.membership.able_to_confirm)
         if wanted != self._confirmations_wanted:
             self._confirmations_wanted = wanted
             self.time_suspicions(now)
 
-    # What others say about this node
+    # Claims about this node
 
-    def _hear_about_myself(self, claim: Claim, sender: str, now: float) -> None:
-        mine, said = self.membership.myself, claim.member
-        teller = self.membership.get(sender)
+    def _handle_claim_about_self(self, claim: Claim, sender: str, now: float) -> None:
+        mine, claimed = self.membership.myself, claim.member
+        reporter = self.membership.get(sender)
         if self.has_left:
-            # Who only doubts it can take it from us at once.
-            if said.status is Status.SUSPECT and teller is not None:
-                self._object(teller, now)
+            # A peer that only suspects this node accepts its departure immediately if it comes from this node.
+            if claimed.status is Status.SUSPECT and reporter is not None:
+                self._send_refutation(reporter, now)
             return
-        elsewhere = said.address != mine.address and said.incarnation.epoch == mine.incarnation.epoch
-        doubted = said.status is not Status.ALIVE
-        if elsewhere and said.status.live and said.incarnation >= mine.incarnation:
-            # A copy of this node speaks the truth as much as this one: outbidding each other at once would never end.
-            # Somebody else who says so, to have it all to itself, makes suspects of us: against that we object.
-            is_news = self.conflict(said.address, now)
+        elsewhere = claimed.address != mine.address and claimed.incarnation.epoch == mine.incarnation.epoch
+        doubted = claimed.status is not Status.ALIVE
+        if elsewhere and claimed.status.live and claimed.incarnation >= mine.incarnation:
+            # A copy of this node would refute too, so refuting each other immediately would never end. A process that
+            # tries to take over the id gets this node suspected, and that is always refuted.
+            is_news = self.conflict(claimed.address, now)
             doubted = doubted or is_news
             if not doubted:
                 return
-        if said.incarnation > mine.incarnation or (doubted and said.incarnation == mine.incarnation):
+        if claimed.incarnation > mine.incarnation or (doubted and claimed.incarnation == mine.incarnation):
             self._counters["refutations"] += 1
             if doubted:
                 self._health.worse()
-            self.become(Status.ALIVE, mine.incarnation.above(said.incarnation), now)
+            self.become(Status.ALIVE, mine.incarnation.above(claimed.incarnation), now)
         elif not doubted:
             return
-        if teller is not None:
-            self._object(teller, now)
+        if reporter is not None:
+            self._send_refutation(reporter, now)
 
-    def _object(self, teller: Member, now: float) -> None:
-        """Tell what this node is to who holds something else; once, however often it says so at one moment."""
-        if now != self._objected_at:
-            self._objected_at = now
-            self._objected_to.clear()
-        if teller.node not in self._objected_to:
-            self._objected_to.add(teller.node)
-            self._outbox.send(Peer(teller.node, teller.address), Lane.PROBE, self.claim_about(self.node, now))
+    def _send_refutation(self, reporter: Member, now: float) -> None:
+        """Send this node's current state to ``reporter``, which has an outdated one. At most once per timestamp."""
+        if now != self._refuted_at:
+            self._refuted_at = now
+            self._refuted_to.clear()
+        if reporter.node not in self._refuted_to:
+            self._refuted_to.add(reporter.node)
+            self._outbox.send(Peer(reporter.node, reporter.address), Lane.PROBE, self.claim_about(self.node, now))
 
-    def _hear_own_publication(self, publication: Publication) -> None:
-        """Others hold a version of ours that we do not remember, from before a restart or a restored disk.
+    def _handle_own_publication(self, publication: Publication) -> None:
+        """Handle a version of this node's own advertisement that peers kept from before a restart or a disk restore.
 
-        Before this node has published anything since, that is what it publishes; later, the present one replaces it.
+        If this node has not published since, it adopts that version. Otherwise it republishes its current advertisement
+        with a higher version.
         """
         own = self.directory.publication(self.node)
         if publication.version < self.directory.version(self.node) or publication == own:
             return
-        self._take(publication)
+        self._store_publication(publication)
         if own is not None:
             self.publish(own.advertisement)
 
-    # What follows from every change
+    # Updating the tables
 
     def _put(self, member: Member, now: float, down_for_s: float = 0.0) -> None:
-        """Hold ``member`` in place of what is held under its node."""
+        """Store ``member`` in the member table, and update the digest and the retransmit limits."""
         held = self.membership.get(member.node)
         self.digest.change(member.node, held, member)
         self.membership.put(member, now, down_for_s)
@@ -563,8 +590,8 @@ class View:
         if held is None or held.status.live is not member.status.live:
             self._outbox.resize(self.membership.size)
 
-    def _take(self, publication: Publication) -> bool:
-        """Hold what a member publishes, if it is newer than what is held."""
+    def _store_publication(self, publication: Publication) -> bool:
+        """Store a member's advertisement and update the digest. Return False if it is not newer than the stored one."""
         held = self.directory.publication(publication.node)
         if not self.directory.publish(publication):
             return False
@@ -574,8 +601,10 @@ class View:
     def _spread(self, node: str) -> None:
         self._outbox.membership_news.put(node)
 
-    def _told_again(self, node: str, sender: str) -> None:
-        """``sender`` tells what is known here: unless it speaks of itself, others hear that from it, too."""
+    def _count_duplicate(self, node: str, sender: str) -> None:
+        """Count a duplicate update about ``node`` as one transmission, since ``sender`` gossips it too, unless it is
+        about ``sender``.
+        """
         if self._config.tell_lacking and sender != node:
             self._outbox.membership_news.heard(node, self._outbox.view_retransmit_limit)
 
@@ -585,7 +614,10 @@ class View:
 
 
 def _is_event(before: Member, after: Member) -> bool:
-    """The application should know: another status, a restart, another address. A refutation alone is none of these."""
+    """Whether to report a member's change to the application: a new status, a restart or a new address.
+
+    A higher incarnation counter alone is not reported.
+    """
     return (before.status, before.incarnation.epoch, before.address) != (
         after.status,
         after.incarnation.epoch,
@@ -593,7 +625,7 @@ def _is_event(before: Member, after: Member) -> bool:
     )
 
 
-def _is_elsewhere(held: Member, said: Member) -> bool:
-    """The same incarnation of a live member, at two addresses."""
-    both_live = held.status.live and said.status.live
-    return both_live and held.incarnation == said.incarnation and held.address != said.address
+def _has_address_conflict(held: Member, claimed: Member) -> bool:
+    """Whether two records show the same incarnation of a live member at different addresses."""
+    both_live = held.status.live and claimed.status.live
+    return both_live and held.incarnation == claimed.incarnation and held.address != claimed.address

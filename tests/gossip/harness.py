@@ -1,6 +1,6 @@
-"""The words in which the tests speak of membership: nodes by number, claims, one core by itself, and a small swarm.
+"""Helpers for membership tests: numbered nodes, claims, a single ``Swim`` core, and a small simulated cluster.
 
-Frames cross encode and decode. The same seed gives the same run.
+Every frame is encoded and decoded. The same seed gives the same run.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ GOSSIP = (Claim, Publication, News, Buckets, Versions, Wanted, Records)
 
 
 def node_id(number: int) -> str:
-    """The id of the node with this number; spread over all buckets."""
+    """Return the id of the node with this number. The ids are spread over all digest buckets."""
     return f"{(number * 37) % 256:02x}{number:030x}"
 
 
@@ -80,7 +80,7 @@ def make_swim(
     versions: VersionRange = VERSIONS,
     mark: int = 0,
 ) -> Swim:
-    """One core on its own."""
+    """Create a ``Swim`` core that has no peers."""
     return Swim(
         node=node or node_id(number),
         address=address or address_of(number),
@@ -104,7 +104,7 @@ def of_type(effects: Sequence[Effect], kind: type[T]) -> list[T]:
 
 
 class Network(Swarm):
-    """A swarm of few, by number, that keeps what each application was told; it begins at 100 s."""
+    """A small simulated cluster of numbered nodes that records each node's events. Its clock starts at 100 s."""
 
     def __init__(
         self,
@@ -120,7 +120,7 @@ class Network(Swarm):
         self.hosts: dict[int, Agent] = {}
 
     def listens_at(self, address: str, host: Agent) -> None:
-        """``host`` can be reached at another address, too."""
+        """Make ``host`` reachable at an additional address."""
         self._by_address[address] = host
 
     @property
@@ -140,7 +140,7 @@ class Network(Swarm):
         cluster: bytes = CLUSTER,
         versions: VersionRange = VERSIONS,
     ) -> Agent:
-        """A new core, or one that starts again with a later epoch; it does not run yet."""
+        """Create a core, or a restarted one with a higher epoch, without starting it."""
         swim = make_swim(
             number,
             config=self.config,
@@ -156,7 +156,7 @@ class Network(Swarm):
         return self.hosts[number]
 
     def cluster_of(self, count: int) -> list[Agent]:
-        """``count`` hosts that have joined the first and see each other."""
+        """Return ``count`` hosts that have joined the first one and see each other."""
         hosts = [self.host(number) for number in range(1, count + 1)]
         for host in hosts:
             self.start(host)
@@ -166,7 +166,7 @@ class Network(Swarm):
         return hosts
 
     def formed(self, count: int) -> list[Agent]:
-        """``count`` hosts that have known each other for long."""
+        """Return ``count`` hosts that start as an already formed cluster."""
         hosts = [self.host(number) for number in range(1, count + 1)]
         self.acquaint(hosts)
         return hosts
@@ -176,17 +176,17 @@ class Network(Swarm):
         return all(host.swim.alive() == nodes for host in hosts)
 
     def stand_still(self, host: Agent, duration_s: float) -> None:
-        """The process stops for a while: its timers go off late, and then it reads what has arrived."""
+        """Stall the process for a while. Its timers then fire late, and it reads the frames that arrived meanwhile."""
         self.begin_anomaly(host, Anomaly.FROZEN)
         self.at(self.now + duration_s, lambda: self.end_anomaly(host))
 
     def isolate(self, *hosts: Agent) -> None:
-        """Frames from and to these hosts vanish, also among themselves."""
+        """Drop all frames from and to these hosts, including those between them."""
         gone = [host.index for host in hosts]
         self.cut = lambda sender, receiver: sender in gone or receiver in gone
 
     def partition(self, side: Sequence[Agent]) -> None:
-        """Frames between ``side`` and the others vanish."""
+        """Drop all frames between ``side`` and the other hosts."""
         inside = [host.index for host in side]
         self.cut = lambda sender, receiver: (sender in inside) != (receiver in inside)
 
@@ -197,7 +197,7 @@ class Network(Swarm):
         agent.events.append((self.now, effect))
 
     def wait(self, condition: Callable[[], bool], timeout_s: float) -> float:
-        """Let time pass until ``condition``; returns how long it took. Fails when it takes too long."""
+        """Advance time until ``condition`` is true, and return how long that took. Fails on timeout."""
         start = self.now
         while not condition():
             self.step()
@@ -205,7 +205,7 @@ class Network(Swarm):
         return self.now - start
 
     def died_at(self, observer: Agent, victim: Agent) -> float | None:
-        """When ``observer`` last learned that ``victim`` is dead."""
+        """Return when ``observer`` last marked ``victim`` as dead."""
         times = [
             at
             for at, event in observer.events
@@ -223,16 +223,16 @@ class Network(Swarm):
 
 
 def without_gossip(data: bytes) -> bytes:
-    """A frame without the news in it, and without comparisons of views."""
+    """Return the frame without its gossip updates and state sync messages."""
     read = decode(data, CONFIG.frame_size_bytes_max)
     kept = [encode(message) for message in read.messages if not isinstance(message, GOSSIP)]
     return frame(frame_head(read.cluster, read.sender), kept)
 
 
 class Solo:
-    """One core whose peers are played by the test: hears messages, lets time pass, collects what it sends and tells.
+    """A single ``Swim`` core whose peers the test plays. It records the core's messages and events.
 
-    Messages cross encode and decode both ways.
+    Messages are encoded and decoded in both directions.
     """
 
     def __init__(
@@ -263,7 +263,7 @@ class Solo:
         self.forget()
 
     def forget(self) -> None:
-        """Start the record of what was sent and told anew."""
+        """Clear the recorded messages and events."""
         self.sent, self.lanes, self.events = [], [], []
 
     def perform(self, effects: Sequence[Effect]) -> None:
@@ -277,19 +277,20 @@ class Solo:
             elif isinstance(effect, SetTimer):
                 self._order += 1
                 heapq.heappush(self._timers, (self.now + effect.delay_s, self._order, effect.timer))
-            elif not isinstance(effect, CancelTimer):  # It lets them go off all the same, which must do nothing.
+            # Cancelled timers still fire here, and the core must ignore them.
+            elif not isinstance(effect, CancelTimer):
                 self.events.append(effect)
 
     def hears(self, number: int, *messages: Message, cluster: bytes = CLUSTER) -> None:
-        """A frame arrives from the node with this number."""
+        """Deliver a frame from the node with this number."""
         self.receives(frame(frame_head(cluster, node_id(number)), [encode(message) for message in messages]), number)
 
     def receives(self, data: bytes, number: int = 2) -> None:
-        """Any bytes arrive."""
+        """Deliver arbitrary bytes as a frame."""
         self.perform(self.swim.receive(node_id(number), Lane.PROBE, data, self.now))
 
     def passes(self, duration_s: float) -> None:
-        """Time passes; timers go off."""
+        """Advance time and fire the timers that are due."""
         end = self.now + duration_s
         while self._timers and self._timers[0][0] <= end:
             when, _, timer = heapq.heappop(self._timers)
@@ -298,7 +299,7 @@ class Solo:
         self.now = end
 
     def stands_still(self, duration_s: float) -> None:
-        """Time passes, and the process does nothing: timers will go off late."""
+        """Advance time without firing timers, as in a stalled process."""
         self.now += duration_s
 
     def _ack(self, peer: Peer, messages: Sequence[Message]) -> None:
@@ -309,7 +310,7 @@ class Solo:
                         self.hears(number, Ack(message.sequence, 0))
 
     def armed(self, kind: TimerKind) -> list[float]:
-        """When timers of a kind go off, stale ones included."""
+        """Return the due times of the timers of one kind, including cancelled ones."""
         return sorted(when for when, _, timer in self._timers if timer.kind is kind)
 
     def status(self, number: int) -> Status | None:
@@ -317,21 +318,21 @@ class Solo:
         return member.status if member else None
 
     def sent_to(self, number: int, kind: type[T]) -> list[T]:
-        """Messages of one kind sent to one node, in order."""
+        """Return the messages of one kind that were sent to one node, in order."""
         return [message for peer, message in self.sent if peer.node == node_id(number) and isinstance(message, kind)]
 
     def sent_at(self, number: int, kind: type[T]) -> list[T]:
-        """Messages of one kind sent to whoever lives at the address of one node, in order."""
+        """Return the messages of one kind that were sent to one node's address, in order."""
         return [
             message for peer, message in self.sent if peer == Peer("", address_of(number)) and isinstance(message, kind)
         ]
 
     def said_about(self, number: int) -> list[Claim]:
-        """Claims that were sent to anybody about one node."""
+        """Return the claims about one node that were sent to any peer."""
         return [m for _, m in self.sent if isinstance(m, Claim) and m.member.node == node_id(number)]
 
     def changes(self, number: int) -> list[tuple[Status | None, Status]]:
-        """What the application was told about one member: (before, after)."""
+        """Return the reported status changes of one member, as (before, after)."""
         told = of_type(self.events, MemberChanged)
         return [(event.before, event.member.status) for event in told if event.member.node == node_id(number)]
 
@@ -373,7 +374,7 @@ def hold_dead(observers: list[Agent], victims: list[Agent]) -> bool:
 
 
 def pinged(solo: Solo, number: int, within_s: float = ROUND_S) -> Ping:
-    """Let time pass until the node is pinged."""
+    """Advance time until the node is pinged."""
     end = solo.now + within_s
     while not solo.sent_to(number, Ping):
         assert solo.now < end, f"{number} was not pinged"
@@ -382,7 +383,7 @@ def pinged(solo: Solo, number: int, within_s: float = ROUND_S) -> Ping:
 
 
 def reachable(root: object) -> int:
-    """How many objects hang on ``root``, code aside."""
+    """Return the number of objects reachable from ``root``, excluding code."""
     seen: dict[int, object] = {}
     todo = [root]
     while todo:
@@ -394,7 +395,7 @@ def reachable(root: object) -> int:
 
 
 def mentions(value: object, node: str) -> list[object]:
-    """What refers to ``node``, of all that hangs on ``value``, code aside."""
+    """Return the references to ``node`` among the objects reachable from ``value``, excluding code."""
     found: list[object] = []
     seen: set[int] = set()
     todo = [value]
@@ -410,14 +411,14 @@ def mentions(value: object, node: str) -> list[object]:
 
 
 def buckets_of(swim: Swim) -> tuple[int, ...]:
-    """The digest that a core shows to others for each bucket of nodes."""
+    """Return the hashes that a core reports to its peers, one per bucket of nodes."""
     members = swim.members()
     published = (swim.publication(known.node) for known in members)
     return Digest([*members, *(publication for publication in published if publication is not None)]).buckets
 
 
 def assert_bounded(swim: Swim, config: SwimConfig) -> None:
-    """Everything in which a hostile member leaves traces has its limit."""
+    """Assert that every table that a hostile member can make grow is within its limit."""
     suspects = [member.node for member in swim.members() if member.status is Status.SUSPECT]
     evidence = [swim.evidence(node) for node in suspects]
     assert all(found is not None and len(found.observers) <= 4 for found in evidence)

@@ -1,4 +1,4 @@
-/* For LD_PRELOAD: now and then a thread pauses where nng has let go of a lock, as on a host that is busy. */
+/* For LD_PRELOAD: pause a thread at random after nng releases a lock, as happens on a busy host. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <pthread.h>

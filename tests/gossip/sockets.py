@@ -1,4 +1,4 @@
-"""What tests of the transport on nng share: nodes on real sockets, a clock that can be moved, and patience."""
+"""Helpers for tests of the nng transport: nodes on real sockets, an adjustable clock, and polling."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def run_with_clock(test: Callable[[ClockAhead], Coroutine[Any, Any, None]]) -> N
 
 
 async def eventually(condition: Callable[[], bool]) -> None:
-    """For what no event tells of: the end of something on nng's threads."""
+    """Poll for a condition that no event signals, such as the end of work on nng's threads."""
     async with asyncio.timeout(TIMEOUT_S):
         while not condition():  # noqa: ASYNC110
             await asyncio.sleep(0.002)
@@ -40,7 +40,7 @@ async def eventually(condition: Callable[[], bool]) -> None:
 
 @contextlib.asynccontextmanager
 async def run(config: TransportConfig) -> AsyncIterator[Node]:
-    """A node on nng, for as long as the context lasts."""
+    """Run a node on nng until the context exits."""
     transport = NngTransport(config)
     heard = Recorder(TIMEOUT_S)
     await transport.start(heard)
@@ -51,12 +51,12 @@ async def run(config: TransportConfig) -> AsyncIterator[Node]:
 
 
 def started(node: str, credentials: Credentials | None) -> contextlib.AbstractAsyncContextManager[Node]:
-    """``run`` at any free pair of ports of this machine."""
+    """Like ``run``, on any free pair of local ports."""
     return run(TransportConfig(node, "127.0.0.1:0", credentials=credentials))
 
 
 def client_context(root: str) -> ssl.SSLContext:
-    """Trusts that root. Python 3.13's default context demands key identifiers, which the nodes' certificates lack."""
+    """Return a TLS context that trusts the root. Python 3.13's default requires key identifiers, which nodes lack."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(cadata=root)
     return context

@@ -1,4 +1,4 @@
-"""Frames and messages for Hypothesis: any that are well formed, and some that once were."""
+"""Hypothesis strategies for frames and messages, both valid and corrupted."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ messages = messages_about(any_nodes, any_addresses, any_incarnations)
 
 
 def messages_of_a_cluster(count: int) -> st.SearchStrategy[Message]:
-    """Messages about the nodes 1 to ``count`` and one that nobody knows, with what may deceive others about them."""
+    """Generate messages about the nodes 1 to ``count`` and one unknown node, including misleading ones."""
     numbers = st.integers(1, count + 1)
     counts = st.integers(0, 9) | st.sampled_from([2**16, 2**32, 2**33, INCARNATION_MAX])
     return messages_about(
@@ -92,7 +92,7 @@ def messages_of_a_cluster(count: int) -> st.SearchStrategy[Message]:
 
 @st.composite
 def hostile_frames(draw: st.DrawFn, sender: int, said: st.SearchStrategy[Message]) -> bytes:
-    """What a member may send: frames that are well formed, and such in which something was changed."""
+    """Generate frames that a hostile member could send: valid ones and mutated ones."""
     cluster = draw(st.sampled_from([CLUSTER, CLUSTER, CLUSTER, b"", bytes(16)]))
     parts = [encode(message) for message in draw(st.lists(said, min_size=1, max_size=6))]
     data = frame(frame_head(cluster, node_id(sender)), parts)
@@ -103,7 +103,7 @@ def hostile_frames(draw: st.DrawFn, sender: int, said: st.SearchStrategy[Message
 
 @st.composite
 def _changed_fields(draw: st.DrawFn, data: bytes) -> bytes:
-    """A value at any depth below the messages is exchanged, left out or doubled."""
+    """Replace, remove or duplicate one value at any depth in the messages."""
     try:
         tree = msgpack.unpackb(data)
     except ValueError:
@@ -129,7 +129,7 @@ def _changed_fields(draw: st.DrawFn, data: bytes) -> bytes:
 
 @st.composite
 def _changed_bytes(draw: st.DrawFn, data: bytes) -> bytes:
-    """Some bytes are overwritten, left out or put in."""
+    """Overwrite, remove or insert some bytes."""
     start = draw(st.integers(0, len(data)))
     end = draw(st.integers(start, min(len(data), start + 8)))
     return data[:start] + draw(st.binary(max_size=8)) + data[end:]

@@ -1,7 +1,7 @@
-"""The behaviours that the field expects of a membership layer, by number and in its words, on the core.
+"""The numbered list of behaviours that are commonly expected of a membership layer, tested on the ``Swim`` core.
 
-They are collected from the test suites of memberlist, serf, foca, swift-cluster-membership and Rapid. The one about a
-slow disk (23) needs whole agents: ``tests/simulations/test_troubles_of_one_host.py``.
+They are collected from the test suites of memberlist, serf, foca, swift-cluster-membership and Rapid. Number 23, about
+a slow disk, needs complete agents: see ``tests/simulations/test_troubles_of_one_host.py``.
 """
 
 import math

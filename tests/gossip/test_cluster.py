@@ -1,4 +1,4 @@
-"""Whole clusters in virtual time: detection, partitions, loss, and what an idle cluster sends."""
+"""Complete clusters in simulated time: failure detection, partitions, packet loss, and idle traffic."""
 
 import statistics
 
@@ -71,7 +71,7 @@ def test_five_per_cent_loss_kills_nobody() -> None:
     assert all(network.died_at(host, other) is None for host in hosts for other in hosts)
 
 
-# Coming together again
+# Healing partitions
 
 
 def test_what_was_published_on_both_sides_of_a_partition_is_known_to_all_afterwards() -> None:
@@ -97,7 +97,7 @@ def test_the_dead_are_dialled_at_a_rate_that_does_not_grow_with_the_cluster() ->
         assert 60 < dials < 250
 
 
-# Comparing views
+# State sync (anti-entropy)
 
 
 def test_an_idle_cluster_sends_its_probes_and_nothing_else_and_bytes_do_not_grow_with_it() -> None:
@@ -200,7 +200,7 @@ def test_an_answer_is_cut_into_pieces() -> None:
     assert all(len(piece.claims) <= 9 for piece in pieces)
 
 
-# Agreement, whatever the network does
+# Convergence under any network faults
 
 
 @settings(max_examples=15)
@@ -213,7 +213,7 @@ def test_an_answer_is_cut_into_pieces() -> None:
 def test_views_agree_once_the_network_does_no_more_harm(
     seed: int, loss: float, duplication: float, steps: list[tuple[str, int]]
 ) -> None:
-    # With such loss one join in 2,000 would fail within the usual time.
+    # With this much loss, one join in 2,000 would exceed the default timeout.
     config = SwimConfig(join_timeout_s=10.0)
     network = Network(seed=seed, config=config, delay_s=(0.0002, 0.05), loss=loss, duplication=duplication)
     for number in range(1, 7):

@@ -1,4 +1,4 @@
-"""What members cost in memory, and what cores in one process share."""
+"""Memory use per member, and the data that cores in one process share."""
 
 import gc
 import random
@@ -29,12 +29,12 @@ from tests.gossip.harness import (
 
 MEMBER_BYTES_MAX = 512
 ENTRY_BYTES_MAX = 8
-# So many claims and publications the decoder remembers, whatever they are about.
+# The decoder caches this many claims and publications.
 REMEMBERED = 2048
 
 
 def everybody(count: int) -> list[Member]:
-    """Members as they come from afar: their ids and addresses are like no others."""
+    """Return members with unique ids and addresses, as if they had arrived over the network."""
     rng = random.Random(count)
     return [
         Member(
@@ -60,7 +60,7 @@ def traced() -> Iterable[None]:
 
 
 def learn(solo: Solo, members: Sequence[Member]) -> None:
-    """A node of the cluster that is being joined tells of all its members, in pieces."""
+    """Deliver the full member list in several messages, as during a join."""
     for start in range(0, len(members), 500):
         piece = members[start : start + 500]
         solo.hears(2, Records(tuple(Claim(known) for known in piece), ()))
@@ -78,7 +78,7 @@ def test_a_member_costs_a_node_less_than_half_a_kilobyte_however_many_there_are(
     attempt = next(message.attempt for _, message in solo.sent if isinstance(message, Join))
     solo.hears(2, Welcome(attempt, b""))
     learn(solo, members)
-    # Each of them speaks and refutes a suspicion, in frames of its own.
+    # Each member sends its own frames and refutes a suspicion.
     learn(solo, [replace(known, incarnation=Incarnation(1, 1)) for known in members])
     for n, known in enumerate(members):
         empty = frame(frame_head(CLUSTER, known.node), [])
@@ -171,13 +171,13 @@ def test_a_cluster_that_begins_formed_has_nothing_to_tell_and_finds_who_dies() -
 )
 def test_a_roll_that_no_cluster_could_have_is_refused(members: list[Member]) -> None:
     swim = make_swim(1)
-    with pytest.raises(ValueError, match=r"roll|not alive"):
+    with pytest.raises(ValueError, match=r"invalid member list"):
         swim.adopt(Roll(members), 1.0)
     assert swim.alive() == (node_id(1),)
 
 
 def test_an_advertisement_of_somebody_who_is_not_in_the_roll_is_refused() -> None:
-    with pytest.raises(ValueError, match="not a member"):
+    with pytest.raises(ValueError, match="has no member"):
         Roll([member(1, Status.ALIVE)], [Publication(node_id(2), Incarnation(1, 0), Advertisement())])
 
 
@@ -185,7 +185,7 @@ def test_an_advertisement_of_somebody_who_is_not_in_the_roll_is_refused() -> Non
 
 
 class Model:
-    """A roster, and what should be in it."""
+    """A roster and its expected contents."""
 
     def __init__(self) -> None:
         self.nodes: set[str] = set()

@@ -1,4 +1,4 @@
-"""One lane fed with whatever a link may bring: bytes of any kind, on connections that come and go in any order."""
+"""One lane's connection pool with arbitrary input: any bytes, on connections that open and close in any order."""
 
 from __future__ import annotations
 
@@ -32,18 +32,19 @@ DROPS = ("dropped_before_hello", "dropped_impostor", "dropped_expelled", "droppe
 
 @dataclass
 class ScriptedLink:
-    """A ``Link`` on which the test puts what comes in. Dials come to nothing, but for those to ``answers``, and in a
-    zone of IPv6 (``%``) nobody can be dialled at all.
+    """A ``Link`` whose input the test provides.
+
+    Dials fail unless they go to ``answers``. No dialer can be created for an IPv6 address with a zone (``%``).
     """
 
     proves: bool
     names: dict[int, str] = field(default_factory=dict)
-    """Who is at the other end of each connection that was told of."""
+    """The peer of each connection that was reported."""
     incoming: deque[tuple[int, bytes]] = field(default_factory=deque)
     open: set[int] = field(default_factory=set)
     gone: set[int] = field(default_factory=set)
     sent_to_nobody: int = 0
-    """Messages on connections that were known to be gone."""
+    """Messages sent on connections that were known to be closed."""
     has_room: bool = True
     answers: dict[str, str | None] = field(default_factory=dict)
     dialled: list[str] = field(default_factory=list)
@@ -148,7 +149,7 @@ events = st.one_of(
 
 
 class CheckedTraffic(Traffic):
-    """Each queue to which a frame is added has its bound."""
+    """A ``Traffic`` that asserts that every queue stays within its limit."""
 
     def enqueue(self, queue: deque[bytes], frame: bytes) -> None:
         super().enqueue(queue, frame)
@@ -156,7 +157,7 @@ class CheckedTraffic(Traffic):
 
 
 class Lab:
-    """A lane, what it was told, and what must hold after whatever happens."""
+    """A lane under test, with its recorded input and the invariants that must always hold."""
 
     def __init__(self, proves: bool, look_up: Callable[[str], tuple[str, ...]] = dialling.look_up) -> None:
         self.link = ScriptedLink(proves)
@@ -170,7 +171,7 @@ class Lab:
     def take(self, event: object) -> None:
         match event:
             case Comes(pipe, name) if pipe not in self.link.open:
-                if pipe not in self.link.gone:  # That it came may be told after its end.
+                if pipe not in self.link.gone:  # The open may be reported after the close.
                     self.link.open.add(pipe)
                 self.link.names.setdefault(pipe, name)
                 self.end.added(pipe, -1)
@@ -191,7 +192,7 @@ class Lab:
         before, frames = self.accounted(), len(self.heard.frames)
         is_plain_talk = self.is_hello(message) or self.is_credit(message)
         if pipe not in self.link.gone:
-            self.link.open.add(pipe)  # What is said may overtake the news of who came.
+            self.link.open.add(pipe)  # A message may overtake the notification of its connection.
         self.link.incoming.append((pipe, message))
         self.end.readable()
         assert is_plain_talk or self.accounted() > before, "a message went by and left no trace"
@@ -225,7 +226,7 @@ class Lab:
         assert not self.link.proves or not self.expelled & self.connected().keys()
 
     def connected(self) -> Counter[str]:
-        """How many connections each name has, of those that were told of."""
+        """Return the number of reported connections per peer name."""
         return Counter(self.link.names[pipe] for pipe in self.link.open if pipe in self.link.names)
 
     async def close(self) -> None:

@@ -1,4 +1,4 @@
-"""Corks on real connections of this process; time is what the test lets pass."""
+"""``TCP_CORK`` on real connections of this process, with a clock that the test controls."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.skipif(not Corks.work_here(), reason="TCP_CORK is Linux
 
 
 class Clock:
-    """Keeps what is to be called later."""
+    """A fake scheduler that stores delayed calls."""
 
     def __init__(self) -> None:
         self.later: list[tuple[float, Callable[..., object], tuple[int, ...]]] = []
@@ -31,7 +31,7 @@ class Clock:
 
 @pytest.fixture
 def connections() -> Iterator[list[socket.socket]]:
-    """Two connections to one and the same address."""
+    """Open two connections to the same address."""
     with ExitStack() as stack:
         listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
         yield [stack.enter_context(socket.create_connection(listener.getsockname())) for _ in range(2)]

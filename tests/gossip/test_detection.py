@@ -1,4 +1,4 @@
-"""How one node finds out who does not answer: probes, relays, suspicion, refutation."""
+"""Failure detection on one node: probes, indirect probes, suspicion and refutation."""
 
 import itertools
 

@@ -1,4 +1,4 @@
-"""From the difference of two digests it is seen which of the latest changes one of them lacks."""
+"""The difference between two digests shows which recent changes one node is missing."""
 
 import random
 
@@ -63,12 +63,12 @@ def test_nothing_is_kept_about_a_member_that_is_forgotten() -> None:
 
 
 def level(solo: Solo) -> int:
-    """The digest of whoever knows what this core knows."""
+    """Return the digest of a peer that is in sync with this core."""
     return solo.swim.digest
 
 
 def quiet(solo: Solo) -> None:
-    """All news has been told."""
+    """Run until the gossip queues are empty."""
     solo.passes(5.0)
     assert not solo.swim.has_news
     solo.forget()

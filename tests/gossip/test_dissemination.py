@@ -1,4 +1,4 @@
-"""News: what goes first, how often it goes, and when it stops."""
+"""Gossip queues: the order of updates, their retransmissions, and when they stop."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""The expelled: out for ever in the eyes of whoever knows of it, and quietly so."""
+"""Expelled nodes are ignored permanently and silently by every node that knows of the expulsion."""
 
 import pytest
 from hypothesis import given, settings
@@ -294,12 +294,12 @@ def test_both_sides_of_a_partition_expel_one_of_the_other_and_afterwards_both_ar
     assert len(digests(rest)) == 1
 
 
-# Whatever is said in whatever order
+# Arbitrary messages in any order
 
 TELLER = 9
 expellable, staying = st.integers(2, 4), st.integers(5, 7)
-# An address that changes hands takes part only among those who stay: what a node did to others before it was expelled
-# is not undone by its expulsion.
+# Addresses are reassigned only among nodes that stay, because an expulsion does not undo a node's earlier effects on
+# others.
 places = st.one_of(expellable.map(lambda number: (number, number)), st.tuples(staying, staying))
 claims = st.builds(
     lambda place, status, epoch, counter, accusers: Claim(
@@ -328,7 +328,7 @@ said = st.one_of(
 def test_the_expelled_are_never_seen_again_and_whoever_knows_the_same_has_the_same_digest(
     messages: list[Message], turns: dict[int, tuple[int, int]]
 ) -> None:
-    """Nodes that hear the same, and of the same expulsions, each at other times; one has known of them always."""
+    """The nodes receive the same messages and learn of the same expulsions at different times, one from the start."""
     versed = Solo(knows=[TELLER], expelled=[node_id(number) for number in turns])
     solos = [Solo(knows=[TELLER]), Solo(knows=[TELLER])]
     for turn in range(21):

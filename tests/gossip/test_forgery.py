@@ -1,4 +1,4 @@
-"""Frames of a member that says it is another, and frames that were recorded and are sent again."""
+"""Frames with a forged sender, and replayed frames."""
 
 import pytest
 
@@ -57,7 +57,7 @@ def test_nobody_is_let_in_under_the_id_of_another() -> None:
 
 
 class Recorder(Network):
-    """A network on which somebody listens."""
+    """A network that records every frame."""
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
@@ -70,7 +70,7 @@ class Recorder(Network):
 
 
 def eventful_history() -> tuple[Recorder, list[Agent]]:
-    """Joins, advertisements, payloads, a death, a restart, a refuted suspicion and a leave, then peace."""
+    """Run joins, advertisements, payloads, a death, a restart, a refuted suspicion and a leave, then let it settle."""
     network = Recorder(seed=4)
     hosts = network.cluster_of(6)
     for host in hosts:

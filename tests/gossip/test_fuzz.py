@@ -1,6 +1,6 @@
-"""Whatever a hostile member sends: no exception, nothing that grows without end, and the others go on agreeing.
+"""No input from a hostile member causes an exception, unbounded growth, or disagreement among the other nodes.
 
-Frames that were found to be interesting are kept in ``corpus/``; see the README there.
+Interesting frames are kept in ``corpus/``; see the README there.
 """
 
 import contextlib

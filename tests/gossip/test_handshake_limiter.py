@@ -1,4 +1,4 @@
-"""Who has to leave the door when too many stand there, and that nobody else is touched."""
+"""The handshake limiter closes excess pending connections and leaves all others alone."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ remotes = st.builds(
 )
 
 
-# -- who has to go
+# -- choosing the connections to close
 
 
 @given(st.lists(remotes, unique=True, max_size=60), st.integers(4, 60))
@@ -38,7 +38,7 @@ def test_as_many_stay_as_may_and_who_loses_any_has_as_many_left_as_anybody(arriv
     gone = surplus(arrived, most)
     stay = [remote for remote in arrived if remote not in gone]
     assert len(stay) <= most
-    assert len(stay) > most - 4 or not gone  # It cannot always be divided.
+    assert len(stay) > most - 4 or not gone  # The limit does not always divide evenly.
     came, stayed = Counter(map(source, arrived)), Counter(map(source, stay))
     assert all(stayed[who] in (came[who], max(stayed.values())) for who in came)
 
@@ -69,7 +69,7 @@ def test_a_source_is_a_host_or_the_network_in_which_one_may_have_any_address(rem
     assert source(remote) == ip_network(who)
 
 
-# -- at a door
+# -- on a listening socket
 
 LEFT_BEHIND_MAX = 5
 
@@ -99,14 +99,14 @@ class Door:
     outside: list[socket.socket] = field(default_factory=list)
     opened_anew: int = 0
     counts: int = 0
-    """How often the keeper has counted who waits: it asks for those inside then."""
+    """How often the limiter has counted. Each count requests the established connections."""
 
     @property
     def address(self) -> str:
         return join_address(*self.listening.getsockname()[:2])
 
     async def knock(self, host: str = "127.0.0.1") -> str | None:
-        """Somebody at ``host`` connects: the remote address of the connection, or None if it is not let to the door."""
+        """Connect from ``host``. Return the connection's remote address, or None if the connection is blocked."""
         try:
             visitor = socket.create_connection(self.listening.getsockname()[:2], 0.1, source_address=(host, 0))
         except TimeoutError:
@@ -114,26 +114,26 @@ class Door:
         visitor.setblocking(False)
         remote = join_address(*visitor.getsockname()[:2])
         self.outside.append(visitor)
-        await asyncio.sleep(0)  # The event loop hears of it now,
-        await asyncio.sleep(0)  # and the keeper.
+        await asyncio.sleep(0)  # The event loop notices the connection,
+        await asyncio.sleep(0)  # and then the limiter runs.
         self.inside[remote], _ = self.listening.accept()
         return remote
 
     async def crowd(self, most: int, host: str = "127.0.0.1") -> list[str]:
-        """``most`` connect, or fewer if the door is shut before."""
+        """Open ``most`` connections, or fewer if the source is blocked first."""
         knocked: list[str] = []
         while len(knocked) < most and (remote := await self.knock(host)) is not None:
             knocked.append(remote)
         return knocked
 
     async def counted_after(self, seconds: float, loop: ClockAhead) -> None:
-        """Let so much time pass, and the keeper do what it does then."""
+        """Advance the clock and let the limiter run its timers."""
         before = self.counts
         loop.ahead_s += seconds
         await eventually(lambda: self.counts > before)
 
     def hung_up_on(self) -> list[str]:
-        """The remote addresses of those who were hung up on, in order of arrival."""
+        """Return the remote addresses of the connections that the limiter shut down, in order of arrival."""
         gone = []
         for visitor in self.outside:
             with contextlib.suppress(BlockingIOError):
@@ -142,7 +142,7 @@ class Door:
         return gone
 
     def see_out(self) -> None:
-        """Close what was hung up on, as nng does."""
+        """Close the connections that the limiter shut down, as nng does."""
         for remote in self.hung_up_on():
             if remote in self.inside:
                 self.inside.pop(remote).close()
@@ -242,7 +242,7 @@ def test_when_too_many_have_left_whose_files_stay_open_it_is_time_to_listen_anew
                 await it.counted_after(handshake_limiter.PATIENCE_S, loop)
 
             async def leave(many: int) -> None:
-                """``many`` connect and hang up, which nobody at the door takes note of."""
+                """Open and close ``many`` connections without the server noticing."""
                 for remote in await it.crowd(many):
                     files.enter_context(it.inside.pop(remote))
                 for visitor in it.outside[-many:]:
@@ -255,7 +255,7 @@ def test_when_too_many_have_left_whose_files_stay_open_it_is_time_to_listen_anew
             assert it.opened_anew == 0
             await leave(1)
             await inspect()
-            assert it.opened_anew == 0  # Whoever sees them out has had no time yet.
+            assert it.opened_anew == 0  # The server has not had time to close them yet.
             await inspect()
             assert it.opened_anew == 1
             await leave(LEFT_BEHIND_MAX)
@@ -272,7 +272,7 @@ def test_when_too_many_have_left_whose_files_stay_open_it_is_time_to_listen_anew
 
 @contextlib.contextmanager
 def no_file_left_to_open() -> Iterator[None]:
-    """This process has as many files open as it may have."""
+    """Use up all file descriptors of this process."""
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     highest = max(int(entry.name) for entry in handshake_limiter.OPEN_FILES.iterdir())
     with contextlib.ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""How a node that is itself unwell judges others: local health, stalls, and what the silence of relays tells."""
+"""How an unhealthy node judges its peers: local health, stalls, and unresponsive relays."""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -65,7 +65,7 @@ def test_a_refused_probe_in_a_cluster_of_two_does_not_count_against_this_node() 
     assert hosts[0].swim.local_health == 0
 
 
-# Standing still
+# Stalls
 
 
 def test_a_node_that_stood_still_holds_nobody_dead_for_it() -> None:

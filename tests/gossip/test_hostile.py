@@ -1,4 +1,4 @@
-"""A hostile member: what it can make others believe, and what it can make them do and keep."""
+"""Limits on what a hostile member can make other nodes believe, do and store."""
 
 from collections.abc import Sequence
 
@@ -36,14 +36,14 @@ def settled_cluster(count: int = 6, seed: int = 1) -> tuple[Network, list[Agent]
 
 
 def say(network: Network, hosts: Sequence[Agent], *messages: Message, sender: int = HOSTILE) -> None:
-    """The hostile node sends a frame of its own making to each of ``hosts``."""
+    """Send a crafted frame from the hostile node to each of ``hosts``."""
     data = frame(frame_head(CLUSTER, node_id(sender)), [encode(message) for message in messages])
     for host in hosts:
         network.perform(host, host.swim.receive(node_id(sender), Lane.PROBE, data, network.now))
 
 
 def held_down(hosts: Sequence[Agent], victim: Agent) -> list[Status]:
-    """As what the applications were told that ``victim`` is down."""
+    """Return the down statuses that were reported for ``victim``."""
     events = [event for host in hosts for _, event in host.events if isinstance(event, MemberChanged)]
     return [e.member.status for e in events if e.member.node == victim.node and not e.member.status.live]
 
@@ -53,7 +53,7 @@ def above(held: Member, by: int = 1) -> Incarnation:
 
 
 def forged(victim: Member) -> dict[str, Claim]:
-    """What to say in order to make others believe that ``victim``, as they hold it, is gone or elsewhere."""
+    """Return messages that falsely report ``victim`` as gone or moved."""
     node, address, now = victim.node, victim.address, victim.incarnation
     accusers = tuple(node_id(number) for number in (1, 2, 4, 5))
     return {
@@ -172,7 +172,7 @@ def test_how_long_a_member_is_down_is_not_for_others_to_say() -> None:
     assert solo.swim.directory.names() == ()
 
 
-# What it can make others do
+# Work that a hostile member can cause
 
 
 def test_a_frame_with_a_thousand_joins_or_pings_is_answered_with_nothing() -> None:
@@ -201,7 +201,7 @@ def test_a_frame_full_of_lies_about_its_hearer_is_answered_once() -> None:
     assert len(solo.sent) == 1
 
 
-# What it can make others keep
+# Memory that a hostile member can use
 
 
 def flood(solo: Solo, first: int, count: int, status: Status = Status.ALIVE) -> None:
@@ -236,7 +236,7 @@ def test_advertisements_that_nobody_may_publish_are_not_kept() -> None:
 
 
 def test_names_are_compared_with_few_others_however_many_an_advertisement_has() -> None:
-    """A frame has room for 60 advertisements with 4,096 names each, that replace one another."""
+    """One frame can hold 60 advertisements with 4,096 names each, which replace one another."""
 
     class Name(str):
         __slots__ = ()

@@ -1,4 +1,4 @@
-"""Getting in, being refused, leaving, coming back, and living twice."""
+"""Joins, refused joins, leaves, rejoins, and duplicate node ids."""
 
 import pytest
 
@@ -193,7 +193,7 @@ def test_all_nodes_that_crashed_together_find_each_other_whoever_is_first() -> N
 def test_all_nodes_that_crashed_together_are_one_cluster_again_though_they_found_company_apart(
     starts_again: bool, moved: int
 ) -> None:
-    """``moved``: by how many places addresses have been dealt anew meanwhile."""
+    """``moved`` is the number of places by which the addresses were rotated during the outage."""
     network = Network(seed=8)
     hosts = network.cluster_of(7)
     peers = {host.index: host.swim.peers() for host in hosts}

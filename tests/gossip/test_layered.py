@@ -1,4 +1,4 @@
-"""Tables that begin as another one: to whoever reads and writes them they are dicts."""
+"""A copy-on-write ``Layered`` table behaves like a dict."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from gossip import Layered
 
 KEYS = st.integers(0, 12)
 STEPS = st.lists(st.tuples(KEYS, st.none() | st.integers(0, 3)), max_size=60)
-"""Keys with the values that they are given; None: they are removed."""
+"""Keys and the values to assign. None removes the key."""
 
 
 @given(st.dictionaries(KEYS, st.integers(0, 3)), STEPS)

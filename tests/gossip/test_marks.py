@@ -1,4 +1,4 @@
-"""Marks: pings and acks show what the application wants to be alike everywhere, and who shows another is told of."""
+"""Marks: pings and acks carry a hash of application state, and a peer with a different hash is reported."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""The network in memory loses what it is told to lose, and proves nothing."""
+"""The in-memory network drops the frames that its hook selects, and does not support credentials."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from gossip.transport import Credentials, Lane, Peer, TransportConfig
 async def test_what_the_network_cannot_do_it_refuses_to_start_with() -> None:
     credentials = Credentials("certificate", "key", ("root",))
     end = MemoryNetwork().transport(TransportConfig(node="0" * 32, bind="10.0.0.1:0", credentials=credentials))
-    with pytest.raises(TransportError, match="nobody can prove who they are"):
+    with pytest.raises(TransportError, match="does not support TLS credentials"):
         await end.start(Recorder(timeout_s=5.0))
 
 

@@ -1,4 +1,4 @@
-"""Frames: what is encoded is read back, and any other bytes are a ``BadFrame``."""
+"""Encoded frames decode to the same messages, and all other bytes raise ``BadFrame``."""
 
 import contextlib
 

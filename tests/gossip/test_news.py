@@ -1,4 +1,4 @@
-"""News of the application: everybody hears it, once new it is passed on, and then there is silence."""
+"""Application broadcasts reach every node, are forwarded on first receipt, and then stop."""
 
 from collections.abc import Sequence
 
@@ -12,7 +12,7 @@ from tests.gossip.harness import CONFIG, Network, Solo, alive, dead, left, node_
 
 
 class Rumours(Network):
-    """A network whose applications pass on each piece of news when it is new to them."""
+    """A network whose nodes forward each broadcast when they first receive it."""
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed)
@@ -52,7 +52,7 @@ def test_of_fifty_nodes_all_but_very_few_hear_news_within_some_rounds_of_gossip_
         network.spread(hosts[turn], body)
         network.run(6 * CONFIG.gossip_interval_s)
         missed += sum((host.index, body) not in network.heard for host in hosts)
-    # Each node tells it 8 times, so that a share of about exp(-8 x (1 - loss)) hears nothing.
+    # Each node sends it 8 times, so a share of about exp(-8 x (1 - loss)) of the nodes misses it.
     assert missed <= 8
 
 
@@ -128,7 +128,7 @@ def test_news_goes_also_to_those_held_dead_since_a_short_while() -> None:
 
 def test_news_that_is_too_large_is_refused_and_from_others_dropped() -> None:
     solo = Solo(config=SwimConfig(news_bytes_max=100), knows=[2])
-    with pytest.raises(NewsTooLarge, match="101 bytes, at most 100"):
+    with pytest.raises(NewsTooLarge, match="101 bytes: the limit is 100"):
         solo.swim.broadcast("key", bytes(101), solo.now)
     solo.hears(2, News(bytes(101)), News(bytes(100)))
     assert of_type(solo.events, Heard) == [Heard(node_id(2), bytes(100))]

@@ -1,4 +1,4 @@
-"""What is particular to the transport on nng: two ports, real sockets, and whoever else is found behind an address."""
+"""Behaviour specific to the nng transport: two ports, real sockets, and other servers at a peer's address."""
 
 import asyncio
 import contextlib
@@ -28,7 +28,7 @@ BIND = "127.0.0.1:0"
 
 
 class Nng(TransportContract):
-    """Only for its way of starting nodes."""
+    """A contract class that is used only for its helpers that start nodes."""
 
     __test__ = False
 
@@ -45,7 +45,7 @@ def bulk_port(node: Node) -> int:
 
 @contextlib.asynccontextmanager
 async def raw_peer(node: Node, lane: Lane = Lane.PROBE) -> AsyncIterator[Any]:
-    """A bare nng socket connected to ``node``, to say to it what a transport would not."""
+    """Connect a bare nng socket to ``node``, to send messages that a transport would not."""
     host, port = split_address(node.transport.address)
     with pynng.Pair1(polyamorous=True, recv_timeout=2000) as raw:
         await asyncio.to_thread(raw.dial, f"tcp://{host}:{port + lane}", block=True)
@@ -134,7 +134,7 @@ async def test_a_host_without_an_address_is_told_apart() -> None:
 
 async def test_reaching_oneself_is_told_apart() -> None:
     async with nodes() as (alice, _):
-        assert await reason(alice, alice.transport.address) == "that is this node itself"
+        assert await reason(alice, alice.transport.address) == "the address belongs to this node"
         await eventually(lambda: alice.transport.counters()["connections"] == 0)
 
 
@@ -147,7 +147,7 @@ async def test_a_copy_of_this_node_elsewhere_is_not_taken_for_this_node() -> Non
 async def test_the_bulk_port_in_place_of_the_probe_port_is_told_apart() -> None:
     async with nodes() as (alice, bob):
         said = await reason(alice, f"127.0.0.1:{bulk_port(bob)}")
-        assert said == f"that is the bulk port of the node at {bob.transport.address}"
+        assert said == f"wrong port: this is the bulk port of the node at {bob.transport.address}"
 
 
 @pytest.mark.parametrize("banner", [b"SSH-2.0-OpenSSH_9.2p1\r\n", b""])
@@ -171,7 +171,7 @@ async def test_a_gary_node_of_another_version_is_told_apart() -> None:
 
 
 async def test_those_who_do_not_shake_hands_are_told_apart_and_hold_up_nobody() -> None:
-    """The one test that waits for the real time limit; all three cases wait at once."""
+    """The only test that waits for the real timeout. All three cases wait concurrently."""
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,
         socket.create_server(("127.0.0.1", 0), backlog=0) as full,
@@ -190,13 +190,13 @@ async def test_those_who_do_not_shake_hands_are_told_apart_and_hold_up_nobody() 
                 await bob.heard.frame(b"meanwhile")
                 await asyncio.wait([reasons], timeout=0.05)
             hanging, black_hole, mute = reasons.result()
-            assert hanging.startswith("not a Gary node, or one that hangs")
+            assert hanging.startswith("not a Gary node, or an unresponsive one")
             assert black_hole == "timed out"
-            assert mute == "not a Gary node: it hung up before its hello"
+            assert mute == "not a Gary node: the peer hung up before sending its handshake message"
             await eventually(lambda: alice.transport.counters()["connections"] == 1)
 
 
-# -- strangers
+# -- clients that are not nodes
 
 
 async def test_frames_before_the_hello_are_dropped_and_counted() -> None:
@@ -230,7 +230,7 @@ def test_a_connection_without_a_hello_is_told_nothing_and_closed() -> None:
     run_with_clock(test)
 
 
-# -- many and much
+# -- load
 
 
 async def test_a_long_burst_arrives_whole_and_in_order_through_the_window() -> None:

@@ -1,7 +1,7 @@
-"""What hostile ones do to a node on real sockets, and that others go on.
+"""A node on real sockets keeps serving its peers while hostile clients connect.
 
-Those without a certificate do not come past the handshake; see ``test_nng_tls`` for most of them. Those with one speak
-here through a bare nng socket, to say what no transport of ours would.
+Clients without a certificate fail the handshake; ``test_nng_tls`` covers most of those. Clients with a certificate use
+a bare nng socket here, to send messages that a transport would not.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def authority() -> Authority:
 
 @contextlib.asynccontextmanager
 async def alice_and_bob(authority: Authority, frame_max: int = 4_000_000) -> AsyncIterator[tuple[Node, Node]]:
-    """Two honest nodes that are connected on both lanes; what happens meanwhile does not part them."""
+    """Run two normal nodes that are connected on both lanes, and check that they stay connected."""
     configs = [
         TransportConfig(node, "127.0.0.1:0", "", frame_max, credentials=authority.credentials(node))
         for node in (ALICE, BOB)
@@ -101,11 +101,11 @@ def eve(authority: Authority) -> Iterator[Intruder]:
     intruder.leave()
 
 
-# -- without a certificate that would do
+# -- without a valid certificate
 
 
 async def attempt(node: Node, context: ssl.SSLContext) -> None:
-    """A TLS handshake, and then a node's first messages, whether anybody listens or not."""
+    """Attempt a TLS handshake and send a node's first messages, whether or not the server accepts them."""
     host, port = split_address(node.transport.address)
     with contextlib.suppress(OSError, asyncio.IncompleteReadError):
         reader, writer = await asyncio.open_connection(host, port, ssl=context, server_hostname=SERVER_NAME)
@@ -138,7 +138,7 @@ async def test_whoever_hangs_up_or_speaks_another_protocol_of_nng_is_counted_apa
         assert alice.transport.counters()["handshakes_refused"] == 0
 
 
-# -- with one
+# -- with a valid certificate
 
 
 async def test_frames_before_the_hello_are_counted_and_go_nowhere(authority: Authority, eve: Intruder) -> None:
@@ -242,11 +242,11 @@ async def test_without_certificates_too_connections_that_say_no_hello_are_few() 
             await alice.heard.frame(b"after")
 
 
-# -- those who hang up as the handshake ends
+# -- clients that disconnect as the handshake ends
 
 
 async def leave_in_the_handshake(node: Node, context: ssl.SSLContext) -> None:
-    """Say all that a client has to say in a TLS handshake, and do not wait for the answer."""
+    """Send the client's part of a TLS handshake, and disconnect without waiting for the reply."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = context.wrap_bio(incoming, outgoing, server_hostname=SERVER_NAME)
     reader, writer = await asyncio.open_connection(*split_address(node.transport.address))
@@ -262,14 +262,14 @@ async def leave_in_the_handshake(node: Node, context: ssl.SSLContext) -> None:
 
 
 class StrictDoorkeeper(handshake_limiter.HandshakeLimiter):
-    """One that bears little."""
+    """A handshake limiter with low limits."""
 
     def __init__(self, settled: Callable[[], Collection[str]], listen_again: Callable[[], None]) -> None:
         super().__init__(settled, listen_again, left_behind_max=3)
 
 
 def left_behind(node: Node) -> int:
-    """How many connections to ``node`` are over for the kernel, and have a file in this process all the same."""
+    """Return the number of closed TCP connections to ``node`` whose descriptors are still open in this process."""
     port, count = split_address(node.transport.address)[1], 0
     for _, sock in handshake_limiter.open_sockets():
         with contextlib.suppress(OSError):
@@ -300,12 +300,12 @@ def test_what_those_leave_behind_who_hang_up_as_the_handshake_ends_is_cleared_aw
                     await leave_in_the_handshake(alice, context)
             bob.tell(alice, b"before")
             await alice.heard.frame(b"before")
-            for _ in range(2):  # What is there at two inspections was left behind.
+            for _ in range(2):  # A descriptor that is present at two inspections counts as leaked.
                 loop.ahead_s += handshake_limiter.PATIENCE_S
                 await asyncio.sleep(0.01)
             await eventually(lambda: not left_behind(alice))
             assert alice.transport.counters()["doors_reopened"] == 1
-            # Bob may not have heard yet that his connection is over.
+            # Bob may not have noticed yet that his connection was closed.
             for one, other in ((alice, bob), (bob, alice)):
                 one.tell(other, b"after")
                 await other.heard.frame(b"after")
@@ -313,7 +313,7 @@ def test_what_those_leave_behind_who_hang_up_as_the_handshake_ends_is_cleared_aw
     run_with_clock(test)
 
 
-# -- raw connections in great number
+# -- connection floods
 
 FLOOD = """
 import resource, select, socket, sys, time
@@ -358,14 +358,14 @@ async def test_a_flood_of_connections_that_shake_no_hands_holds_up_nobody_else(
         async with started(EVE, authority.credentials(EVE)) as newcomer:
             newcomer.tell(alice, b"I am new")
             await alice.heard.frame(b"I am new")
-        # Some of the flood may have found the kernel's queue full, and try again after a second.
+        # Some connections of the flood may have found the accept queue full, and retry after a second.
         await eventually(lambda: alice.transport.counters()["handshakes_shed"] >= handshake_limiter.WAITING_MAX // 2)
         flood.stdin.write(b"\n")
         await flood.wait()
 
 
 async def test_a_node_that_claims_to_be_in_many_places_holds_up_no_dial_to_another(authority: Authority) -> None:
-    """Nobody shakes hands there, so that each dial takes its whole time."""
+    """No server completes the handshake at those addresses, so each dial lasts until its timeout."""
     with contextlib.ExitStack() as stack:
         places = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(160)]
         async with (

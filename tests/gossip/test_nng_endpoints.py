@@ -1,4 +1,4 @@
-"""Dialers and listeners are closed while nng's threads are held up at random. Each in a process, which may crash."""
+"""Close dialers and listeners while nng's threads are delayed at random. Each test runs in a process that may crash."""
 
 import asyncio
 import os
@@ -20,7 +20,7 @@ HERE = Path(__file__).parent
 
 async def giving_up_dials_to_a_dead_host(node, _credentials):
     rng = random.Random(1)
-    # With its queue full the kernel answers nobody else.
+    # The kernel ignores further connections once the accept queue is full.
     with socket.create_server(("127.0.0.1", 0), backlog=0) as dead, socket.create_connection(dead.getsockname()):
         peer = Peer(node_id(9), f"127.0.0.1:{dead.getsockname()[1]}")
         while node.transport.counters()["dials"] < 150:
@@ -49,7 +49,7 @@ def test_a_node_on_a_busy_host_neither_crashes_nor_hangs_from(ordeal, tmp_path):
     require_c_compiler()
     library = tmp_path / "preempt.so"
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, HERE / "preempt.c"], check=True)
-    # Freed memory is overwritten, so that its use shows.
+    # Freed memory is overwritten, which exposes any use after free.
     hostile = {"LD_PRELOAD": str(library), "GLIBC_TUNABLES": "glibc.malloc.tcache_count=0:glibc.malloc.perturb=165"}
 
     ended = subprocess.run(

@@ -1,4 +1,4 @@
-"""Certificates on both sides of every connection: who gets no frame through, and what it costs everybody else."""
+"""Mutual TLS on every connection: which peers are rejected, and that other peers are not affected."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ async def test_new_credentials_that_are_none_change_nothing(authority: Authority
     async with started(ONE, authority.credentials(ONE)) as one, started(OTHER, authority.credentials(OTHER)) as other:
         other.tell(one, b"before")
         await one.heard.frame(b"before")
-        with pytest.raises(TransportError, match="credentials cannot be used"):
+        with pytest.raises(TransportError, match="invalid TLS credentials"):
             await one.transport.renew(replace(authority.credentials(ONE), **{part: bad}))
         other.tell(one, b"after")
         await one.heard.frame(b"after")
@@ -103,7 +103,7 @@ async def test_who_cannot_have_its_port_again_after_a_renewal_still_speaks_on_bo
     authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def too_late(attempt: Callable[[], None], attempts: int, delay_s: float) -> None:
-        """Somebody else takes the port in the moment in which nobody listens there."""
+        """Another socket takes the port while the listener is closed."""
         with socket.create_server(split_address(one.transport.address)):
             await persevere(attempt, 1, delay_s)
 
@@ -137,15 +137,22 @@ async def test_tls_1_3_which_is_not_safe_on_several_threads_is_not_spoken(author
         writer.transport.abort()
 
 
-# -- the expelled, and guests
+# -- expelled nodes and guests
 
 
 async def test_whoever_shows_the_certificate_of_an_expelled_node_is_told_nothing(authority: Authority) -> None:
     async with started(ONE, authority.credentials(ONE)) as one, started(OTHER, authority.credentials(OTHER)) as other:
         one.transport.expel(OTHER)
         other.tell(one, b"let me in")
-        # The connection is closed at once, which may be before the other end has quite made it: then it dials again.
-        reasons = {f"not a Gary node: {what}" for what in ("it hung up before its hello", "it did not say hello")}
+        # The connection is closed immediately, possibly before the client has finished opening it. The client then
+        # dials again.
+        reasons = {
+            f"not a Gary node: {what}"
+            for what in (
+                "the peer hung up before sending its handshake message",
+                "the peer did not send a handshake message",
+            )
+        }
         assert (await other.heard.failure(one.peer)).reason in reasons
         assert one.transport.counters()["dropped_expelled"] >= 1
         assert one.heard.frames == []
@@ -173,13 +180,16 @@ async def test_a_guest_that_listens_is_not_taken_for_the_node_that_is_called(aut
     ):
         for peer in (Peer("", guest.transport.address), Peer(OTHER, guest.transport.address)):
             one.transport.send(peer, Lane.PROBE, b"a secret")
-            assert (await one.heard.failure(peer)).reason == "a guest answers there, which is nobody to be dialled"
+            assert (
+                await one.heard.failure(peer)
+            ).reason == "the address belongs to a joining node, which cannot be dialled"
         assert guest.heard.frames == []
 
 
 @pytest.mark.long
 async def test_guests_are_few_and_take_no_members_place(authority: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connections, "GUEST_STAY_S", 600.0)  # On a busy machine the first would be gone too soon.
+    # On a busy machine, the first guest would time out too soon.
+    monkeypatch.setattr(connections, "GUEST_STAY_S", 600.0)
     config = TransportConfig(ONE, "127.0.0.1:0", connections_max=1, credentials=authority.credentials(ONE))
     async with contextlib.AsyncExitStack() as stack:
         one = await stack.enter_async_context(run(config))
@@ -236,7 +246,7 @@ def test_a_guest_that_stays_for_long_is_shown_the_door() -> None:
     run_with_clock(test)
 
 
-# -- whoever else connects
+# -- other clients
 
 
 async def test_garbage_half_handshakes_and_idle_connections_hold_up_nobody(authority: Authority) -> None:
@@ -259,7 +269,7 @@ async def test_credentials_that_are_none_are_refused_by_name_when_the_transport_
 ) -> None:
     bad: Any = ("no root",) if part == "roots" else "no pem"
     credentials = replace(authority.credentials(ONE), **{part: bad})
-    with pytest.raises(TransportError, match="credentials cannot be used"):
+    with pytest.raises(TransportError, match="invalid TLS credentials"):
         async with started(ONE, credentials):
             pass
 
@@ -274,4 +284,4 @@ async def test_a_node_that_dials_itself_is_told_so(authority: Authority) -> None
     async with started(ONE, authority.credentials(ONE)) as one:
         one.transport.send(Peer("", one.transport.address), Lane.PROBE, b"who is there?")
         failure = await one.heard.failure(Peer("", one.transport.address))
-        assert failure.reason == "that is this node itself"
+        assert failure.reason == "the address belongs to this node"

@@ -1,4 +1,4 @@
-"""Members that are neither well nor dead: odd clocks, deaf ears, links that carry one way only, copied disks."""
+"""Partly failed members: skewed clocks, nodes that cannot receive, one-way links, and copied disks."""
 
 from functools import partial
 
@@ -102,7 +102,7 @@ def test_where_a_third_of_all_frames_is_lost_traffic_stays_bounded_and_most_stay
     network.run(5.0)
     frames = network.frames
     network.run(5.0)
-    # Suspicions make news all the time: rounds of gossip to three members, 13 times a second, are half of it.
+    # Suspicions cause constant updates. Gossip to three members, 13 times a second, is half of the traffic.
     assert network.frames - frames < 50 * 5 * 120
     network.loss = 0.0
     network.wait(lambda: network.see_each_other(hosts), 10.0)

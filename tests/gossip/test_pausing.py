@@ -1,4 +1,4 @@
-"""A member's process is started again: it says so, and nobody suspects it while its host is there."""
+"""A member that announces a restart is not suspected while its host is up."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ PAUSE_S = CONFIG.pause_max_s
 
 
 def passes(solo: Solo, seconds: float, *, refuses: bool = True) -> None:
-    """Time passes in which the host of node 2 refuses connections, or is silent; nodes 3 and 4 find the same."""
+    """Advance time while the host of node 2 refuses connections or is silent, for nodes 3 and 4 as well."""
     end = solo.now + seconds
     while solo.now < end:
         solo.forget()

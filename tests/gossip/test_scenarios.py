@@ -1,19 +1,19 @@
-"""Golden conversations: what nodes say to each other, as text under ``scenarios/``.
+"""Golden transcripts of the messages between nodes, stored under ``scenarios/``.
 
-A scenario is a list of commands, each followed by what came of it, indented. Times are seconds since the start.
+A scenario is a list of commands, each followed by its output, indented. Times are seconds since the start.
 
     nodes N        N nodes start, each alone in the same cluster
     join A B       A joins at the address of B
     run S          S seconds pass
-    cut A          frames from and to A vanish; ``heal`` ends it, as it ends the next
-    sever A B      frames between A and B vanish
-    stall A S      the process of A stands still for S seconds
+    cut A          frames from and to A are dropped; ``heal`` undoes ``cut`` and ``sever``
+    sever A B      frames between A and B are dropped
+    stall A S      the process of A stalls for S seconds
     copy A         the state directory of A, copied to another host, is started there
-    kill A         the process of A ends; ``restart A`` starts it again with the peers it remembered
+    kill A         the process of A exits; ``restart A`` starts it again with the peers it remembered
     leave A, advertise A NAME
-    show X ...     from here on: ``events`` (what applications are told), ``news``, ``probes``, ``joins``, ``syncs``
+    show X ...     from here on: ``events`` (reported to the application), ``news``, ``probes``, ``joins``, ``syncs``
 
-After a change of behaviour, ``UPDATE_SCENARIOS=1 pytest tests/gossip/test_scenarios.py`` writes them anew; read the
+After a change of behaviour, ``UPDATE_SCENARIOS=1 pytest tests/gossip/test_scenarios.py`` rewrites them; review the
 diff.
 """
 
@@ -67,7 +67,7 @@ TOPICS: dict[str, tuple[type, ...]] = {
 
 
 class Transcript(Network):
-    """A network that writes down what is said and told."""
+    """A network that writes a transcript of the messages and events."""
 
     def __init__(self) -> None:
         super().__init__(seed=1, delay_s=(0.001, 0.001))
@@ -98,7 +98,7 @@ class Transcript(Network):
             self._note(f"{self._label(host)} -> {target}{lane}: {'; '.join(said)}")
 
     def _label(self, host: Agent) -> str:
-        """Its number; a copy of a host has a stroke."""
+        """Return the host's number, with a prime (') for a copy of a host."""
         return f"{host.index}'" if host.address.startswith(COPIES) else str(host.index)
 
     def _number(self, node: str) -> int:
@@ -114,9 +114,9 @@ class Transcript(Network):
             case Joined():
                 return "joined"
             case IdentityConflict():
-                return "somebody else lives under its id"
+                return "another process uses its id"
             case EpochRaised():
-                return f"goes on in epoch {effect.epoch}"
+                return f"continues in epoch {effect.epoch}"
             case JoinFailed():
                 return f"join failed: {effect.reason} ({effect.detail})"
         return ""
@@ -125,8 +125,8 @@ class Transcript(Network):
         member = claim.member
         incarnation = f"{member.incarnation.epoch}.{member.incarnation.counter}"
         by = "".join(f" {self._number(accuser)}" for accuser in claim.accusers)
-        said_by = f" say{by}" if member.status is Status.SUSPECT else ""
-        return f"{self._number(member.node)} is {member.status} at {incarnation}{said_by}"
+        accused_by = f" according to{by}" if member.status is Status.SUSPECT else ""
+        return f"{self._number(member.node)} is {member.status} at {incarnation}{accused_by}"
 
     def _publication(self, publication: Publication) -> str:
         version = f"{publication.version.epoch}.{publication.version.counter}"
@@ -200,7 +200,7 @@ class Transcript(Network):
         self.shown = topics
 
     def obey(self, command: str) -> None:
-        """Carry out one line of a scenario."""
+        """Run one command of a scenario."""
         name, *arguments = command.split()
         commands: dict[str, Callable[..., None]] = {
             "nodes": self.nodes,
@@ -221,7 +221,7 @@ class Transcript(Network):
 
 
 def replay(text: str) -> str:
-    """The scenario again, with what comes of each command now."""
+    """Run the scenario, and return its text with the current output of each command."""
     transcript = Transcript()
     out: list[str] = []
     for line in text.splitlines():

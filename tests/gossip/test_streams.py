@@ -1,4 +1,4 @@
-"""What transports of streams have in common, on streams that are queues in this process."""
+"""``StreamTransport``, tested on streams that are in-process queues."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ROOM = 8
 
 
 class Pipe:
-    """A ``gossip.streams.Wire``. ``clogged``: it takes nothing."""
+    """A ``gossip.streams.Wire``. Writes block while it is ``clogged``."""
 
     def __init__(self, incoming: asyncio.Queue[bytes | None], outgoing: asyncio.Queue[bytes | None]) -> None:
         self._incoming = incoming
@@ -43,7 +43,7 @@ class Pipe:
 
 
 class Pipes:
-    """Who listens where, and who does not answer when dialled (``silent``) until there is a ``refusal``."""
+    """The listeners by address. Dials to the ``silent`` ones hang until there is a ``refusal``."""
 
     def __init__(self) -> None:
         self.listening: dict[str, PipeTransport] = {}
@@ -59,7 +59,7 @@ class PipeTransport(StreamTransport):
         self.dialled: list[Pipe] = []
 
     async def check(self, credentials: Credentials) -> None:
-        """Pipes prove nothing, so anything will do."""
+        """Accept any credentials, because pipes do not authenticate."""
 
     async def listen(self, bind: str) -> int:
         host, _, port = bind.rpartition(":")
@@ -181,7 +181,7 @@ async def test_a_guest_that_answers_at_an_address_is_not_dialled() -> None:
     guest = TransportConfig(GUEST + node_id(2), "10.0.0.1:0")
     async with started(pipes, config(1)) as one, started(pipes, guest) as listening:
         one.transport.send(Peer("", listening.transport.address), Lane.PROBE, b"a secret")
-        assert "guest" in (await one.heard.failure(Peer("", listening.transport.address))).reason
+        assert "joining node" in (await one.heard.failure(Peer("", listening.transport.address))).reason
         assert listening.heard.frames == []
 
 

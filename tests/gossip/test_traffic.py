@@ -1,4 +1,4 @@
-"""What all transports count and limit in the same way."""
+"""The counters and limits that all transports share."""
 
 from gossip.testing import node_id
 from gossip.traffic import FAREWELL_AGAIN_S, FAREWELLS_MAX, Traffic

@@ -1,4 +1,4 @@
-"""Every transport that Gary brings keeps the contract."""
+"""Every built-in transport passes the contract tests."""
 
 from gossip.memory import MemoryNetwork
 from gossip.nng import NngTransport

@@ -1,4 +1,4 @@
-"""Nodes of different versions of the protocol: a cluster is changed from one to the next node by node."""
+"""Mixed protocol versions: a cluster is upgraded one node at a time."""
 
 import pytest
 
@@ -19,7 +19,7 @@ def cluster_of(*versions: VersionRange) -> Network:
 
 
 def written_in(network: Network) -> dict[tuple[int, int], set[int]]:
-    """The versions of the frames from one host to another, from now on and for two rounds of probes."""
+    """Return the versions of the frames from one host to another during the next two probe rounds."""
     seen: dict[tuple[int, int], set[int]] = {}
     numbers = {host.address: host.index for host in network.hosts.values()}
     network.overheard = lambda sender, send: seen.setdefault((sender.index, numbers[send.peer.address]), set()).add(
