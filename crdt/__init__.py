@@ -1,6 +1,6 @@
-"""A replicated document of byte registers on top of Automerge, and the exchange that keeps replicas equal.
+"""A replicated key-value document (a CRDT built on Automerge), and the sync protocol that keeps its replicas equal.
 
-Useful alone: it knows nothing of clocks, sockets or disks, and of peers no more than their names.
+The package can be used on its own. It has no clock, network or disk access, and identifies peers only by name.
 """
 
 from crdt.changes import ACTOR_SIZE_BYTES

@@ -1,12 +1,12 @@
-"""Changes: what one author did in one transaction, decoded and checked without Automerge.
+"""Decode, validate and encode Automerge changes (one author's transaction each) without calling Automerge.
 
-This package writes one kind of operation only: *set this key of a skeleton map to these bytes*. ``decode_change``
-accepts exactly the changes that consist of those, in exactly the bytes that Automerge would write for them. The second
-half matters: Automerge rebuilds changes from columns when it loads what it saved, and a change that was encoded in any
-other way then has another hash, so that the saved document can never be loaded again. Nothing else gets to the library.
+This package writes only one kind of operation: set a key to a byte string in one of the document's fixed top-level maps
+(the skeleton). ``decode_change`` accepts only changes made of those operations, and only in the exact encoding that
+Automerge would write. The encoding matters because Automerge rebuilds changes from columns when it loads a saved
+document. A change that was encoded differently then gets another hash, and the document can never be loaded again.
 
-Contents of a change: dependencies, author, sequence number, first operation's counter, time, message, other actors,
-column directory, columns. Operation ids are ``(counter, actor)``; their order decides between concurrent writes.
+A change contains its dependencies, author, sequence number, first operation counter, time, message, other actors,
+column directory and columns. Operation ids are ``(counter, actor)``, and their order decides between concurrent writes.
 
 Source: Automerge binary document format, sections "Change Chunk" and "Operation Columns".
 """
@@ -48,7 +48,9 @@ _VALUE_BYTES = 7
 
 @dataclass(frozen=True, slots=True)
 class SetKey:
-    """One register written. ``predecessors``: the writes that the author saw in it and replaced, in ascending order."""
+    """An operation that sets one key of a map. ``predecessors`` are the ids of the writes that it replaces, in
+    ascending order.
+    """
 
     object_counter: int
     key: str
@@ -58,7 +60,9 @@ class SetKey:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One author's transaction. Operation ``i`` has the id ``(start_op + i, actor)``."""
+    """A decoded Automerge change: the writes of one transaction by one author. Write ``i`` has the id
+    ``(start_op + i, actor)``.
+    """
 
     hash: bytes
     deps: tuple[bytes, ...]
@@ -73,24 +77,28 @@ class Change:
 
 
 def decode_change(chunk: ChangeChunk, limits: Limits) -> Change:
-    """The change in ``chunk``. Raises ``MalformedChange`` for anything that this package would not have written."""
+    """Decode the change in ``chunk``. Raises ``MalformedChange`` for any change that this package would not have
+    written.
+    """
     reader = Reader(chunk.contents)
     deps, actor = _head(reader, limits)
     if len(actor) != ACTOR_SIZE_BYTES:
-        raise MalformedChange(f"has an author of {len(actor)} bytes, not {ACTOR_SIZE_BYTES}")
+        raise MalformedChange(f"invalid change: the actor id has {len(actor)} bytes, expected {ACTOR_SIZE_BYTES}")
     seq, start_op = reader.unsigned(), reader.unsigned()
     if reader.take(2) != b"\x00\x00":
-        raise MalformedChange("carries a time or a message")
+        raise MalformedChange("invalid change: timestamps and commit messages are not allowed")
     actors = [actor, *_actors(reader, limits)]
     writes = _writes(_read_columns(reader), actors, limits)
     change = Change(chunk.hash, deps, actor, seq, start_op, writes)
     if encode_change(change) != chunk.contents:
-        raise MalformedChange("is not encoded the one way in which it is written")
+        raise MalformedChange("invalid change: not in Automerge's canonical encoding")
     return change
 
 
 def author_of(chunk: ChangeChunk, limits: Limits) -> bytes:
-    """Who made the change in ``chunk``, of which no more is read. Raises ``MalformedChange``."""
+    """Return the actor id of the author of the change in ``chunk``, without decoding the rest. Raises
+    ``MalformedChange``.
+    """
     _, author = _head(Reader(chunk.contents), limits)
     return author
 
@@ -100,7 +108,7 @@ def _head(reader: Reader, limits: Limits) -> tuple[tuple[bytes, ...], bytes]:
 
 
 def encode_change(change: Change) -> bytes:
-    """Contents of the chunk that Automerge writes for ``change``."""
+    """Encode ``change`` exactly as Automerge does, without the chunk header."""
     writes = change.writes
     predecessors = [op for write in writes for op in write.predecessors]
     others = sorted({SKELETON_ACTOR, *(actor for _, actor in predecessors)} - {change.actor})
@@ -139,62 +147,62 @@ def encode_change(change: Change) -> bytes:
 def _hashes(reader: Reader, count_max: int) -> tuple[bytes, ...]:
     count = reader.unsigned()
     if count > count_max:
-        raise MalformedChange(f"depends on more than {count_max} changes")
+        raise MalformedChange(f"invalid change: more than {count_max} dependencies")
     hashes = tuple(reader.take(HASH_SIZE_BYTES) for _ in range(count))
     if any(before >= after for before, after in pairwise(hashes)):
-        raise MalformedChange("has dependencies out of order")
+        raise MalformedChange("invalid change: the dependency hashes are not sorted")
     return hashes
 
 
 def _actors(reader: Reader, limits: Limits) -> list[bytes]:
     count = reader.unsigned()
     if count > limits.dependencies_max:
-        raise MalformedChange(f"names more than {limits.dependencies_max} actors")
+        raise MalformedChange(f"invalid change: more than {limits.dependencies_max} actor ids")
     return [reader.take(reader.unsigned()) for _ in range(count)]
 
 
 def _read_columns(reader: Reader) -> dict[int, bytes]:
     count = reader.unsigned()
     if count > len(_COLUMNS):
-        raise MalformedChange("has more columns than a write needs")
+        raise MalformedChange("invalid change: more columns than setting keys requires")
     directory = [(reader.unsigned(), reader.unsigned()) for _ in range(count)]
     unknown = [spec for spec, _ in directory if spec not in _COLUMNS]
     if unknown:
-        raise MalformedChange(f"does something other than set a key (column {unknown[0]:#04x})")
+        raise MalformedChange(f"invalid change: column {unknown[0]:#04x} is not used for setting keys")
     columns = {spec: reader.take(size) for spec, size in directory}
     if reader.remaining:
-        raise MalformedChange(f"has {reader.remaining} bytes behind its columns")
+        raise MalformedChange(f"invalid change: {reader.remaining} trailing bytes after the columns")
     return columns
 
 
 def _writes(columns: dict[int, bytes], actors: list[bytes], limits: Limits) -> tuple[SetKey, ...]:
     keys = decode_texts(columns.get(_KEY, b""), limits.writes_max)
     if not keys:
-        raise MalformedChange("writes nothing")
+        raise MalformedChange("invalid change: no writes")
     if any(len(key.encode()) > limits.key_size_bytes_max for key in set(keys) if key):
-        raise MalformedChange(f"has a key of more than {limits.key_size_bytes_max} bytes")
+        raise MalformedChange(f"invalid change: a key is longer than {limits.key_size_bytes_max} bytes")
     rows = len(keys)
 
     def numbers(spec: int) -> list[int]:
         found = [number for number in decode_numbers(columns.get(spec, b""), rows) if number is not None]
         if len(found) != rows:
-            raise MalformedChange(f"has no number for each write in column {spec:#04x}")
+            raise MalformedChange(f"invalid change: column {spec:#04x} does not have one number per write")
         return found
 
     if any(_actor(actors, index) != SKELETON_ACTOR for index in numbers(_OBJECT_ACTOR)):
-        raise MalformedChange("writes to something that is no map of the skeleton")
+        raise MalformedChange("invalid change: writes to an object that is not one of the document's maps")
     if any(action != _ACTION_SET for action in numbers(_ACTION)):
-        raise MalformedChange("does something other than set a key")
+        raise MalformedChange("invalid change: contains an operation other than setting a key")
     values = _values(numbers(_VALUE_META), columns.get(_VALUE_RAW, b""))
     predecessors = _predecessors(numbers(_PREDECESSORS), columns, actors, limits)
     writes = []
     objects = numbers(_OBJECT_COUNTER)
     for object_counter, key, value, seen in zip(objects, keys, values, predecessors, strict=True):
         if not key:
-            raise MalformedChange("has a write without a key")
+            raise MalformedChange("invalid change: a write has no key")
         writes.append(SetKey(object_counter, key, value, seen))
     if len({(write.object_counter, write.key) for write in writes}) != rows:
-        raise MalformedChange("writes one register twice")
+        raise MalformedChange("invalid change: writes the same key twice")
     return tuple(writes)
 
 
@@ -203,7 +211,7 @@ def _values(metas: list[int], raw: bytes) -> list[bytes]:
     values = []
     for meta in metas:
         if meta & 0x0F != _VALUE_BYTES:
-            raise MalformedChange("writes a value that is not bytes")
+            raise MalformedChange("invalid change: a value is not a byte string")
         values.append(reader.take(meta >> 4))
     return values
 
@@ -213,21 +221,21 @@ def _predecessors(
 ) -> list[tuple[OpId, ...]]:
     total = sum(counts)
     if total > limits.predecessors_max:
-        raise MalformedChange(f"replaces more than {limits.predecessors_max} writes")
-    by = decode_numbers(columns.get(_PREDECESSOR_ACTOR, b""), total)
-    at = decode_deltas(columns.get(_PREDECESSOR_COUNTER, b""), total)
-    if not len(by) == len(at) == total:
-        raise MalformedChange("does not name each write that it replaces")
-    ids = iter([(counter or 0, _actor(actors, index)) for counter, index in zip(at, by, strict=True)])
+        raise MalformedChange(f"invalid change: replaces more than {limits.predecessors_max} earlier writes")
+    actor_indexes = decode_numbers(columns.get(_PREDECESSOR_ACTOR, b""), total)
+    counters = decode_deltas(columns.get(_PREDECESSOR_COUNTER, b""), total)
+    if not len(actor_indexes) == len(counters) == total:
+        raise MalformedChange("invalid change: the list of replaced writes is incomplete")
+    ids = iter([(counter or 0, _actor(actors, index)) for counter, index in zip(counters, actor_indexes, strict=True)])
     grouped = [tuple(next(ids) for _ in range(count)) for count in counts]
     if any(list(group) != sorted(set(group)) for group in grouped):
-        raise MalformedChange("names the writes that it replaces out of order")
+        raise MalformedChange("invalid change: the list of replaced writes is not sorted")
     return grouped
 
 
 def _actor(actors: list[bytes], index: int | None) -> bytes:
     if index is None or index >= len(actors):
-        raise MalformedChange("refers to an actor that it does not name")
+        raise MalformedChange("invalid change: an actor index is missing or out of range")
     return actors[index]
 
 

@@ -1,11 +1,11 @@
-"""Chunks: the outer shell of everything Automerge writes, opened without Automerge.
+"""Parse and validate Automerge's chunk container (header, checksum and compression) without calling Automerge.
 
-A chunk is ``magic, checksum (4 bytes), type (1 byte), length (uLEB128), contents``. The checksum is the beginning of
-the SHA-256 over ``type, length, contents``; for a change that SHA-256 is also its hash. A *compressed change* (type 2)
-has the contents of a change (type 1) as a raw DEFLATE stream and carries the checksum of the change it inflates to.
+A chunk is ``magic, checksum (4 bytes), type (1 byte), length (uLEB128),
+contents``. The checksum is the start of the SHA-256 of ``type, length, contents``, and for a change that SHA-256 is
+also its hash. A compressed change (type 2) holds the contents of a change (type 1) as a raw DEFLATE stream, and has the
+checksum of the uncompressed change.
 
-Bytes from outside are opened here first, so that the library behind the binding sees neither a wrong checksum nor a
-stream that inflates to a thousand times its size.
+Untrusted bytes are parsed here first, so that Automerge never sees a wrong checksum or a decompression bomb.
 
 Source: Automerge binary document format, https://automerge.org/automerge-binary-format-spec/ (sections "Chunk
 Container", "Change Chunk", "Compressed Change Chunk").
@@ -33,14 +33,17 @@ _SHORT = tuple(bytes([value]) for value in range(0x80))
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """How much of anything a replica takes in. Raising one costs memory per peer that sends nonsense.
+    """Size limits on the changes and snapshots that a replica accepts. Raising one costs memory per misbehaving peer.
 
-    ``change_size_bytes_max``: one change, inflated. ``inflation_max``: how many times larger than on the wire a change
-    may be once it is larger than ``inflation_free_bytes``. ``writes_max``: registers written by one change.
-    ``predecessors_max``: earlier writes that one change replaces. ``key_size_bytes_max``: one key.
-    ``dependencies_max``: heads that one change merges. ``waiting_max`` and ``waiting_size_bytes_max``: changes kept
-    until what they depend on arrives. ``snapshot_size_bytes_max`` and ``snapshot_rows_max``: one snapshot, inflated,
-    and the rows of any of its columns.
+    - ``change_size_bytes_max``: the uncompressed size of one change.
+    - ``inflation_max``: the compression ratio of a change that is larger than ``inflation_free_bytes``.
+    - ``writes_max``: the keys written by one change.
+    - ``predecessors_max``: the earlier writes that one change replaces.
+    - ``key_size_bytes_max``: the size of one key.
+    - ``dependencies_max``: the heads that one change merges.
+    - ``waiting_max``, ``waiting_size_bytes_max``: the changes buffered until their dependencies arrive.
+    - ``snapshot_size_bytes_max``: the uncompressed size of one snapshot.
+    - ``snapshot_rows_max``: the rows in any column of a snapshot.
     """
 
     change_size_bytes_max: int = 4 * 1024 * 1024
@@ -58,7 +61,9 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class ChangeChunk:
-    """A change whose checksum is right: its hash and its inflated contents, which nobody has looked at yet."""
+    """An Automerge change with a verified checksum: its hash and its uncompressed contents, which are not validated
+    yet.
+    """
 
     hash: bytes
     contents: bytes
@@ -78,16 +83,16 @@ class Reader:
         return len(self._data) - self._position
 
     def take(self, size: int) -> bytes:
-        """The next ``size`` bytes."""
+        """Read and return the next ``size`` bytes."""
         end = self._position + size
         if end > len(self._data):
-            raise MalformedChange(f"ends after {len(self._data)} bytes, {end} are announced")
+            raise MalformedChange(f"truncated Automerge data: expected {end} bytes, got {len(self._data)}")
         taken = self._data[self._position : end]
         self._position = end
         return taken
 
     def unsigned(self) -> int:
-        """The next uLEB128, shortest form only, at most 63 bits."""
+        """Read an unsigned LEB128 integer of at most 63 bits, which must be in its shortest form."""
         data, position = self._data, self._position
         if position < len(data) and data[position] < 0x80:
             self._position = position + 1
@@ -95,19 +100,19 @@ class Reader:
         value = shift = 0
         for read in range(_LEB_BYTES_MAX):
             if position + read >= len(data):
-                raise MalformedChange("ends within a number")
+                raise MalformedChange("truncated Automerge data: incomplete LEB128 integer")
             byte = data[position + read]
             value |= (byte & 0x7F) << shift
             shift += 7
             if byte < 0x80:
                 if (byte == 0 and read > 0) or value > _INTEGER_MAX:
-                    raise MalformedChange("has a number in no canonical form")
+                    raise MalformedChange("invalid LEB128 integer: not in its shortest form, or more than 63 bits")
                 self._position = position + read + 1
                 return value
-        raise MalformedChange("has a number that is too long")
+        raise MalformedChange(f"invalid LEB128 integer: longer than {_LEB_BYTES_MAX} bytes")
 
     def signed(self) -> int:
-        """The next sLEB128 of at most 63 bits; the form is not checked to be the shortest."""
+        """Read a signed LEB128 integer of at most 63 bits. It does not have to be in its shortest form."""
         value = shift = 0
         for _ in range(_LEB_BYTES_MAX):
             byte = self.take(1)[0]
@@ -117,13 +122,13 @@ class Reader:
                 if byte & 0x40:
                     value -= 1 << shift
                 if not -_INTEGER_MAX <= value <= _INTEGER_MAX:
-                    raise MalformedChange("has a number that is too large")
+                    raise MalformedChange("invalid LEB128 integer: more than 63 bits")
                 return value
-        raise MalformedChange("has a number that is too long")
+        raise MalformedChange(f"invalid LEB128 integer: longer than {_LEB_BYTES_MAX} bytes")
 
 
 def unsigned(value: int) -> bytes:
-    """``value`` as uLEB128."""
+    """Encode ``value`` as an unsigned LEB128 (variable-length) integer."""
     if value < len(_SHORT):
         return _SHORT[value]
     out = bytearray()
@@ -135,7 +140,7 @@ def unsigned(value: int) -> bytes:
 
 
 def signed(value: int) -> bytes:
-    """``value`` as sLEB128."""
+    """Encode ``value`` as a signed LEB128 (variable-length) integer."""
     out = bytearray()
     while not -0x40 <= value < 0x40:
         out.append(value & 0x7F | 0x80)
@@ -145,19 +150,19 @@ def signed(value: int) -> bytes:
 
 
 def seal_change(contents: bytes) -> bytes:
-    """Contents of a change as an uncompressed chunk, with the checksum that belongs to it."""
+    """Wrap the ``contents`` of a change in an uncompressed Automerge chunk, with header and checksum."""
     body = bytes([CHANGE]) + unsigned(len(contents)) + contents
     return MAGIC + sha256(body).digest()[:4] + body
 
 
 def plain_change(raw: bytes, limits: Limits) -> bytes:
-    """``raw``, whose shell was checked before, as an uncompressed chunk."""
+    """Return the already validated change ``raw`` as an uncompressed chunk."""
     kind, _, _ = open_chunk(raw)
     return seal_change(open_change(raw, limits).contents) if kind == COMPRESSED_CHANGE else raw
 
 
 def as_others_take_it(raw: bytes, limits: Limits) -> bytes:
-    """A change of one's own: uncompressed if it is so much larger than on the wire that others would distrust it."""
+    """Return the local change ``raw``, decompressed if its compression ratio is so high that peers would reject it."""
     kind, _, contents = open_chunk(raw)
     if kind != COMPRESSED_CHANGE:
         return raw
@@ -166,44 +171,46 @@ def as_others_take_it(raw: bytes, limits: Limits) -> bytes:
 
 
 def open_change(raw: bytes, limits: Limits) -> ChangeChunk:
-    """Check the shell of one change and inflate it if need be. Raises ``MalformedChange``; allocates within limits."""
+    """Verify the header and checksum of one change, and decompress it within ``limits``. Raises ``MalformedChange``."""
     kind, checksum, contents = open_chunk(raw)
     if kind == COMPRESSED_CHANGE:
         contents = inflate(contents, _size_max(len(contents), limits))
     elif kind != CHANGE:
-        raise MalformedChange(f"is a chunk of type {kind}, not a change")
+        raise MalformedChange(f"invalid change: unexpected Automerge chunk type {kind}")
     if len(contents) > limits.change_size_bytes_max:
-        raise MalformedChange(f"is larger than {limits.change_size_bytes_max} bytes")
+        raise MalformedChange(f"invalid change: larger than {limits.change_size_bytes_max} bytes")
     digest = sha256(bytes([CHANGE]) + unsigned(len(contents)) + contents).digest()
     if digest[:4] != checksum:
-        raise MalformedChange("has a wrong checksum")
+        raise MalformedChange("invalid change: wrong checksum")
     return ChangeChunk(digest, contents)
 
 
 def open_chunk(raw: bytes) -> tuple[int, bytes, bytes]:
-    """Type, checksum (not verified) and contents of bytes that are exactly one chunk."""
+    """Return the type, unverified checksum and contents of ``raw``, which must be exactly one Automerge chunk."""
     reader = Reader(raw)
     if reader.take(4) != MAGIC:
-        raise MalformedChange("does not begin like a chunk")
+        raise MalformedChange("invalid Automerge chunk: wrong magic bytes")
     checksum = reader.take(4)
     kind = reader.take(1)[0]
     contents = reader.take(reader.unsigned())
     if reader.remaining:
-        raise MalformedChange(f"is followed by {reader.remaining} bytes that do not belong to it")
+        raise MalformedChange(f"invalid Automerge chunk: {reader.remaining} trailing bytes")
     return kind, checksum, contents
 
 
 def inflate(compressed: bytes, size_bytes_max: int) -> bytes:
-    """One raw DEFLATE stream, whole and nothing after it, refused beyond ``size_bytes_max``."""
+    """Decompress exactly one complete raw DEFLATE stream. Raises ``MalformedChange`` if invalid or over
+    ``size_bytes_max``.
+    """
     stream = zlib.decompressobj(wbits=-zlib.MAX_WBITS)
     try:
         inflated = stream.decompress(compressed, size_bytes_max + 1)
     except zlib.error as error:
-        raise MalformedChange(f"does not inflate: {error}") from error
+        raise MalformedChange(f"cannot decompress Automerge data: {error}") from error
     if len(inflated) > size_bytes_max:
-        raise MalformedChange(f"inflates to more than {size_bytes_max} bytes")
+        raise MalformedChange(f"cannot decompress Automerge data: inflates to more than {size_bytes_max} bytes")
     if not stream.eof or stream.unused_data:
-        raise MalformedChange("is not exactly one compressed stream")
+        raise MalformedChange("cannot decompress Automerge data: expected exactly one complete DEFLATE stream")
     return inflated
 
 

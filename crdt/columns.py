@@ -1,9 +1,9 @@
-"""Columns: the run-length encodings in which Automerge stores operations.
+"""Encode and decode the run-length encoded columns in which Automerge stores operations.
 
-A column is a sequence of runs: a positive length and one value, a negative length and that many different values, or
-zero and a number of nulls. Delta columns store differences. Boolean columns alternate between counts of false and true.
-Decoders are told how many rows may come, so a run of 2**60 values costs nothing. They accept any form; whether it is
-the one that Automerge itself would write is decided by encoding again (see ``changes``).
+A column is a sequence of runs: a positive length and one repeated value, a negative length and that many literal
+values, or zero and a count of nulls. Delta columns store differences. Boolean columns alternate between counts of false
+and true. Decoders take a row limit, so a run of 2**60 values is rejected without allocating it. They accept
+non-canonical encodings, which ``changes`` detects by encoding the result again.
 
 Source: Automerge binary document format, sections "Run Length Encoding", "Delta Encoding", "Boolean Encoding".
 """
@@ -21,14 +21,14 @@ T = TypeVar("T", int, str)
 
 
 def decode_runs(column: bytes, rows_max: int, value: Callable[[Reader], T]) -> list[T | None]:
-    """All rows of a run-length encoded column; ``value`` reads one value."""
+    """Decode a run-length encoded column of at most ``rows_max`` rows. ``value`` reads one value."""
     reader = Reader(column)
     rows: list[T | None] = []
     while reader.remaining:
         length = reader.signed()
         count = abs(length) if length else reader.unsigned()
         if len(rows) + count > rows_max:
-            raise MalformedChange(f"has a column of more than {rows_max} rows")
+            raise MalformedChange(f"invalid change: a column has more than {rows_max} rows")
         if length > 0:
             rows.extend([value(reader)] * count)
         elif length < 0:
@@ -47,7 +47,7 @@ def decode_texts(column: bytes, rows_max: int) -> list[str | None]:
 
 
 def decode_deltas(column: bytes, rows_max: int) -> list[int | None]:
-    """Absolute values of a delta column; nulls do not move it."""
+    """Decode a delta-encoded column into absolute values. Null rows do not change the running total."""
     total = 0
     rows: list[int | None] = []
     for delta in decode_runs(column, rows_max, Reader.signed):
@@ -91,7 +91,7 @@ def _text(reader: Reader) -> str:
     try:
         return reader.take(reader.unsigned()).decode()
     except UnicodeDecodeError as error:
-        raise MalformedChange("has a key that is not UTF-8") from error
+        raise MalformedChange("invalid change: a key is not valid UTF-8") from error
 
 
 def _encode_text(text: str) -> bytes:

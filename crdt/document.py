@@ -1,12 +1,12 @@
-"""The one place that calls Automerge: its exceptions end here, and so do its panics.
+"""A wrapper around the Automerge library that converts its exceptions and panics to ``LibraryFailed``.
 
-The binding raises plain ``Exception``, and on some crafted input pyo3's ``PanicException``, which is a
-``BaseException`` and leaves the document that it happened in locked for ever. Whoever gets ``LibraryFailed`` throws the
-document away and builds it again from the changes that it had. (Trying each change on a fork first costs a millisecond
-per thousand changes of history; what gets here has been checked so closely that a failure is a defect, not an input.)
+No other module calls Automerge. The binding raises plain ``Exception``, and on some crafted input pyo3's
+``PanicException``, a ``BaseException`` that leaves the document locked forever. After ``LibraryFailed``, the caller
+discards the document and rebuilds it from its changes. Trying each change on a fork first would cost a millisecond per
+thousand changes of history, and changes are validated so strictly beforehand that a failure here is a bug.
 
-Automerge has no function to apply raw changes in this binding; a hand-made sync message carries them. Its format:
-``0x42``, heads, empty list of needed hashes, empty list of bloom filters, changes (each with its length).
+The binding has no function that applies raw changes, so this module wraps them in a sync message: ``0x42``, the heads,
+an empty list of needed hashes, an empty list of Bloom filters, and the length-prefixed changes.
 
 Source: https://automerge.org/automerge/automerge/sync/ and ``Message::encode`` of automerge-rs.
 """
@@ -29,7 +29,7 @@ _PANIC = "PanicException"
 
 
 def guarded(call: Callable[[], T]) -> T:
-    """The result of ``call``; whatever the binding raises or panics with becomes ``LibraryFailed``."""
+    """Return the result of ``call``, and convert any exception or panic from Automerge to ``LibraryFailed``."""
     try:
         return call()
     except BaseException as error:
@@ -39,7 +39,7 @@ def guarded(call: Callable[[], T]) -> T:
 
 
 class AutomergeDocument:
-    """An Automerge document. After a ``LibraryFailed`` from a method that changes it, it is of no use any more."""
+    """A wrapper around an Automerge document. Discard it if a method that modifies it raises ``LibraryFailed``."""
 
     __slots__ = ("_document",)
 
@@ -48,7 +48,9 @@ class AutomergeDocument:
 
     @classmethod
     def skeleton(cls, maps: Sequence[str]) -> AutomergeDocument:
-        """The document of one change that creates ``maps``: the same bytes whoever makes it."""
+        """Create a document whose only change creates the empty top-level ``maps``. That change is identical on every
+        node.
+        """
 
         def create() -> core.Document:
             document = core.Document(SKELETON_ACTOR)
@@ -70,11 +72,11 @@ class AutomergeDocument:
         return tuple(sorted(guarded(self._document.get_heads)))
 
     def changes(self) -> list[bytes]:
-        """All raw changes in causal order."""
+        """Return all encoded changes of the document, each after the changes that it depends on."""
         return guarded(lambda: [change.bytes for change in self._document.get_changes([])])
 
     def objects(self, maps: Sequence[str]) -> dict[str, bytes]:
-        """The binding's ids of the maps of the skeleton."""
+        """Return Automerge's object id for each of the top-level ``maps``, by name."""
 
         def find() -> dict[str, bytes]:
             found = {name: self._document.get(core.ROOT, name) for name in maps}
@@ -83,7 +85,9 @@ class AutomergeDocument:
         return guarded(find)
 
     def apply(self, changes: Sequence[bytes], heads: Sequence[bytes]) -> None:
-        """Take in raw changes, uncompressed and in causal order, after which the heads are ``heads``."""
+        """Apply uncompressed ``changes`` in causal order. Raises ``LibraryFailed`` unless the resulting heads are
+        ``heads``.
+        """
         message = b"".join(
             (
                 _SYNC_MESSAGE,
@@ -98,10 +102,12 @@ class AutomergeDocument:
 
         guarded(lambda: self._document.receive_sync_message(core.SyncState(), core.Message.decode(message)))
         if self.heads() != tuple(sorted(heads)):
-            raise LibraryFailed("took in changes and has other heads than they add up to")
+            raise LibraryFailed(
+                "the Automerge document has unexpected heads (latest change hashes) after applying changes"
+            )
 
     def put(self, actor: bytes, writes: Mapping[tuple[bytes, str], bytes]) -> bytes:
-        """Write keys of objects in one transaction; the raw change."""
+        """Set the keys in ``writes`` in one transaction by ``actor``, and return the encoded change."""
 
         def write() -> bytes:
             before = self._document.get_heads()

@@ -1,30 +1,29 @@
-"""What can go wrong, told apart by whose fault it is.
-
-Every exception says whether state changed: none of these leaves a replica altered.
-"""
+"""Exceptions of the crdt package. A call that raises one of them leaves the replica unchanged."""
 
 from __future__ import annotations
 
 
 class CrdtError(Exception):
-    """Base of everything this package raises on purpose."""
+    """The base class of this package's exceptions."""
 
 
 class CorruptReplica(CrdtError):
-    """Stored bytes are not a replica of this skeleton; the message says what is wrong. Nothing was loaded."""
+    """A snapshot or stored change is damaged or belongs to another kind of document. Nothing was loaded."""
 
 
 class WriteRefused(CrdtError):
-    """Our caller asked for a write that no replica would accept (size, key, unknown map). Nothing was written."""
+    """The caller requested an invalid write, such as an oversized value, a bad key or an unknown map. Nothing was
+    written.
+    """
 
 
 class LibraryFailed(CrdtError):
-    """Automerge failed at something it was asked correctly to do. The replica is as it was before."""
+    """The Automerge library failed on a valid request. The replica is unchanged."""
 
 
 class MalformedChange(CrdtError):
-    """Bytes that claim to be a change and are not one that this package would ever write."""
+    """The bytes of a change or snapshot are invalid, or use Automerge features that this package never writes."""
 
 
 class MalformedMessage(CrdtError):
-    """Bytes from a peer that are no message of the exchange."""
+    """A peer sent bytes that are not a valid message of the document sync protocol."""

@@ -1,25 +1,26 @@
-"""Exchange: keeps the replicas of one document equal, over a network that loses, repeats and reorders.
+"""The sync protocol that keeps the replicas of a document equal, although messages are lost, duplicated and reordered.
 
-Automerge's own sync protocol is not used: its state machine stalls for ever after one lost message, and in a full mesh
-one change costs n(n-1) messages. Instead:
+Automerge's own sync protocol is not used: it stalls forever after one lost message, and in a full mesh one change costs
+n(n-1) messages. Instead:
 
-- An author *pushes* its new change to all fellows; when they are many, to about log2 n of them, and each one to whom it
-  is new relays it once to as many.
-- On a slow timer each replica *compares* heads with two fellows. The one behind requests, the one ahead sends what is
-  missing. Equal heads are answered with silence, so a quiet document costs those comparisons and nothing else.
+- The author pushes a new change to all peers (called ``fellows`` in this API). If there are many, it pushes to about
+  log2 n of them, and each peer relays a change that is new to it, once, to as many.
+- On a slow timer, each replica compares its heads (the hashes of its latest changes) with two peers. The replica that
+  is behind requests the missing changes. Equal heads get no reply, so an idle document costs only these comparisons.
 
-Nothing about a peer needs to be remembered for this to converge: every message may be lost or come twice. Every
-conversation ends, because each kind of message is answered by lower kinds only (see ``HeadsPurpose``):
+Convergence needs no state about peers, so any message may be lost or duplicated. Every exchange terminates, because a
+message is answered only with kinds that come later in this order (see ``HeadsPurpose``):
 
     compare, probe -> repair + acknowledge | request        push -> acknowledge, relays | request (if changes wait)
     request -> repair, counter-request                      repair -> acknowledge
     counter-request -> repair                               acknowledge -> nothing
 
-Heads are also an acknowledgement. They are told after the caller has made them durable, so a fellow whose heads cover a
-change holds it safely: ``confirmed``. That is the only thing kept about peers, bounded, and it may be lost.
+Heads also serve as acknowledgements. They are sent only after the caller has persisted the changes, so a peer whose
+heads include a change has stored it durably (see ``confirmed``). These heads are the only state kept about peers; it is
+bounded and may be lost.
 
-No IO, no clock: methods return what to send. Demers et al., "Epidemic Algorithms for Replicated Database Maintenance"
-(1987), call the two halves rumor mongering and anti-entropy.
+No IO and no clock: methods return the messages to send. Demers et al., "Epidemic Algorithms for Replicated Database
+Maintenance" (1987), call the two mechanisms rumor mongering and anti-entropy.
 """
 
 from __future__ import annotations
@@ -40,9 +41,13 @@ _IS_RELAYED = (PushPurpose.SPREAD, PushPurpose.RELAY)
 
 @dataclass(frozen=True, slots=True)
 class ExchangeConfig:
-    """``push_all_max``: up to so many fellows get a new change from its author directly. ``compared_fellows``: asked on
-    each slow timer. ``piece_size_bytes_max``: changes in one message, unless a single one is larger. ``pieces_max``:
-    messages of one repair; the next comparison brings the rest. ``recent``: newest hashes told in a request.
+    """Settings of the document sync protocol.
+
+    - ``push_all_max``: with up to this many peers, the author sends a new change to all of them directly.
+    - ``compared_fellows``: the number of peers in each periodic comparison.
+    - ``piece_size_bytes_max``: the size of the changes in one message, unless a single change is larger.
+    - ``pieces_max``: the number of messages in one repair. The next comparison fetches the rest.
+    - ``recent``: the number of newest change hashes included in a request.
     """
 
     push_all_max: int = 8
@@ -55,7 +60,7 @@ class ExchangeConfig:
 
 @dataclass(frozen=True, slots=True)
 class Outgoing:
-    """A message for one fellow."""
+    """An encoded sync message that the caller must send to the peer ``to``."""
 
     to: str
     message: bytes
@@ -63,10 +68,11 @@ class Outgoing:
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """What a message did. ``changes`` are newly applied: make them durable, then send ``outgoing``, in order.
+    """The result of handling a sync message. The caller must persist the new ``changes``, then send ``outgoing`` in
+    order.
 
-    ``waiting``: changes of this message that wait for others. ``refused``: those that the replica turned away.
-    ``malformed``: why the message could not be read, or why its sender gets no answer; empty if all is well.
+    ``waiting`` counts the message's changes whose dependencies are missing, and ``refused`` lists the rejected ones.
+    ``malformed`` is the reason why the message was invalid or its sender gets no reply, and is otherwise empty.
     """
 
     changes: tuple[bytes, ...] = ()
@@ -77,68 +83,79 @@ class Received:
 
 
 class Exchange:
-    """One replica's side of the conversation with its fellows, the other holders of the document.
+    """Syncs one replica of a document with the peers that hold the other replicas.
 
-    ``fellows`` is always all who may see the document, reachable or not, without oneself: nobody else gets an answer.
+    The ``fellows`` argument always lists all other nodes that may read the document, whether reachable or not. No other
+    node gets a reply.
     """
 
     def __init__(self, replica: Replica, rng: random.Random, config: ExchangeConfig | None = None) -> None:
-        """``replica`` may be replaced at any time by another one of the same document."""
+        """Create the sync state for ``replica``, which can be swapped for another replica of the same document."""
         self.replica = replica
         self._rng = rng
         self._config = config or ExchangeConfig()
-        self._held: dict[str, tuple[bytes, ...]] = {}
+        self._acknowledged: dict[str, tuple[bytes, ...]] = {}
 
     def publish(self, change: bytes, fellows: Sequence[str]) -> list[Outgoing]:
-        """Push one's own new change, which is durable here. Publishing it again is harmless."""
+        """Return the messages that push a new, already persisted local ``change`` to the peers ``fellows``. Safe to
+        repeat.
+        """
         self._forget_others(fellows)
         if len(fellows) <= self._config.push_all_max:
             return _to_each(sorted(fellows), Push(PushPurpose.PUBLISH, (change,)))
-        return _to_each(self._some(fellows), Push(PushPurpose.SPREAD, (change,)))
+        return _to_each(self._sample_peers(fellows), Push(PushPurpose.SPREAD, (change,)))
 
     def compare(self, fellows: Sequence[str]) -> list[Outgoing]:
-        """Tell heads to a few random fellows, first to one of those not known to hold everything, who must answer."""
+        """Return messages that send this replica's heads (latest change hashes) to a few random peers, to detect
+        missing changes.
+
+        If some peers have not acknowledged all changes, one of them is always included and must reply.
+        """
         self._forget_others(fellows)
-        doubtful = [fellow for fellow in sorted(fellows) if not self._holds_all(fellow)]
-        asked = [self._rng.choice(doubtful)] if doubtful else []
+        unconfirmed = [fellow for fellow in sorted(fellows) if not self._holds_all(fellow)]
+        asked = [self._rng.choice(unconfirmed)] if unconfirmed else []
         others = sorted(set(fellows) - set(asked))
         asked += self._rng.sample(others, min(len(others), self._config.compared_fellows - len(asked)))
         return [
-            Outgoing(fellow, self._heads(HeadsPurpose.PROBE if fellow in doubtful else HeadsPurpose.COMPARE))
+            Outgoing(fellow, self._heads(HeadsPurpose.PROBE if fellow in unconfirmed else HeadsPurpose.COMPARE))
             for fellow in asked
         ]
 
     def probe(self, fellow: str) -> Outgoing:
-        """Tell one fellow the heads; it must answer."""
+        """Return a message that sends this replica's heads (latest change hashes) to the peer ``fellow`` and requires a
+        reply.
+        """
         return Outgoing(fellow, self._heads(HeadsPurpose.PROBE))
 
     def receive(self, sender: str, message: bytes, fellows: Sequence[str], permit: Permit) -> Received:
-        """Take in a message. Never raises for what a peer sent."""
+        """Handle a sync message from ``sender``, and return the applied changes and the replies. Invalid input never
+        raises.
+        """
         self._forget_others(fellows)
         try:
             decoded = decode_message(message, self._config.limits)
         except MalformedMessage as error:
             return Received(malformed=str(error))
         if isinstance(decoded, Push):
-            return self._pushed(sender, decoded, fellows, permit)
+            return self._handle_push(sender, decoded, fellows, permit)
         if sender not in fellows:
-            return Received(malformed=f"{sender} is no fellow")
-        return Received(outgoing=tuple(self._told(sender, decoded)))
+            return Received(malformed=f"{sender} is not a member of this document")
+        return Received(outgoing=tuple(self._handle_heads(sender, decoded)))
 
     def confirmed(self, change_hash: bytes) -> tuple[str, ...]:
-        """Fellows whose acknowledged heads say that they hold this change durably, sorted."""
-        held = sorted(self._held.items())
+        """Return the sorted names of the peers that have acknowledged storing the change ``change_hash`` durably."""
+        held = sorted(self._acknowledged.items())
         return tuple(fellow for fellow, heads in held if self.replica.covers(heads, change_hash))
 
     def is_level_with(self, fellow: str) -> bool:
-        """Whether ``fellow`` has told its heads, and all that they stand for is here, too."""
-        return fellow in self._held and self.replica.contains(self._held[fellow])
+        """Whether the peer ``fellow`` has reported its latest changes and this replica has all of them."""
+        return fellow in self._acknowledged and self.replica.contains(self._acknowledged[fellow])
 
     def forget(self, fellow: str) -> None:
-        """Drop what ``fellow`` acknowledged: it may have lost its disk."""
-        self._held.pop(fellow, None)
+        """Discard the acknowledgements of the peer ``fellow``, because it may have lost its stored data."""
+        self._acknowledged.pop(fellow, None)
 
-    def _pushed(self, sender: str, push: Push, fellows: Sequence[str], permit: Permit) -> Received:
+    def _handle_push(self, sender: str, push: Push, fellows: Sequence[str], permit: Permit) -> Received:
         applied = self.replica.apply(push.changes, permit)
         outgoing = self._relays(sender, push, applied, fellows)
         if sender in fellows:
@@ -155,31 +172,31 @@ class Exchange:
         return [
             outgoing
             for piece in self._pieces(applied.changes)
-            for outgoing in _to_each(self._some(others), Push(PushPurpose.RELAY, piece))
+            for outgoing in _to_each(self._sample_peers(others), Push(PushPurpose.RELAY, piece))
         ]
 
-    def _told(self, sender: str, told: Heads) -> list[Outgoing]:
-        self._remember(sender, told.heads)
+    def _handle_heads(self, sender: str, received: Heads) -> list[Outgoing]:
+        self._remember(sender, received.heads)
         own = self.replica.heads()
-        behind = not self.replica.contains(told.heads)
-        match told.purpose:
+        behind = not self.replica.contains(received.heads)
+        match received.purpose:
             case HeadsPurpose.COMPARE | HeadsPurpose.PROBE if behind:
                 return [Outgoing(sender, self._heads(HeadsPurpose.REQUEST))]
-            case HeadsPurpose.COMPARE | HeadsPurpose.PROBE if told.heads != own:
+            case HeadsPurpose.COMPARE | HeadsPurpose.PROBE if received.heads != own:
                 acknowledgement = Outgoing(sender, self._heads(HeadsPurpose.ACKNOWLEDGE))
-                return [*self._repair(sender, told), acknowledgement]
+                return [*self._repair(sender, received), acknowledgement]
             case HeadsPurpose.PROBE:
                 return [Outgoing(sender, self._heads(HeadsPurpose.ACKNOWLEDGE))]
             case HeadsPurpose.REQUEST if behind:
                 counter_request = Outgoing(sender, self._heads(HeadsPurpose.COUNTER_REQUEST))
-                return [*self._repair(sender, told), counter_request]
+                return [*self._repair(sender, received), counter_request]
             case HeadsPurpose.REQUEST | HeadsPurpose.COUNTER_REQUEST:
-                return self._repair(sender, told)
+                return self._repair(sender, received)
             case _:
                 return []
 
-    def _repair(self, fellow: str, told: Heads) -> list[Outgoing]:
-        missing = self.replica.changes_since((*told.heads, *told.recent))
+    def _repair(self, fellow: str, received: Heads) -> list[Outgoing]:
+        missing = self.replica.changes_since((*received.heads, *received.recent))
         pieces = self._pieces(missing)[: self._config.pieces_max]
         return [Outgoing(fellow, Push(PushPurpose.REPAIR, piece).encode()) for piece in pieces]
 
@@ -200,24 +217,26 @@ class Exchange:
         hashes_max = self._config.limits.hashes_max
         return Heads(purpose, self.replica.heads()[:hashes_max], recent[:hashes_max]).encode()
 
-    def _some(self, fellows: Sequence[str]) -> list[str]:
+    def _sample_peers(self, fellows: Sequence[str]) -> list[str]:
         count = min(len(fellows), ceil(log2(len(fellows) + 1)))
         return sorted(self._rng.sample(sorted(fellows), count))
 
     def _remember(self, fellow: str, heads: Iterable[bytes]) -> None:
-        """Add to what ``fellow`` acknowledged; an older message that comes late takes nothing away."""
+        """Record that the peer ``fellow`` has stored the changes up to ``heads``. A delayed older message removes
+        nothing.
+        """
         covers = self.replica.covers
-        older = [head for head in self._held.get(fellow, ()) if not covers(heads, head)]
+        older = [head for head in self._acknowledged.get(fellow, ()) if not covers(heads, head)]
         newer = [head for head in heads if not covers(older, head)]
-        self._held[fellow] = (*newer, *older)[: self._config.limits.hashes_max]
+        self._acknowledged[fellow] = (*newer, *older)[: self._config.limits.hashes_max]
 
     def _holds_all(self, fellow: str) -> bool:
-        held = self._held.get(fellow, ())
+        held = self._acknowledged.get(fellow, ())
         return all(self.replica.covers(held, head) for head in self.replica.heads())
 
     def _forget_others(self, fellows: Iterable[str]) -> None:
-        for former in self._held.keys() - set(fellows):
-            del self._held[former]
+        for former in self._acknowledged.keys() - set(fellows):
+            del self._acknowledged[former]
 
 
 def _to_each(fellows: Iterable[str], push: Push) -> list[Outgoing]:

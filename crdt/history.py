@@ -1,12 +1,13 @@
-"""History: which changes are here, and what they make of the registers. Pure Python, no library.
+"""The change history of a replica and the current values that result from it, computed without Automerge.
 
-A register is one key of one map of the skeleton. Every write has an id ``(counter, actor)``; a write replaces those
-that its author saw; of those that nobody replaced, the one with the highest id is the register's value. That is
-Automerge's rule for maps, so that values read here are those that Automerge shows (a test compares the two).
+A register is one key in one of the document's top-level maps. Every write has an id ``(counter, actor)`` and replaces
+the writes that its author had seen. Among the writes that were not replaced, the one with the highest id is the
+register's value. This is Automerge's rule for maps, so both give the same values; a test compares them.
 
-``judge`` admits only changes that an honest replica could have made after what it depends on: the next sequence number
-of its author, the next free counter, replacing writes that exist. A counter that jumps ahead would win every later
-conflict, and a replaced write that does not exist is lost when Automerge saves, which spoils the saved document.
+``judge`` accepts only changes that a correct replica could have created after their dependencies: with the author's
+next sequence number and the next free counter, and replacing only writes that exist. A counter that jumps ahead would
+win every later conflict. A reference to a missing write is lost when Automerge saves, which corrupts the saved
+document.
 
 Source: Automerge binary document format, section "Operations"; Lamport, "Time, Clocks, and the Ordering of Events in a
 Distributed System" (1978).
@@ -20,25 +21,25 @@ from dataclasses import dataclass, field
 from crdt.changes import SKELETON_ACTOR, Change, OpId
 
 Permit = Callable[[bytes, str, str, bytes | None, bytes], str | None]
-"""``permit(actor, map, key, before, after)``: a reason to refuse this write, or None.
+"""A write authorization callback: ``permit(actor, map, key, before, after)`` returns a reason to refuse, or None.
 
-``before`` is the value that the *author* saw in the register when it wrote ``after`` (None: no value yet), not what
-this replica shows at the moment. So the question is the same on every replica, in whatever order changes arrive, and
-replicas that use one pure function as their permit accept the same changes.
+``before`` is the value that the author saw when it wrote ``after`` (None if there was none), not this replica's current
+value. The arguments are therefore the same on every replica, whatever the order of delivery, and replicas that use the
+same pure function accept the same changes.
 """
 
 
 @dataclass(slots=True)
 class Register:
-    """All writes to one key; ``live`` are the ids of those that nobody has seen and overwritten."""
+    """All writes to one key of the document. ``live`` holds the ids of the writes that no later write has replaced."""
 
     writes: dict[OpId, bytes] = field(default_factory=dict)
     live: set[OpId] = field(default_factory=set)
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
-    """What is remembered of a change that is here."""
+class StoredChange:
+    """The metadata and encoded bytes of a change that is in the history."""
 
     deps: tuple[bytes, ...]
     actor: bytes
@@ -47,22 +48,24 @@ class Known:
 
 
 class History:
-    """The graph of changes of one replica and the registers that they add up to."""
+    """The dependency graph of one replica's changes, and the current key-value state that results from them."""
 
     __slots__ = ("_heads", "_known", "_last", "_maps", "_order", "_registers", "shown", "size_bytes")
 
     def __init__(self, maps: Sequence[str], skeleton: bytes) -> None:
-        """``maps[i]`` is the map that operation ``i + 1`` of the change with hash ``skeleton`` created."""
+        """Start a history with the initial change, whose hash is ``skeleton``. Its operation ``i + 1`` created
+        ``maps[i]``.
+        """
         self._maps = tuple(maps)
-        self._known: dict[bytes, Known] = {skeleton: Known((), SKELETON_ACTOR, len(self._maps), b"")}
+        self._known: dict[bytes, StoredChange] = {skeleton: StoredChange((), SKELETON_ACTOR, len(self._maps), b"")}
         self._order: list[bytes] = [skeleton]
         self._heads: tuple[bytes, ...] = (skeleton,)
         self._last: dict[bytes, tuple[int, bytes]] = {}
         self._registers: dict[tuple[int, str], Register] = {}
         self.shown: dict[str, dict[str, tuple[int, bytes]]] = {name: {} for name in self._maps}
-        """Of each register of each map, counter and value of the write that shows."""
+        """The counter and value of the winning write, by map name and key."""
         self.size_bytes = 0
-        """Size of the values and their keys."""
+        """The total size of the current keys and values."""
 
     def __len__(self) -> int:
         return len(self._order) - 1
@@ -71,11 +74,13 @@ class History:
         return change_hash in self._known
 
     def heads(self) -> tuple[bytes, ...]:
-        """Changes that no other change here depends on, sorted."""
+        """Return the heads: the sorted hashes of the changes that no other change depends on."""
         return self._heads
 
     def recent(self, count: int) -> tuple[bytes, ...]:
-        """The newest ``count`` hashes and after them ever sparser ones (1, 2, 4 ... steps apart), newest first."""
+        """Return the hashes of the newest ``count`` changes, then of older ones at gaps of 1, 2, 4 and so on; newest
+        first.
+        """
         newest = self._order[: -count - 1 : -1]
         sparse, place, step = [], len(self._order) - count - 1, 1
         while place >= 0:
@@ -84,11 +89,13 @@ class History:
         return (*newest, *sparse)
 
     def missing(self, change: Change) -> bytes | None:
-        """A dependency of ``change`` that is not here."""
+        """Return the hash of a dependency of ``change`` that is not in the history, or None if all are."""
         return next((dep for dep in change.deps if dep not in self._known), None)
 
     def covers(self, heads: Iterable[bytes], change_hash: bytes) -> bool:
-        """Whether ``change_hash`` is one of ``heads`` or before one. Unknown heads stand only for themselves."""
+        """Whether the change ``change_hash`` is one of ``heads`` or an ancestor of one. An unknown head matches only
+        itself.
+        """
         heads = list(heads)
         if change_hash in heads:
             return True
@@ -108,28 +115,28 @@ class History:
         return False
 
     def wrote(self, map: str, key: str) -> bytes:
-        """The hash of the change that wrote what this register shows."""
+        """Return the hash of the change that wrote the current value of ``key`` in ``map``."""
         counter, actor = max(self._registers[self._maps.index(map) + 1, key].live)
         found = (hash for hash, known in self._known.items() if known.actor == actor and known.max_op >= counter)
         return next(found)
 
     def judge(self, change: Change, permit: Permit) -> str | None:
-        """Why ``change``, whose dependencies are all here, must not be integrated; None if it may be."""
+        """Validate ``change``, whose dependencies must all be present. Return the reason to reject it, or None."""
         if not change.deps:
-            return "does not depend on the skeleton"
+            return "invalid change: does not depend on the document's initial change"
         seq, last = self._last.get(change.actor, (0, b""))
         if change.seq != seq + 1:
-            return f"has sequence number {change.seq} where its author's next is {seq + 1}"
+            return f"invalid change: sequence number {change.seq}, expected {seq + 1} from this author"
         if last and not self.covers(change.deps, last):
-            return "does not depend on its author's previous change"
+            return "invalid change: does not depend on its author's previous change"
         if change.start_op != 1 + max(self._known[dep].max_op for dep in change.deps):
-            return "does not count its operations from those that it depends on"
+            return "invalid change: its operation counter does not continue from its dependencies"
         for write in change.writes:
             if not 1 <= write.object_counter <= len(self._maps):
-                return "writes to something that is no map of the skeleton"
+                return "invalid change: writes to an object that is not one of the document's maps"
             writes = self._writes(write.object_counter, write.key)
             if any(op not in writes or op[0] >= change.start_op for op in write.predecessors):
-                return "replaces a write that is not there"
+                return "invalid change: replaces a write that does not exist"
             name = self._maps[write.object_counter - 1]
             before = writes[write.predecessors[-1]] if write.predecessors else None
             refusal = permit(change.actor, name, write.key, before, write.value)
@@ -138,7 +145,9 @@ class History:
         return None
 
     def since(self, heads: Iterable[bytes]) -> list[bytes]:
-        """Raw changes that are neither among ``heads`` nor before one of them, in the order in which they came here."""
+        """Return the encoded changes that are neither in ``heads`` nor ancestors of them, in the order they were
+        applied.
+        """
         shared = {head for head in heads if head in self._known}
         shared.add(self._order[0])
         wanted = {head for head in self._heads if head not in shared}
@@ -158,18 +167,18 @@ class History:
         return lacking
 
     def integrate(self, change: Change, raw: bytes) -> None:
-        """Take in a change that ``judge`` let pass, and the bytes in which it came."""
+        """Add ``change``, which ``judge`` has accepted, with its bytes ``raw``, and update the current values."""
         for place, write in enumerate(change.writes):
             register = self._registers.setdefault((write.object_counter, write.key), Register())
             op = change.start_op + place, change.actor
             register.writes[op] = write.value
             register.live.difference_update(write.predecessors)
             register.live.add(op)
-            shown, shows = self.shown[self._maps[write.object_counter - 1]], max(register.live)
-            before, value = shown.get(write.key), register.writes[shows]
+            shown, winner = self.shown[self._maps[write.object_counter - 1]], max(register.live)
+            before, value = shown.get(write.key), register.writes[winner]
             self.size_bytes += len(value) + (len(write.key.encode()) if before is None else -len(before[1]))
-            shown[write.key] = shows[0], value
-        self._known[change.hash] = Known(change.deps, change.actor, change.max_op, raw)
+            shown[write.key] = winner[0], value
+        self._known[change.hash] = StoredChange(change.deps, change.actor, change.max_op, raw)
         self._order.append(change.hash)
         self._last[change.actor] = (change.seq, change.hash)
         self._heads = tuple(sorted({*self._heads, change.hash}.difference(change.deps)))

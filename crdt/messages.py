@@ -1,8 +1,8 @@
-"""Messages of the exchange, as msgpack: ``[kind, ...]``.
+"""The wire format of the document sync protocol, encoded with msgpack as ``[kind, ...]``.
 
-``[0, purpose, [change, ...]]`` is a push, ``[1, purpose, [head, ...], [recent, ...]]`` tells heads; further fields are
-a later version's, and are passed over. Decoding is total: any bytes give a message within the limits or
-``MalformedMessage``.
+``[0, purpose, [change, ...]]`` pushes changes, and ``[1, purpose, [head, ...], [recent, ...]]`` reports heads (the
+hashes of the latest changes). Extra fields are reserved for later versions and ignored. For any input, the decoder
+either returns a message within the limits or raises ``MalformedMessage``.
 """
 
 from __future__ import annotations
@@ -23,35 +23,41 @@ _PUSH, _HEADS = 0, 1
 
 
 class PushPurpose(IntEnum):
-    """Why changes come, which decides what the receiver answers."""
+    """The reason why a peer sends changes, which determines how the receiver responds."""
 
     PUBLISH = 0
-    """New from their author to all fellows: acknowledge."""
+    """The author sends new changes to all peers. The receiver acknowledges them."""
     SPREAD = 1
-    """New from their author to some fellows: acknowledge, and relay what is new."""
+    """The author sends new changes to some peers. The receiver acknowledges them and relays those that are new to it.
+    """
     RELAY = 2
-    """New to the sender: relay what is new."""
+    """A peer forwards changes that were new to it. The receiver relays those that are new to it too."""
     REPAIR = 3
-    """Missing according to the receiver's heads: acknowledge, ask for nothing more."""
+    """A peer sends changes that the receiver was missing. The receiver acknowledges them and requests no more."""
 
 
 class HeadsPurpose(IntEnum):
-    """Why heads come. Each kind is answered only by kinds below it or by a repair, so every conversation ends."""
+    """The reason why a peer sends its heads (latest change hashes), which determines how the receiver responds.
+
+    A reply is either a repair or has a purpose that is listed later, so every exchange terminates.
+    """
 
     COMPARE = 0
-    """Are we equal? Silence if so."""
+    """A periodic comparison. The receiver replies only if its heads differ."""
     PROBE = 1
-    """Are we equal? Answer even if so."""
+    """A comparison to which the receiver must reply, even if its heads are equal."""
     REQUEST = 2
-    """I am behind: send what I lack, and request in turn what you lack."""
+    """The sender is behind. The receiver sends the missing changes, and requests any that it lacks itself."""
     COUNTER_REQUEST = 3
-    """Send what I lack."""
+    """The sender is behind. The receiver sends the missing changes and requests nothing."""
     ACKNOWLEDGE = 4
-    """This much is durable here. No answer."""
+    """The sender has stored the changes up to these heads durably. The receiver does not reply."""
 
 
 @dataclass(frozen=True, slots=True)
 class Push:
+    """A sync message that carries encoded changes to a peer."""
+
     purpose: PushPurpose
     changes: tuple[bytes, ...]
 
@@ -61,7 +67,10 @@ class Push:
 
 @dataclass(frozen=True, slots=True)
 class Heads:
-    """``recent``: other hashes that the sender holds, from which the receiver sees what the two share."""
+    """A sync message that reports the sender's heads: the hashes of its latest changes.
+
+    ``recent`` lists older change hashes, from which the receiver finds the history that both share.
+    """
 
     purpose: HeadsPurpose
     heads: tuple[bytes, ...]
@@ -73,7 +82,7 @@ class Heads:
 
 @dataclass(frozen=True, slots=True)
 class MessageLimits:
-    """What a message may hold. ``size_bytes_max`` is checked before anything is decoded."""
+    """Size limits for one sync message. ``size_bytes_max`` is checked before decoding."""
 
     size_bytes_max: int = 2 * 1024 * 1024
     changes_max: int = 4096
@@ -81,20 +90,20 @@ class MessageLimits:
 
 
 def decode_message(data: bytes, limits: MessageLimits) -> Push | Heads:
-    """The message in ``data``; raises ``MalformedMessage`` for anything else."""
+    """Decode a sync message from a peer. Raises ``MalformedMessage`` if it is invalid or exceeds ``limits``."""
     if len(data) > limits.size_bytes_max:
-        raise MalformedMessage(f"a message of {len(data)} bytes, {limits.size_bytes_max} are the limit")
+        raise MalformedMessage(f"invalid sync message: {len(data)} bytes, the limit is {limits.size_bytes_max}")
     try:
         decoded = msgpack.unpackb(data, use_list=False, max_array_len=max(limits.changes_max, limits.hashes_max))
     except (ValueError, msgpack.UnpackException, RecursionError) as error:
-        raise MalformedMessage(f"not msgpack: {error}") from error
+        raise MalformedMessage(f"invalid sync message: cannot decode msgpack: {error}") from error
     match decoded:
         case (int(kind), int(purpose), tuple(changes), *_) if kind == _PUSH:
             return Push(_purpose(PushPurpose, purpose), _byte_strings(changes, limits.changes_max))
         case (int(kind), int(purpose), tuple(heads), tuple(recent), *_) if kind == _HEADS:
             return Heads(_purpose(HeadsPurpose, purpose), _hashes(heads, limits), _hashes(recent, limits))
         case _:
-            raise MalformedMessage("neither a push nor heads")
+            raise MalformedMessage("invalid sync message: expected a list of changes or of change hashes")
 
 
 def _pack(value: list[object]) -> bytes:
@@ -106,20 +115,20 @@ def _purpose(kind: type[P], number: int) -> P:
     try:
         return kind(number)
     except ValueError as error:
-        raise MalformedMessage(f"an unknown purpose {number}") from error
+        raise MalformedMessage(f"invalid sync message: unknown purpose code {number}") from error
 
 
 def _hashes(found: Sequence[object], limits: MessageLimits) -> tuple[bytes, ...]:
     hashes = _byte_strings(found, limits.hashes_max)
     if any(len(item) != HASH_SIZE_BYTES for item in hashes):
-        raise MalformedMessage("a hash of a wrong size")
+        raise MalformedMessage(f"invalid sync message: a change hash is not {HASH_SIZE_BYTES} bytes long")
     return hashes
 
 
 def _byte_strings(found: Sequence[object], count_max: int) -> tuple[bytes, ...]:
     if len(found) > count_max:
-        raise MalformedMessage(f"{len(found)} items, {count_max} are the limit")
+        raise MalformedMessage(f"invalid sync message: {len(found)} items, the limit is {count_max}")
     strings = tuple(item for item in found if isinstance(item, bytes))
     if len(strings) != len(found):
-        raise MalformedMessage("an item that is not bytes")
+        raise MalformedMessage("invalid sync message: an item is not a byte string")
     return strings

@@ -1,6 +1,6 @@
-"""Changes that came before what they depend on: kept outside the document, bounded, oldest dropped first.
+"""A bounded buffer for changes that arrived before their dependencies. A full buffer drops its oldest changes.
 
-Nothing is lost by dropping one: whoever is behind is found out by the next comparison of heads.
+Dropping is safe, because the next comparison with a peer finds the missing changes again.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from crdt.chunks import Limits
 
 @dataclass(frozen=True, slots=True)
 class Arrived:
-    """A decoded change and the bytes in which it came."""
+    """A received change, both decoded and as its original bytes."""
 
     change: Change
     raw: bytes
 
 
 class PendingChanges:
-    """Arrived changes by hash, each filed under one dependency that is missing."""
+    """A buffer of changes that cannot be applied yet, each indexed by one of its missing dependencies."""
 
     __slots__ = ("_by_dependency", "_by_hash", "_limits", "_size_bytes", "dropped")
 
@@ -38,7 +38,9 @@ class PendingChanges:
         return change_hash in self._by_hash
 
     def add(self, arrived: Arrived, missing: bytes) -> None:
-        """Keep ``arrived`` until ``release(missing)``, at the cost of the oldest ones if there is no room."""
+        """Buffer the change ``arrived`` until its dependency ``missing`` is released. A full buffer drops its oldest
+        changes.
+        """
         self._by_hash[arrived.change.hash] = (arrived, missing)
         self._by_dependency.setdefault(missing, {})[arrived.change.hash] = None
         self._size_bytes += _size_bytes(arrived)
@@ -47,7 +49,7 @@ class PendingChanges:
             self.dropped += 1
 
     def release(self, dependency: bytes) -> list[Arrived]:
-        """Take out what waited for ``dependency``, in order of arrival."""
+        """Remove and return the changes that were waiting for ``dependency``, in order of arrival."""
         return [self._take(waiting) for waiting in list(self._by_dependency.get(dependency, ()))]
 
     def _take(self, change_hash: bytes) -> Arrived:
@@ -61,5 +63,5 @@ class PendingChanges:
 
 
 def _size_bytes(arrived: Arrived) -> int:
-    """An estimate of what it occupies: its bytes, its values inflated, and the objects around them."""
+    """Estimate the memory that a buffered change uses: its encoded bytes, decoded values and object overhead."""
     return len(arrived.raw) + sum(128 + len(write.key) + len(write.value) for write in arrived.change.writes)

@@ -1,16 +1,16 @@
-"""Replica: one node's copy of a document of registers, merged with others' by exchanging changes.
+"""One node's copy (replica) of a replicated key-value document, which merges with other copies by exchanging changes.
 
-A document is a fixed set of maps whose keys are registers holding bytes. The maps are created by one change that is the
-same for everyone, so replicas that were started independently merge, and no object is ever created later. Automerge
-stores, saves and makes the changes; this class decides which ones get that far.
+A document is a fixed set of maps from string keys (registers) to bytes. One initial change, the skeleton, creates the
+maps and is identical on every node, so independently created replicas can merge. No object is created later. Automerge
+creates, stores and saves the changes; this module decides which changes reach it.
 
-What arrives goes through: the shell (``chunks``), the contents (``changes``), the history (``history``: is this what
-an honest author would have written next?), the caller's ``permit``, and only then into the Automerge document. So a
-refused change has touched nothing. Should Automerge fail after all that, the document is built again from the changes
-that were in it, and the batch is refused. Changes that depend on a refused one wait, in a bounded buffer.
+An incoming change is checked in this order: its container (``chunks``), its contents (``changes``), its place in the
+history (``history``), and the caller's ``permit``. Only then is it applied to the Automerge document, so a refused
+change has no effect. If Automerge still fails, the document is rebuilt from its previous changes and the batch is
+refused. Changes that depend on a refused change wait in a bounded buffer.
 
-A replica knows one author per process start: ``actor`` must never have been used before (a node restored from an old
-disk would repeat sequence numbers, which every replica refuses).
+Each process start must use a new ``actor`` id. Otherwise a node restored from an old disk would repeat sequence
+numbers, which every replica refuses.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from crdt.snapshots import check_snapshot
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """A change that was not taken in; ``hash`` and ``actor`` are empty if it could not even be read."""
+    """A rejected change and the reason. ``hash`` and ``actor`` are empty if it could not be decoded."""
 
     hash: bytes
     actor: bytes
@@ -39,10 +39,10 @@ class Refusal:
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """What became of a batch.
+    """The result of applying a batch of changes to a replica.
 
-    ``changes``: raw changes that are new here, in causal order (also those that had waited for this batch).
-    ``waiting``: how many changes of this batch wait for others. ``refused``: those that were turned away.
+    ``changes`` are the newly applied changes in causal order, including buffered ones that this batch unblocked.
+    ``waiting`` counts the batch's changes whose dependencies are missing, and ``refused`` lists the rejected ones.
     """
 
     changes: tuple[bytes, ...] = ()
@@ -51,14 +51,16 @@ class Applied:
 
 
 class Replica:
-    """Registers of bytes in the maps ``maps``, the same set for all replicas of a document."""
+    """One node's copy of a replicated document: named maps from strings to bytes. All replicas must use the same
+    ``maps``.
+    """
 
     __slots__ = ("_actor", "_document", "_history", "_limits", "_maps", "_objects", "_skeleton", "_waiting")
 
     def __init__(self, actor: bytes, maps: Sequence[str], limits: Limits | None = None) -> None:
-        """An empty replica that writes as ``actor`` (24 bytes, never used before)."""
+        """Create an empty replica that writes as ``actor``, a 24-byte author id that has never been used before."""
         if len(actor) != ACTOR_SIZE_BYTES:
-            raise WriteRefused(f"an actor has {ACTOR_SIZE_BYTES} bytes, not {len(actor)}")
+            raise WriteRefused(f"invalid actor id: expected {ACTOR_SIZE_BYTES} bytes, got {len(actor)}")
         self._actor = actor
         self._limits = limits or Limits()
         self._maps = tuple(sorted(set(maps)))
@@ -78,9 +80,10 @@ class Replica:
         limits: Limits | None = None,
         permit: Permit | None = None,
     ) -> Replica:
-        """A replica from ``save()`` (or ``b""``) and the changes appended since; ``CorruptReplica`` for other bytes.
+        """Load a replica from a ``save()`` snapshot (or ``b""``) and later ``changes``. Raises ``CorruptReplica`` if
+        invalid.
 
-        ``permit`` judges each change in it, for a snapshot that comes from a peer; without it, all are trusted.
+        Pass ``permit`` to authorize each change of a snapshot from a peer. Without it, all changes are trusted.
         """
         replica = cls(actor, maps, limits)
         judge = permit or _permit_all
@@ -88,9 +91,9 @@ class Replica:
             replica._restore(snapshot, judge)
         applied = replica.apply(changes, judge)
         if applied.refused:
-            raise CorruptReplica(f"an appended change {applied.refused[0].reason}")
+            raise CorruptReplica(f"cannot apply a stored change: {applied.refused[0].reason}")
         if len(replica._waiting):
-            raise CorruptReplica(f"{len(replica._waiting)} appended changes depend on changes that are not there")
+            raise CorruptReplica(f"{len(replica._waiting)} stored changes depend on missing changes")
         return replica
 
     @property
@@ -99,7 +102,7 @@ class Replica:
 
     @property
     def maps(self) -> tuple[str, ...]:
-        """Names of the skeleton's maps, sorted."""
+        """The sorted names of the document's top-level maps."""
         return self._maps
 
     @property
@@ -108,71 +111,78 @@ class Replica:
 
     @property
     def change_count(self) -> int:
-        """Changes in the history, without the one that made the maps."""
+        """The number of changes in the history, not counting the initial change that created the maps."""
         return len(self._history)
 
     @property
     def waiting(self) -> int:
-        """Changes that wait for their dependencies."""
+        """The number of buffered changes whose dependencies have not arrived yet."""
         return len(self._waiting)
 
     @property
     def waiting_dropped(self) -> int:
-        """Changes that had to make room for others while they waited, since the start."""
+        """The total number of changes that were dropped from the full buffer while waiting for their dependencies."""
         return self._waiting.dropped
 
     @property
     def size_bytes(self) -> int:
-        """Size of the current values and their keys: what the document says, not what its history occupies."""
+        """The total size of the current keys and values, not including the history."""
         return self._history.size_bytes
 
     def get(self, map: str, key: str) -> bytes | None:
-        """The value of one register. Of concurrent writes all replicas show the same one."""
+        """Return the value of ``key`` in ``map``, or None. After concurrent writes, all replicas agree on it."""
         shown = self._history.shown[map].get(key)
         return None if shown is None else shown[1]
 
     def items(self, map: str) -> dict[str, bytes]:
-        """All registers of one map, sorted by key."""
+        """Return all keys and values of ``map``, sorted by key."""
         return {key: value for key, (_, value) in sorted(self._history.shown[map].items())}
 
     def stamped(self, map: str) -> Mapping[str, tuple[int, bytes]]:
-        """All registers of one map, in no order: counter and value of the write that shows. Changes with the replica.
+        """Return a live, unordered view of ``map`` that gives the write counter and the value for each key.
 
-        Counters of one author's writes only rise, in all replicas alike.
+        The counters of one author's writes only increase, and are the same on all replicas.
         """
         return self._history.shown[map]
 
     def heads(self) -> tuple[bytes, ...]:
-        """Hashes of the newest changes, sorted: equal heads mean equal replicas."""
+        """Return the heads: the sorted hashes of the latest changes. Replicas with equal heads have equal contents."""
         return self._history.heads()
 
     def contains(self, heads: Iterable[bytes]) -> bool:
-        """Whether all those changes are here."""
+        """Whether this replica has all changes with the hashes ``heads``."""
         return all(head in self._history for head in heads)
 
     def covers(self, heads: Iterable[bytes], change_hash: bytes) -> bool:
-        """Whether who has ``heads`` also has ``change_hash``, as far as the history here can tell."""
+        """Whether a replica with the latest changes ``heads`` also has ``change_hash``, as far as the local history
+        shows.
+        """
         return self._history.covers(heads, change_hash)
 
     def knew(self, later: tuple[str, str], earlier: tuple[str, str]) -> bool:
-        """Whether who wrote what the register ``later`` shows had what ``earlier`` shows. Both have to have a value."""
+        """Whether the author of the current value at ``later`` had seen the current value at ``earlier``.
+
+        Both arguments are ``(map, key)`` pairs that must have a value.
+        """
         return self._history.covers([self._history.wrote(*later)], self._history.wrote(*earlier))
 
     def recent(self, count: int) -> tuple[bytes, ...]:
-        """The newest ``count`` hashes and ever sparser ones behind them: enough to find what two replicas share."""
+        """Return the newest ``count`` change hashes and a sample of older ones, from which a peer finds the shared
+        history.
+        """
         return self._history.recent(count)
 
     def put(self, writes: Mapping[tuple[str, str], bytes]) -> bytes:
-        """Write registers ``(map, key)`` in one transaction; the raw change, or ``b""`` if all have these values.
+        """Set the ``(map, key)`` entries in one transaction. Return the encoded change, or ``b""`` if no value changes.
 
-        Raises ``WriteRefused`` (nothing written) for what other replicas would refuse, ``LibraryFailed`` (nothing
-        written) if Automerge fails.
+        Raises ``WriteRefused`` for a write that other replicas would reject, and ``LibraryFailed`` if Automerge fails.
+        In both cases nothing is written.
         """
-        news = {place: value for place, value in sorted(writes.items()) if self._checked_get(*place) != value}
-        if not news:
+        changed = {place: value for place, value in sorted(writes.items()) if self._checked_get(*place) != value}
+        if not changed:
             return b""
         try:
-            values = {(self._objects[name], key): value for (name, key), value in news.items()}
+            values = {(self._objects[name], key): value for (name, key), value in changed.items()}
             raw = as_others_take_it(self._document.put(self._actor, values), self._limits)
             change = self._decode(open_change(raw, self._limits))
             refusal = self._history.judge(change, _permit_all)
@@ -180,15 +190,17 @@ class Replica:
             self._rebuild()
             if isinstance(error, LibraryFailed):
                 raise
-            raise WriteRefused(f"the change {error}") from error
+            raise WriteRefused(f"cannot write to the document: {error}") from error
         if refusal is not None:
             self._rebuild()
-            raise LibraryFailed(f"Automerge wrote a change that {refusal}")
+            raise LibraryFailed(f"Automerge created a change that fails validation: {refusal}")
         self._history.integrate(change, raw)
         return raw
 
     def apply(self, changes: Sequence[bytes], permit: Permit) -> Applied:
-        """Take in raw changes in any order. Never raises for bad input; what is refused alters nothing."""
+        """Validate and apply encoded ``changes``, given in any order. Invalid changes are reported, not raised, and
+        have no effect.
+        """
         refused: list[Refusal] = []
         ready: list[Arrived] = []
         batch: set[bytes] = set()
@@ -207,29 +219,31 @@ class Replica:
         return Applied(tuple(arrived.raw for arrived in accepted), waiting, tuple(refused))
 
     def changes_since(self, heads: Iterable[bytes]) -> list[bytes]:
-        """Raw changes, in causal order, that who has ``heads`` may lack. Heads that are not here are passed over."""
+        """Return the encoded changes that a replica at ``heads`` may be missing, in causal order. Unknown heads are
+        ignored.
+        """
         return self._history.since(heads)
 
     def save(self) -> bytes:
-        """All of it in Automerge's compact form, for ``load``."""
+        """Return a snapshot of the document and its history in Automerge's compact format, for ``load``."""
         return self._document.save()
 
     def _checked_get(self, name: str, key: str) -> bytes | None:
         if name not in self._objects:
-            raise WriteRefused(f"there is no map {name!r} in this document")
+            raise WriteRefused(f"the document has no map named {name!r}")
         try:
             size = len(key.encode())
         except UnicodeEncodeError as error:
-            raise WriteRefused(f"key {key!r} is not Unicode text") from error
+            raise WriteRefused(f"invalid key {key!r}: cannot be encoded as UTF-8") from error
         if not 0 < size <= self._limits.key_size_bytes_max:
-            raise WriteRefused(f"a key has 1 to {self._limits.key_size_bytes_max} bytes, not {size}")
+            raise WriteRefused(f"invalid key: expected 1 to {self._limits.key_size_bytes_max} bytes, got {size}")
         return self.get(name, key)
 
     def _decode(self, chunk: ChangeChunk) -> Change:
         return decode_change(chunk, self._limits)
 
     def _integrate(self, ready: Sequence[Arrived], permit: Permit, refused: list[Refusal]) -> list[Arrived]:
-        """Take in changes as far as their dependencies are there; those that got in, in that order."""
+        """Apply the valid changes in ``ready`` whose dependencies are present, and return them in the order applied."""
         accepted: list[Arrived] = []
         try:
             for arrived in self._admissible(ready, permit, refused):
@@ -241,13 +255,15 @@ class Replica:
             self._rebuild(without=accepted)
             refused.extend(Refusal(arrived.change.hash, arrived.change.actor, str(error)) for arrived in accepted)
             return []
-        except BaseException:  # the caller's permit failed, in the middle of the batch
+        except BaseException:  # The caller's ``permit`` raised in the middle of the batch.
             self._rebuild(without=accepted)
             raise
         return accepted
 
     def _admissible(self, ready: Sequence[Arrived], permit: Permit, refused: list[Refusal]) -> Iterator[Arrived]:
-        """Yield changes that may be integrated; each must be, before the next is asked for."""
+        """Yield the valid changes whose dependencies are present. The caller must apply each one before taking the
+        next.
+        """
         queue = deque(ready)
         while queue:
             arrived = queue.popleft()
@@ -264,42 +280,51 @@ class Replica:
             queue.extend(self._waiting.release(change.hash))
 
     def _rebuild(self, without: Sequence[Arrived] = ()) -> None:
-        """Make document and history again from the changes that are here, except those of a batch that failed."""
+        """Rebuild the Automerge document and the history from the stored changes, leaving out the failed batch
+        ``without``.
+        """
         failed = {arrived.raw for arrived in without}
-        self._begin([raw for raw in self._history.since(()) if raw not in failed], _permit_all)
+        self._build_from([raw for raw in self._history.since(()) if raw not in failed], _permit_all)
 
     def _restore(self, snapshot: bytes, permit: Permit) -> None:
-        """Take the changes out of a snapshot. The document that Automerge loaded is dropped: only one that is made from
-        checked changes is known to contain those and nothing else."""
+        """Load the changes from ``snapshot`` and validate each one. Raises ``CorruptReplica``.
+
+        The document that Automerge loaded is discarded, because only one built from validated changes is known to
+        contain nothing else.
+        """
         try:
             check_snapshot(snapshot, self._limits)
             loaded = AutomergeDocument.load(snapshot)
-            self._begin([as_others_take_it(raw, self._limits) for raw in loaded.changes()], permit)
+            self._build_from([as_others_take_it(raw, self._limits) for raw in loaded.changes()], permit)
             heads = loaded.heads()
         except (MalformedChange, LibraryFailed) as error:
-            raise CorruptReplica(f"the snapshot {error}") from error
+            raise CorruptReplica(f"cannot load the document snapshot: {error}") from error
         if heads != self.heads():
-            raise CorruptReplica("the snapshot has other heads than its changes add up to")
+            raise CorruptReplica(
+                "cannot load the document snapshot: its heads (latest change hashes) do not match its changes"
+            )
 
-    def _begin(self, raws: Iterable[bytes], permit: Permit) -> None:
-        """Make history and document from changes in causal order."""
-        self._history = self._read(raws, permit)
+    def _build_from(self, raws: Iterable[bytes], permit: Permit) -> None:
+        """Replace the history and the Automerge document with new ones built from the changes ``raws``, in causal
+        order.
+        """
+        self._history = self._build_history(raws, permit)
         self._document = AutomergeDocument.skeleton(self._maps)
         if len(self._history):
             self._document.apply([plain_change(raw, self._limits) for raw in self._history.since(())], self.heads())
 
-    def _read(self, raws: Iterable[bytes], permit: Permit) -> History:
-        """The history of these changes, in causal order, each checked as if it had just arrived."""
+    def _build_history(self, raws: Iterable[bytes], permit: Permit) -> History:
+        """Build a history from the changes ``raws``, in causal order, validating each as if it came from a peer."""
         history = History(self._maps, self._skeleton)
         for raw in raws:
             chunk = open_change(raw, self._limits)
             if chunk.hash in history:
                 continue
             change = self._decode(chunk)
-            refusal = "depends on a change that is not there" if history.missing(change) else None
+            refusal = "a dependency is missing" if history.missing(change) else None
             refusal = refusal or history.judge(change, permit)
             if refusal is not None:
-                raise MalformedChange(f"has a change that {refusal}")
+                raise MalformedChange(f"a change was rejected: {refusal}")
             history.integrate(change, raw)
         return history
 

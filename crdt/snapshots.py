@@ -1,8 +1,8 @@
-"""Snapshots: bounds on a saved document before Automerge expands it.
+"""Check the size of a saved Automerge document (snapshot) before Automerge expands it.
 
-A document chunk holds the columns of all changes and all operations, run-length encoded and perhaps compressed, so a
-hundred bytes can announce 2**60 rows. ``check_snapshot`` walks the shell and counts; what the columns mean is judged
-later, change by change.
+A document chunk holds the columns of all changes and operations, run-length encoded and possibly compressed, so a
+hundred bytes can declare 2**60 rows. ``check_snapshot`` only counts rows and bytes. The contents are validated later,
+change by change.
 
 Source: Automerge binary document format, sections "Document Chunk", "Column Specification".
 """
@@ -25,9 +25,9 @@ def check_snapshot(snapshot: bytes, limits: Limits) -> None:
     """Raise ``MalformedChange`` unless ``snapshot`` is one document chunk that expands within ``limits``."""
     kind, checksum, contents = open_chunk(snapshot)
     if kind != DOCUMENT:
-        raise MalformedChange(f"is a chunk of type {kind}, not a document")
+        raise MalformedChange(f"invalid snapshot: unexpected Automerge chunk type {kind}")
     if sha256(bytes([DOCUMENT]) + unsigned(len(contents)) + contents).digest()[:4] != checksum:
-        raise MalformedChange("has a wrong checksum")
+        raise MalformedChange("invalid snapshot: wrong checksum")
     reader = Reader(contents)
     for _ in range(_bounded(reader, _ACTORS_MAX)):
         reader.take(reader.unsigned())
@@ -42,12 +42,12 @@ def check_snapshot(snapshot: bytes, limits: Limits) -> None:
                 column = inflate(column, budget)
             budget -= len(column)
             if budget < 0:
-                raise MalformedChange(f"expands to more than {limits.snapshot_size_bytes_max} bytes")
+                raise MalformedChange(f"invalid snapshot: expands to more than {limits.snapshot_size_bytes_max} bytes")
             _count(column, spec & 0x07, limits)
     for _ in range(heads):
         reader.unsigned()
     if reader.remaining:
-        raise MalformedChange(f"has {reader.remaining} bytes behind its columns")
+        raise MalformedChange(f"invalid snapshot: {reader.remaining} trailing bytes after the columns")
 
 
 def _directory(reader: Reader) -> list[tuple[int, int]]:
@@ -57,12 +57,14 @@ def _directory(reader: Reader) -> list[tuple[int, int]]:
 def _bounded(reader: Reader, count_max: int) -> int:
     count = reader.unsigned()
     if count > count_max:
-        raise MalformedChange(f"announces {count} parts where {count_max} are the limit")
+        raise MalformedChange(f"invalid snapshot: a list has {count} items, the limit is {count_max}")
     return count
 
 
 def _count(column: bytes, kind: int, limits: Limits) -> None:
-    """Walk the runs of one column; raise if they add up to too many rows or to bytes that are not there."""
+    """Count the rows of one run-length encoded column. Raises ``MalformedChange`` if it is truncated or exceeds
+    ``limits``.
+    """
     if kind == _VALUE_RAW:
         return
     reader = Reader(column)
@@ -79,11 +81,13 @@ def _count(column: bytes, kind: int, limits: Limits) -> None:
                 size = _value(reader, kind)
                 expanded += size * max(1, length)
         if rows > limits.snapshot_rows_max or expanded > limits.snapshot_size_bytes_max:
-            raise MalformedChange(f"has a column of more than {limits.snapshot_rows_max} rows or too many bytes")
+            raise MalformedChange(
+                f"invalid snapshot: a column has more than {limits.snapshot_rows_max} rows or too many bytes"
+            )
 
 
 def _value(reader: Reader, kind: int) -> int:
-    """Pass over one value; how many bytes it stands for."""
+    """Skip one value of a column, and return the number of bytes that it expands to."""
     if kind == _TEXT:
         return len(reader.take(reader.unsigned()))
     if kind == _DELTA:

@@ -1,4 +1,4 @@
-"""What the tests of replicas share: small documents, authors, and changes with a repaired checksum."""
+"""Helpers for replica tests: small documents, authors, and corrupted changes with a valid checksum."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def permit_all(actor: bytes, map: str, key: str, before: bytes | None, after: by
 
 
 def permit_own(actor: bytes, map: str, key: str, before: bytes | None, after: bytes) -> str | None:
-    """A register belongs to the author whose number its key begins with."""
+    """Allow an author to write only the keys that start with its number."""
     return None if key.startswith(f"{actor[0]}/") else f"{key} belongs to somebody else"
 
 
@@ -34,7 +34,7 @@ def bring(source: Replica, target: Replica) -> Applied:
 
 
 def state(of: Replica) -> tuple[tuple[bytes, ...], dict[str, dict[str, bytes]], int]:
-    """All that a refused input must leave as it was."""
+    """Return the state of a replica that rejected input must not change."""
     return of.heads(), {name: of.items(name) for name in MAPS}, of.change_count
 
 
@@ -43,7 +43,7 @@ def contents(raw: bytes) -> bytes:
 
 
 def forged(original: bytes, at: int, byte: int) -> bytes:
-    """``original`` with one byte of its contents replaced, and a checksum that says that this is right."""
+    """Return ``original`` with one byte of its contents replaced and a matching checksum."""
     body = bytearray(contents(original))
     body[at % len(body)] = byte
     return seal_change(bytes(body))

@@ -1,4 +1,4 @@
-"""Whatever bytes come, there is an answer or one of our own errors, and the replica stays as it was and goes on."""
+"""Any input gives a result or a ``CrdtError``, and rejected input leaves the replica unchanged and usable."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def packed(value: object) -> bytes:
 
 
 def lively() -> tuple[Replica, bytes]:
-    """A replica with some history, and a change that fits on it."""
+    """Return a replica with some history, and a valid change that it does not have yet."""
     one, two = replica(1), replica(2)
     one.put({("promises", "1/a"): b"1", ("promises", "1/b"): b"2"})
     two.put({("promises", "2/a"): b"3"})
@@ -36,7 +36,7 @@ def lively() -> tuple[Replica, bytes]:
 
 
 def goes_on(target: Replica) -> None:
-    """The replica still writes, takes in, saves and loads."""
+    """Assert that the replica can still write, apply changes, save and load."""
     other = replica(7)
     assert target.put({("specs", "own"): b"still writes"})
     assert target.apply([other.put({("specs", "other"): b"still takes in"})], permit_all).refused == ()
@@ -107,24 +107,27 @@ def test_a_compressed_change_with_something_behind_its_stream_is_refused() -> No
     body = stream.compress(contents(change)) + stream.flush() + b"more"
     raw = MAGIC + change[4:8] + bytes([COMPRESSED_CHANGE]) + unsigned(len(body)) + body
     (refusal,) = target.apply([raw], permit_all).refused
-    assert refusal.reason == "is not exactly one compressed stream"
+    assert refusal.reason == "cannot decompress Automerge data: expected exactly one complete DEFLATE stream"
 
 
 @pytest.mark.parametrize(
     ("raw", "reason"),
     [
-        (after_skeleton(SetKey(1, "a", b"", ()), actor=b"short"), "has an author of 5 bytes"),
-        (after_skeleton(SetKey(1, "a", b"", ()), seq=2), "has sequence number 2"),
-        (after_skeleton(SetKey(1, "a", b"", ()), start_op=10**6), "does not count its operations"),
-        (after_skeleton(SetKey(9, "a", b"", ())), "no map of the skeleton"),
-        (after_skeleton(SetKey(0, "a", b"", ())), "no map of the skeleton"),
-        (after_skeleton(SetKey(1, "", b"", ())), "without a key"),
-        (after_skeleton(SetKey(1, "k" * 2000, b"", ())), "a key of more than"),
-        (after_skeleton(SetKey(1, "a", b"", ()), SetKey(1, "a", b"", ())), "one register twice"),
-        (after_skeleton(SetKey(1, "a", b"", ((1, SKELETON_ACTOR),))), "a write that is not there"),
-        (after_skeleton(), "writes nothing"),
-        (seal_change(b""), "ends"),
-        (seal_change(bytes(1) + contents(after_skeleton(SetKey(1, "a", b"", ())))[33:]), "depend on the skeleton"),
+        (after_skeleton(SetKey(1, "a", b"", ()), actor=b"short"), "the actor id has 5 bytes"),
+        (after_skeleton(SetKey(1, "a", b"", ()), seq=2), "sequence number 2, expected 1"),
+        (after_skeleton(SetKey(1, "a", b"", ()), start_op=10**6), "operation counter does not continue"),
+        (after_skeleton(SetKey(9, "a", b"", ())), "not one of the document's maps"),
+        (after_skeleton(SetKey(0, "a", b"", ())), "not one of the document's maps"),
+        (after_skeleton(SetKey(1, "", b"", ())), "a write has no key"),
+        (after_skeleton(SetKey(1, "k" * 2000, b"", ())), "a key is longer than"),
+        (after_skeleton(SetKey(1, "a", b"", ()), SetKey(1, "a", b"", ())), "the same key twice"),
+        (after_skeleton(SetKey(1, "a", b"", ((1, SKELETON_ACTOR),))), "a write that does not exist"),
+        (after_skeleton(), "no writes"),
+        (seal_change(b""), "truncated"),
+        (
+            seal_change(bytes(1) + contents(after_skeleton(SetKey(1, "a", b"", ())))[33:]),
+            "depend on the document's initial change",
+        ),
     ],
 )
 def test_changes_that_no_replica_would_make_are_refused(raw: bytes, reason: str) -> None:
@@ -137,7 +140,7 @@ def test_changes_that_no_replica_would_make_are_refused(raw: bytes, reason: str)
 
 
 def foreign(operation: str) -> bytes:
-    """A change by Automerge itself, on our skeleton, that is no setting of a key to bytes."""
+    """Return a change that Automerge created on the same skeleton, but that does not set a key to bytes."""
     one = replica(1)
     one.put({("specs", "a"): b"1"})
     document = core.Document.load(one.save())
@@ -201,7 +204,7 @@ def test_a_damaged_snapshot_is_a_corrupt_replica_or_says_the_same(
 
 
 def repair(snapshot: bytes) -> bytes:
-    """``snapshot`` with the checksum that fits it."""
+    """Return ``snapshot`` with a matching checksum."""
     return snapshot[:4] + sha256(snapshot[8:]).digest()[:4] + snapshot[8:]
 
 

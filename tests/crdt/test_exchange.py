@@ -1,4 +1,4 @@
-"""An exchange makes replicas equal over a network that loses, repeats and reorders, and is silent when they are."""
+"""The sync protocol makes replicas equal despite loss, duplication and reordering, and is idle once they are."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.crdt.support import permit_all, permit_own, replica, state
 
 @dataclass
 class Group:
-    """Fellows and the messages under way between them."""
+    """A group of peers and the messages in flight between them."""
 
     size: int
     config: ExchangeConfig = field(default_factory=ExchangeConfig)
@@ -204,7 +204,7 @@ def test_who_is_no_fellow_gets_no_answer() -> None:
     request = Heads(HeadsPurpose.REQUEST, replica(9).heads()).encode()
     received = exchange.receive("stranger", request, ["001"], permit_all)
     assert received.outgoing == ()
-    assert received.malformed == "stranger is no fellow"
+    assert received.malformed == "stranger is not a member of this document"
 
 
 def test_refused_changes_do_not_make_a_conversation_go_on_for_ever() -> None:

@@ -1,7 +1,7 @@
-"""Every version of Automerge that Gary installs writes the same bytes and judges bad input in the same way.
+"""Every supported version of Automerge writes the same bytes and rejects the same input.
 
-Members of one deployment may run different versions. If one accepted a change that another refuses, their documents
-would never agree again. So seeded runs are written down, and their digests must be those that 1.0.0rc1 gives.
+Members of one deployment may run different versions. If one accepted a change that another rejects, their documents
+would never converge. These tests record seeded runs, whose digests must match those from 1.0.0rc1.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ Run = Callable[[random.Random], Iterator[object]]
 
 
 def write(target: Replica, chance: random.Random) -> bytes:
-    """A few registers. Automerge compresses changes and columns of more than 256 bytes."""
+    """Write a few keys. Automerge compresses changes and columns of more than 256 bytes."""
     values = (chance.randbytes(4), chance.randbytes(300), chance.randbytes(5) * 400)
     places = [(chance.choice(MAPS), chance.choice(("a", "b", "ключ"))) for _ in range(chance.randint(1, 3))]
     return target.put({place: chance.choice(values) for place in places})
 
 
 def diverged(chance: random.Random) -> list[Replica]:
-    """Three authors that have written concurrently and exchanged some of it."""
+    """Return three authors that have written concurrently and exchanged some of their changes."""
     authors = [replica(number) for number in (1, 2, 3)]
     for _ in range(12):
         write(chance.choice(authors), chance)
@@ -45,7 +45,7 @@ def honest_histories(chance: random.Random) -> Iterator[object]:
 
 
 def forged_changes(chance: random.Random) -> Iterator[object]:
-    """Changes with one wrong byte, and well-formed ones that replace other writes than their author saw."""
+    """Generate changes with one corrupted byte, and well-formed ones that replace writes their author did not see."""
     source, target, _ = diverged(chance)
     bring(source, target)
     raw = write(source, chance)
@@ -60,7 +60,7 @@ def forged_changes(chance: random.Random) -> Iterator[object]:
 
 
 def damaged_snapshots(chance: random.Random) -> Iterator[object]:
-    """One wrong byte, under a checksum that fits."""
+    """Generate snapshots with one corrupted byte and a matching checksum."""
     snapshot = diverged(chance)[0].save()
     for _ in range(10):
         body = bytearray(snapshot[8:])

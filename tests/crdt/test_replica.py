@@ -1,4 +1,4 @@
-"""A replica keeps registers, merges with others in any order, and comes back from disk as it was."""
+"""A replica stores values, merges with others in any order, and loads from disk unchanged."""
 
 from __future__ import annotations
 
@@ -203,7 +203,7 @@ def test_an_appended_change_without_its_dependencies_is_reported() -> None:
     one = replica(1)
     snapshot = one.save()
     one.put({("specs", "a"): b"1"})
-    with pytest.raises(CorruptReplica, match="depend on changes that are not there"):
+    with pytest.raises(CorruptReplica, match="depend on missing changes"):
         Replica.load(author(2), MAPS, snapshot, [one.put({("specs", "a"): b"2"})])
 
 
@@ -264,7 +264,7 @@ def test_changes_since_heads_are_exactly_what_follows_them(
 
 
 def registers_of_automerge(snapshot: bytes) -> dict[str, dict[str, bytes]]:
-    """What the library itself reads from a saved document."""
+    """Return the values that Automerge itself reads from a saved document."""
     document = core.Document.load(snapshot)
     registers = {}
     for name in document.keys(core.ROOT):
