@@ -1,9 +1,9 @@
-"""A transport for Gary on gRPC. Each connection carries one stream in both directions: one lane between two nodes.
+"""A gRPC transport for Gary. Each connection carries one bidirectional stream: one lane between two nodes.
 
-The client says who it is, the server answers with its own name, and each message after that is one frame. With
-credentials nobody's word is taken: the server reads the common name in the client's certificate, and the client dials
-the node id that it means as the name of the server, which is an alternative name in that node's certificate. Where it
-knows only an address it asks there for the name, and then dials whoever was named.
+The client sends its node id, the server replies with its own, and every later message is one frame. With credentials,
+TLS verifies both ids. The server reads the common name in the client's certificate. The client uses the target's node
+id as the server name, which is an alternative name in that node's certificate. A client that has only an address first
+requests the node id there, and then dials that node.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ import grpc.aio
 
 from gossip.errors import PeerUnreachable, TransportError
 from gossip.streams import StreamTransport
-from gossip.transport import NOT_TRUSTED, SERVER_NAME, Credentials, Lane, TransportConfig
+from gossip.transport import HUNG_UP, NOT_TRUSTED, SERVER_NAME, TIMED_OUT, Credentials, Lane, TransportConfig
 
 DIAL_TIMEOUT_S = 2.0
 SERVICE = "/gary/"
 ASK = "ASK"
-"""The method that only tells who lives at an address. The others are the names of the lanes."""
-NODE, MEANT = "node", "meant"
-"""What who dials says of itself, and to whom it wants to speak; empty if it only has an address."""
+"""The gRPC method that only returns the server's node id. The other methods are named after the lanes."""
+NODE, TARGET = "node", "meant"
+"""Metadata keys for the client's node id and the target's node id. The target is empty if only its address is known."""
 OPTIONS: list[tuple[str, int | str]] = [
-    ("grpc.so_reuseport", 0),  # By default two servers may share a port, and no address is ever taken.
-    ("grpc.use_local_subchannel_pool", 1),  # By default a dial may get what is left of an earlier one.
+    ("grpc.so_reuseport", 0),  # By default, two servers can bind the same port without an error.
+    ("grpc.use_local_subchannel_pool", 1),  # By default, a dial can reuse the state of an earlier one.
     ("grpc.enable_http_proxy", 0),
-    ("grpc.keepalive_time_ms", 10_000),  # TCP alone takes minutes to notice that a host is gone, or back.
+    ("grpc.keepalive_time_ms", 10_000),  # TCP alone takes minutes to detect a lost or restarted host.
     ("grpc.keepalive_timeout_ms", 5_000),
     ("grpc.http2.max_pings_without_data", 0),
     ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
@@ -42,8 +42,8 @@ Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
 
 
 @contextlib.contextmanager
-def breaking() -> Iterator[None]:
-    """What gRPC raises on a stream that has ended, in Python's terms."""
+def translate_errors() -> Iterator[None]:
+    """Convert the errors that gRPC raises on a closed stream to ``ConnectionError``."""
     try:
         yield
     except (grpc.RpcError, grpc.aio.BaseError, asyncio.InvalidStateError) as error:
@@ -51,8 +51,10 @@ def breaking() -> Iterator[None]:
 
 
 class GrpcWire:
-    """A stream. Who dialled has a connection (gRPC's word is channel) for it alone; the other side's end is over when
-    the method that serves it returns.
+    """One gRPC stream to a peer.
+
+    The client owns a connection (a gRPC channel) for this stream alone. The server's end closes when its handler
+    returns.
     """
 
     def __init__(self, stream: Call | Context, channel: grpc.aio.Channel | None = None) -> None:
@@ -60,12 +62,12 @@ class GrpcWire:
         self._channel = channel
 
     async def read(self) -> bytes | None:
-        with breaking():
+        with translate_errors():
             message = await self._stream.read()
         return message if isinstance(message, bytes) else None
 
     async def write(self, message: bytes) -> None:
-        with breaking():
+        with translate_errors():
             await self._stream.write(message)
 
     async def finish(self) -> None:
@@ -77,17 +79,18 @@ class GrpcWire:
             await self._channel.close()
 
 
-def said(context: Context, name: str) -> str:
-    """What who dialled says in its metadata; nothing is proven by it."""
+def metadata_value(context: Context, name: str) -> str:
+    """Return the value of ``name`` in the client's request metadata. The value is not authenticated."""
     return str(dict(context.invocation_metadata() or ()).get(name, ""))
 
 
 class GrpcTransport(StreamTransport, grpc.GenericRpcHandler):
-    """``gossip.transport.Transport`` on gRPC."""
+    """A ``gossip.transport.Transport`` that sends frames between nodes over gRPC streams."""
 
     def __init__(self, config: TransportConfig) -> None:
         super().__init__(config)
-        # gRPC breaks off a stream for a message that is larger; one that is a little too large is only dropped.
+        # gRPC aborts a stream on a message above its limit. With this margin, a slightly oversized frame is only
+        # dropped.
         self._options = [*OPTIONS, ("grpc.max_receive_message_length", config.frame_size_bytes_max + 64 * 1024)]
         self._server: grpc.aio.Server | None = None
 
@@ -108,7 +111,7 @@ class GrpcTransport(StreamTransport, grpc.GenericRpcHandler):
             await self._server.stop(patience_s or None)
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[bytes, bytes] | None:
-        """gRPC asks who serves a method. Without serializers, messages are bytes."""
+        """Return the handler for the requested gRPC method, or None. Without serializers, messages are raw bytes."""
         method = handler_call_details.method.removeprefix(SERVICE)
         if method == ASK:
             return grpc.stream_stream_rpc_method_handler(self._answer)
@@ -117,17 +120,17 @@ class GrpcTransport(StreamTransport, grpc.GenericRpcHandler):
         return None
 
     async def _answer(self, _: object, context: Context) -> str:
-        """Tell who is here, and return who asks. Those who are refused get no further."""
-        node = self._who_asks(context)
+        """Send this node's id to the client and return the client's id. Abort the call if the client is refused."""
+        node = self._client_id(context)
         if not node or not self.admits(node):
-            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "refused")
-        if said(context, MEANT) not in ("", self.config.node):
-            await context.abort(grpc.StatusCode.NOT_FOUND, f"another node answers there: {self.config.node}")
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "the server does not admit this node")
+        if metadata_value(context, TARGET) not in ("", self.config.node):
+            await context.abort(grpc.StatusCode.NOT_FOUND, f"the address belongs to another node: {self.config.node}")
         await context.write(self.config.node.encode())
         return node
 
     async def _serve(self, lane: Lane, requests: object, context: Context) -> None:
-        with contextlib.suppress(grpc.aio.BaseError):  # Whoever asked is gone.
+        with contextlib.suppress(grpc.aio.BaseError):  # The client disconnected.
             node = await self._answer(requests, context)
             await self.accept(node, context.peer(), lane, GrpcWire(context))
 
@@ -143,45 +146,49 @@ class GrpcTransport(StreamTransport, grpc.GenericRpcHandler):
         return GrpcWire(call, channel)
 
     async def _call(self, address: str, node: str, method: str) -> tuple[grpc.aio.Channel, Call, str]:
-        """A connection to ``node``, or to whoever is there, a stream on it, and the name that the other side gives."""
+        """Call ``method`` on ``node``, or on any node at ``address`` if empty. Return the channel, stream and server's
+        id.
+        """
         channel = self._channel(address, node or SERVER_NAME)
-        call: Call = channel.stream_stream(SERVICE + method)(metadata=((NODE, self.config.node), (MEANT, node)))
+        call: Call = channel.stream_stream(SERVICE + method)(metadata=((NODE, self.config.node), (TARGET, node)))
         try:
             async with asyncio.timeout(DIAL_TIMEOUT_S):
                 name = await call.read()
             if isinstance(name, bytes):
                 return channel, call, name.decode(errors="replace")
-            reason = "it hung up"
+            reason = HUNG_UP
         except grpc.aio.AioRpcError as error:
             reason = self._reason(error.details() or "")
         except TimeoutError:
-            reason = "timed out"
+            reason = TIMED_OUT
         except asyncio.CancelledError:
             await channel.close()
             raise
         await channel.close()
         raise PeerUnreachable(reason)
 
-    # Who is who
+    # Authentication
 
     async def check(self, credentials: Credentials) -> None:
-        """gRPC looks at credentials when it binds a port, which it lets go of when the server has run."""
+        """Validate ``credentials`` by starting and stopping a temporary server, because gRPC checks them only when it
+        binds.
+        """
         server = grpc.aio.server()
         try:
-            server.add_secure_port("localhost:0", _of_server(credentials))
+            server.add_secure_port("localhost:0", _server_credentials(credentials))
         except RuntimeError as error:
-            raise TransportError("the credentials cannot be used: gRPC does not say why") from error
+            raise TransportError("invalid TLS credentials: gRPC rejected them without giving a reason") from error
         await server.start()
         await server.stop(None)
 
     def _bind(self, server: grpc.aio.Server, bind: str) -> int:
         if self.config.credentials is None:
             return server.add_insecure_port(bind)
-        return server.add_secure_port(bind, _of_server(self.config.credentials))
+        return server.add_secure_port(bind, _server_credentials(self.config.credentials))
 
-    def _who_asks(self, context: Context) -> str:
+    def _client_id(self, context: Context) -> str:
         if self.config.credentials is None:
-            return said(context, NODE)
+            return metadata_value(context, NODE)
         names = tuple(context.auth_context().get("x509_common_name", ()))
         return names[0].decode(errors="replace") if len(names) == 1 else ""
 
@@ -190,23 +197,25 @@ class GrpcTransport(StreamTransport, grpc.GenericRpcHandler):
         if credentials is None:
             return grpc.aio.insecure_channel(address, self._options)
         options = [*self._options, ("grpc.ssl_target_name_override", server)]
-        return grpc.aio.secure_channel(address, _of_client(credentials), options)
+        return grpc.aio.secure_channel(address, _client_credentials(credentials), options)
 
     def _reason(self, details: str) -> str:
         if self.config.credentials is None:
             return details
         if "Hostname Verification" in details:
-            return "another node answers there, or none"
+            return "the server's certificate does not name the expected node"
         if "handshake failed" in details or "Socket closed" in details:
-            return f"{NOT_TRUSTED}: its certificate or this node's own is refused, or it does not speak TLS"
+            return f"{NOT_TRUSTED}: one side rejected the other's certificate, or the peer does not use TLS"
         return details
 
 
-def _of_server(credentials: Credentials) -> grpc.ServerCredentials:
-    shown = (credentials.key.encode(), credentials.certificate.encode())
-    return grpc.ssl_server_credentials([shown], "".join(credentials.roots).encode(), require_client_auth=True)
+def _server_credentials(credentials: Credentials) -> grpc.ServerCredentials:
+    key_and_certificate = (credentials.key.encode(), credentials.certificate.encode())
+    return grpc.ssl_server_credentials(
+        [key_and_certificate], "".join(credentials.roots).encode(), require_client_auth=True
+    )
 
 
-def _of_client(credentials: Credentials) -> grpc.ChannelCredentials:
+def _client_credentials(credentials: Credentials) -> grpc.ChannelCredentials:
     roots = "".join(credentials.roots).encode()
     return grpc.ssl_channel_credentials(roots, credentials.key.encode(), credentials.certificate.encode())

@@ -1,4 +1,4 @@
-"""The transport on gRPC keeps the contract."""
+"""Run Gary's transport contract tests against the gRPC transport."""
 
 from gary_grpc import GrpcTransport
 
