@@ -39,14 +39,14 @@ class Limits:
     - ``head_s``: the time from connecting to the end of the request headers.
     - ``body_s``: the time from the end of the headers to the end of the body.
     - ``reader_s``: the time that the client has to read all buffered response data.
-    - ``farewell_s``: the time that a rejected client has to read the error.
+    - ``close_timeout_s``: the time that a rejected client has to read the error.
     - ``connections_max``: the number of concurrent connections. The same number may additionally be closing.
     """
 
     head_s: float = 10.0
     body_s: float = 30.0
     reader_s: float = 30.0
-    farewell_s: float = 2.0
+    close_timeout_s: float = 2.0
     connections_max: int = 128
 
 
@@ -70,12 +70,13 @@ class Connections:
 
 
 class Connection(RequestHandler):
-    """One API client's connection. The request handler reports progress by calling ``has_head``, then ``has_body``.
+    """One API client's connection, with timeouts for the request and for reading the response.
 
-    ``last_words`` is the error that is sent if the client reads too slowly. Handlers that stream a response set it.
+    The request handler calls ``on_headers_received`` and then ``on_body_received``. A handler that streams a response
+    sets ``slow_reader_error``, which is sent if the client reads too slowly.
     """
 
-    __slots__ = ("_connections", "_deadline", "_is_discarding", "_socket_transport", "last_words")
+    __slots__ = ("_connections", "_deadline", "_is_discarding", "_socket_transport", "slow_reader_error")
 
     def __init__(self, connections: Connections) -> None:
         super().__init__(
@@ -87,21 +88,21 @@ class Connection(RequestHandler):
             max_line_size=LINE_SIZE_BYTES_MAX,
             max_field_size=LINE_SIZE_BYTES_MAX,
             max_headers=HEADERS_MAX,
-            lingering_time=connections.limits.farewell_s,
+            lingering_time=connections.limits.close_timeout_s,
             auto_decompress=False,
         )
         self._connections = connections
         self._deadline: asyncio.TimerHandle | None = None
         self._is_discarding = False
-        self.last_words = b""
+        self.slow_reader_error = b""
 
     # Called by the request handler
 
-    def has_head(self) -> None:
+    def on_headers_received(self) -> None:
         """Cancel the header timeout, because the headers have arrived. The handler enforces the body timeout."""
         self._set_timeout(None)
 
-    def has_body(self) -> None:
+    def on_body_received(self) -> None:
         """Mark the request as completely received, and discard any further data from the client."""
         self._is_discarding = True
         if not self._socket_transport.is_reading():
@@ -127,7 +128,7 @@ class Connection(RequestHandler):
             error = CommandError(ErrorCode.UNAVAILABLE, message, "stop one of the clients that follow logs or events")
             self._connections.counters["connections_refused"] += 1
             self._disconnect(
-                _error_response(HTTPStatus.SERVICE_UNAVAILABLE, error), self._connections.limits.farewell_s
+                _error_response(HTTPStatus.SERVICE_UNAVAILABLE, error), self._connections.limits.close_timeout_s
             )
 
     def data_received(self, data: bytes) -> None:
@@ -158,7 +159,7 @@ class Connection(RequestHandler):
         message: str | None = None,
     ) -> StreamResponse:
         """Return a JSON error for a malformed request. aiohttp's default would echo the input and flood the log."""
-        self.has_head()
+        self.on_headers_received()
         if status == HTTPStatus.INTERNAL_SERVER_ERROR:
             return super().handle_error(request, status, exc, message)
         self._connections.counters["requests_malformed"] += 1
@@ -190,24 +191,24 @@ class Connection(RequestHandler):
             ErrorCode.BAD_REQUEST,
             f"timed out after {self._connections.limits.head_s:g} s waiting for the HTTP request headers",
         )
-        self._disconnect(_error_response(HTTPStatus.REQUEST_TIMEOUT, error), self._connections.limits.farewell_s)
+        self._disconnect(_error_response(HTTPStatus.REQUEST_TIMEOUT, error), self._connections.limits.close_timeout_s)
 
     def _on_reader_timeout(self) -> None:
         self._connections.counters["readers_too_slow"] += 1
-        self._disconnect(self.last_words, self._connections.limits.reader_s if self.last_words else 0.0)
+        self._disconnect(self.slow_reader_error, self._connections.limits.reader_s if self.slow_reader_error else 0.0)
 
-    def _disconnect(self, final_bytes: bytes, farewell_s: float) -> None:
-        """Cancel the request and send ``final_bytes``. Close when the client does, or after ``farewell_s``."""
+    def _disconnect(self, final_bytes: bytes, close_timeout_s: float) -> None:
+        """Cancel the request and send ``final_bytes``. Close when the client does, or after ``close_timeout_s``."""
         self._connections.admitted.discard(self)
         if len(self._connections.leaving) >= self._connections.limits.connections_max:
-            farewell_s = 0.0
+            close_timeout_s = 0.0
         self._connections.leaving.add(self)
         self._is_discarding = True
         self.transport = None  # Keeps aiohttp from closing the socket before the message is sent.
         super().connection_lost(ConnectionResetError("the agent disconnected the API client"))
         self._socket_transport.write(final_bytes)
         self._socket_transport.write_eof()
-        self._set_timeout(farewell_s, self._socket_transport.abort)
+        self._set_timeout(close_timeout_s, self._socket_transport.abort)
 
 
 def _error_response(status: HTTPStatus, error: CommandError) -> bytes:

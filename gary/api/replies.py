@@ -54,7 +54,7 @@ class Replies:
         """Whether producers should pause: the queue is over half its limit. The other half is for replies in flight."""
         return self._size_bytes > self._size_bytes_max // 2
 
-    async def room(self) -> None:
+    async def wait_until_not_full(self) -> None:
         """Wait until the queue is no longer full."""
         while self.is_full:
             await self._wait_for_change()

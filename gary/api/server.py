@@ -177,7 +177,7 @@ class Api:
 
     async def _answer(self, request: Request, handler: Handler, names: frozenset[str] | None) -> StreamResponse:
         connection = _connection(request)
-        connection.has_head()
+        connection.on_headers_received()
         try:
             if request.version not in (HttpVersion10, HttpVersion11):
                 raise _Refusal(400, "unsupported HTTP version: expected HTTP/1.1 or HTTP/1.0")
@@ -185,7 +185,7 @@ class Api:
                 self._counters["requests_foreign"] += 1
                 raise _Refusal(403, reason, "use the gary CLI or curl, with the host name localhost")
             await self._read_body(request)
-            connection.has_body()
+            connection.on_body_received()
             response = await handler(request)
         except _Refusal as refusal:
             response = self._error(refusal, refusal.status)
@@ -243,9 +243,9 @@ class Api:
             raise CommandError(ErrorCode.UNAVAILABLE, message, "deploy again when another upload has finished")
         self._tunnels_open += 1
         try:
-            with await tunnel.reach(host, port) as worker, _connection(request).take_over() as client:
+            with await tunnel.connect(host, port) as worker, _connection(request).take_over() as client:
                 try:
-                    await tunnel.carry(client, worker)
+                    await tunnel.relay(client, worker)
                 finally:
                     _connection(request).abort()
         finally:
@@ -282,7 +282,9 @@ class Api:
             response = StreamResponse(headers={"Content-Type": "application/x-ndjson"})
             response.force_close()
             await response.prepare(request)
-            _connection(request).last_words = self._slow_reader_error(is_chunked=request.version >= HttpVersion11)
+            _connection(request).slow_reader_error = self._slow_reader_error(
+                is_chunked=request.version >= HttpVersion11
+            )
             try:
                 item = await first
                 while item is not None:

@@ -7,13 +7,13 @@ import socket
 from contextlib import suppress
 
 from gary.errors import CommandError, ErrorCode
-from gary.transfer.protocol import GREETING, SILENCE_S, closed_port
+from gary.transfer.protocol import GREETING, READ_TIMEOUT_S, describe_connect_error
 
 BUFFER_BYTES = 128 * 1024
 _SWITCHED = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: gary-courier\r\n\r\n"
 
 
-async def reach(host: str, port: int) -> socket.socket:
+async def connect(host: str, port: int) -> socket.socket:
     """Connect to the transfer worker at ``host`` and ``port``. Raises ``CommandError``.
 
     The worker's greeting is checked first, so the tunnel cannot be used to send data to another program.
@@ -27,19 +27,19 @@ async def reach(host: str, port: int) -> socket.socket:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 10)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 60_000)
         try:
-            async with asyncio.timeout(SILENCE_S):
+            async with asyncio.timeout(READ_TIMEOUT_S):
                 await loop.sock_connect(sock, (host, port))
                 while len(greeting) < len(GREETING) and (more := await loop.sock_recv(sock, 1)):
                     greeting += more
         except OSError as error:
-            raise CommandError(ErrorCode.UNAVAILABLE, closed_port(host, port, error)) from error
+            raise CommandError(ErrorCode.UNAVAILABLE, describe_connect_error(host, port, error)) from error
         if greeting != GREETING:
             message = f"a program other than Gary is listening on transfer port {port} of {host}"
             raise CommandError(ErrorCode.REFUSED, message, "set content_port to another port on that host")
         return sock.dup()
 
 
-async def carry(client: socket.socket, worker: socket.socket) -> None:
+async def relay(client: socket.socket, worker: socket.socket) -> None:
     """Send ``101 Switching Protocols``, then relay bytes both ways until the transfer worker disconnects.
 
     The worker disconnects soon after the client does.

@@ -25,7 +25,7 @@ from gossip.transport import Credentials
 if TYPE_CHECKING:
     from gary.daemon.image_cleanup import ContentCache
 
-ContentQuestion = InspectImage | QueryRegistry | Pull | Find | IssueTicket | Fetch | Keep
+ContentRequest = InspectImage | QueryRegistry | Pull | Find | IssueTicket | Fetch | Keep
 
 _COUNTERS = (
     *("sent_bytes", "received_bytes", "fetches", "fetches_failed", "sources_failed", "blobs_damaged"),
@@ -50,7 +50,7 @@ class HostContent:
         self._cache: ContentCache | None = None
         self._keep: Keep | None = None
 
-    async def answer(self, request: ContentQuestion) -> object:
+    async def answer(self, request: ContentRequest) -> object:
         """Execute a request about images or files, and return its result or an ``IoFailure`` for ``Agent.answered``."""
         try:
             match request:
@@ -59,7 +59,7 @@ class HostContent:
                 case QueryRegistry(name, login):
                     return await self._engine().ask_registry(name, login)
                 case Pull(deployment, image, login):
-                    async with self._open_cache().bringing(deployment, (image,), loads=True):
+                    async with self._open_cache().protect(deployment, (image,), loads=True):
                         return await self._engine().pull(image, login)
                 case Find(deployment, content):
                     return await self._find(deployment, content)
@@ -129,7 +129,7 @@ class HostContent:
 
     async def _fetch(self, request: Fetch) -> None:
         deployment, content, cache = request.deployment, request.content, self._open_cache()
-        async with cache.bringing(deployment, (content,), loads=request.loads):
+        async with cache.protect(deployment, (content,), loads=request.loads):
             if request.loads and isinstance(content, Image):
                 is_there = await self._is_loaded(content)
             else:

@@ -52,11 +52,11 @@ from gary.core.io_requests import InstallCredentials
 from gary.core.trust.keys import SEED_SIZE_BYTES, KeyPair
 from gary.core.trust.state import TrustState, found, founding_writes
 from gary.daemon.certificate_issuer import CertificateIssuer
-from gary.daemon.content import ContentQuestion, HostContent
+from gary.daemon.content import ContentRequest, HostContent
 from gary.daemon.host_access import check_links, has_gpus, policy_of
 from gary.daemon.io_handler import IoHandler
 from gary.daemon.log_format import configure_logging
-from gary.daemon.mounts import Files, FilesQuestion
+from gary.daemon.mounts import Files, FilesRequest
 from gary.errors import GaryError, StorageFailed, error_in
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
@@ -424,9 +424,9 @@ class Daemon:
     async def _handle_io_request(self, effect: RequestIo) -> None:
         if isinstance(effect.question, InstallCredentials):
             self._content.credentials = effect.question.credentials
-        if isinstance(effect.question, ContentQuestion):
+        if isinstance(effect.question, ContentRequest):
             answer = await self._content.answer(effect.question)
-        elif isinstance(effect.question, FilesQuestion):
+        elif isinstance(effect.question, FilesRequest):
             answer = await self._files.answer(effect.question)
         else:
             answer = await self._io.answer(effect.question)
@@ -483,7 +483,7 @@ class Daemon:
         Always yields to the event loop, so that a long log cannot keep this node from responding to its peers.
         """
         for command in {effect.command for effect in effects if isinstance(effect, Reply)} & self._replies.keys():
-            await self._replies[command].room()
+            await self._replies[command].wait_until_not_full()
         assert self._agent is not None
         while self._agent.is_log_held(stream):
             self._reader_progressed.clear()

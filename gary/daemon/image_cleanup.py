@@ -62,7 +62,7 @@ class ContentCache:
         self.worker = TransferWorkerProcess(setup, counters, self._may_sweep.set)
 
     @asynccontextmanager
-    async def bringing(self, deployment: str, contents: tuple[Content, ...], *, loads: bool) -> AsyncIterator[None]:
+    async def protect(self, deployment: str, contents: tuple[Content, ...], *, loads: bool) -> AsyncIterator[None]:
         """Protect ``contents`` from cleanup during the block, and afterwards until the deployment refers to them.
 
         The protection expires ``UNCLAIMED_S`` seconds after the block.
@@ -83,7 +83,7 @@ class ContentCache:
 
     async def find(self, deployment: str, content: Content) -> Presence:
         def look() -> Presence:
-            is_complete = self._store.is_whole(deployment, content)
+            is_complete = self._store.is_complete(deployment, content)
             sizes = (self._store.size_bytes(deployment, digest) for digest in self._store.digests(deployment, content))
             return Presence(is_stored=is_complete, stored_bytes=sum(sizes))
 
@@ -92,11 +92,11 @@ class ContentCache:
     async def admit(self, request: IssueTicket, credentials: Credentials) -> Ticket | None:
         deployment, contents = request.deployment, request.contents
         worker_request = Admit(deployment, contents, request.to_upload, credentials.certificate, credentials.key)
-        async with self.bringing(deployment, contents, loads=False):
+        async with self.protect(deployment, contents, loads=False):
             return await self._run(worker_request)
 
     async def fetch(self, request: Fetch) -> None:
-        """Download an image or file through the transfer worker. Call this only inside a ``bringing`` block."""
+        """Download an image or file through the transfer worker. Call this only inside a ``protect`` block."""
         await self._run(Get(request.deployment, request.content, request.sources, request.loads))
 
     async def keep(self, request: Keep) -> None:

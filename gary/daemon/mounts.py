@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from gary.daemon.file_modes import ModeWatch
     from gary.mounts.host import HostFiles
 
-FilesQuestion = PrepareMounts | CountUnpacked | GuardFiles | KeepFiles | Search
+FilesRequest = PrepareMounts | CountUnpacked | GuardFiles | KeepFiles | Search
 
 MOUNT_THREADS_MAX = 3
 """The maximum number of concurrent mount operations, so that the event loop's thread pool has threads left."""
@@ -59,7 +59,7 @@ class Files:
         if self._watch is not None:
             await self._watch.close()
 
-    async def answer(self, request: FilesQuestion) -> object:
+    async def answer(self, request: FilesRequest) -> object:
         """Execute a request about mounted files, and return its result or an ``IoFailure`` for ``Agent.answered``."""
         try:
             match request:
@@ -89,7 +89,7 @@ class Files:
         return HostFiles(self.places, Store(self._config.content_dir, free_bytes), free_bytes)
 
     async def _prepare_mounts(self, request: PrepareMounts) -> tuple[Mount, ...]:
-        from gary.mounts.host import ordinary
+        from gary.mounts.host import plain_mount
 
         deployment, fingerprint, service = request.deployment, request.fingerprint, request.service
         if (needed := self._needed.get(deployment, frozenset())) is not None:
@@ -98,11 +98,11 @@ class Files:
             if not await self._is_local(request.runtime):
                 if service.files:
                     raise MountError(NO_FILES)
-                return tuple(ordinary(service, mount, request.seedable) for mount in service.mounts)
+                return tuple(plain_mount(service, mount, request.seedable) for mount in service.mounts)
             if self._policy.declines:
                 await asyncio.to_thread(check_links, self._policy, service)
             mounts = await asyncio.to_thread(
-                self._host.lay_down, deployment, fingerprint, service, request.seedable, request.creatable
+                self._host.prepare, deployment, fingerprint, service, request.seedable, request.creatable
             )
             self._guard(deployment, fingerprint, service)
             return mounts

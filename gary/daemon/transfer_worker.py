@@ -11,7 +11,7 @@ from contextlib import suppress
 from gary.interpreter import module_command
 from gary.transfer.base import Ticket
 from gary.transfer.errors import TransferFailed
-from gary.transfer.ipc import LENGTH_BYTES, Errand, Get, Report, Setup, framed
+from gary.transfer.ipc import LENGTH_BYTES, Get, Report, Setup, WorkerRequest, framed
 
 FETCHES_MAX = 64
 EXIT_TIMEOUT_S = 2.0
@@ -36,7 +36,7 @@ class TransferWorkerProcess:
     def runs(self) -> bool:
         return self._pipe is not None
 
-    async def send(self, worker_request: Errand) -> asyncio.Future[Report]:
+    async def send(self, worker_request: WorkerRequest) -> asyncio.Future[Report]:
         """Send a request, starting the worker if needed, and return a future for its report. Calls must not overlap."""
         if isinstance(worker_request, Get) and len(self._waiting) >= FETCHES_MAX:
             raise TransferFailed(

@@ -101,12 +101,12 @@ def _write(source: IO[bytes], path: str, permissions: Permissions, *, is_written
     with io.FileIO(path, "x") as raw, io.BufferedWriter(raw) as file:
         shutil.copyfileobj(source, file, PIECE_BYTES)
         file.flush()
-        grant(path, permissions, is_written=is_written)
+        set_permissions(path, permissions, is_written=is_written)
         if flushes:
             os.fsync(file.fileno())
 
 
-def grant(path: Path | str, permissions: Permissions, *, is_written: bool) -> bool:
+def set_permissions(path: Path | str, permissions: Permissions, *, is_written: bool) -> bool:
     """Set the owner and mode of ``path``, and return whether either changed.
 
     If the agent may not change the owner, it continues only if the mode gives container users the same access anyway.
@@ -149,11 +149,11 @@ def unpack(
             progress(entry.offset)
             target = _target(path, entry)
             if entry.isdir():
-                os.mkdir(target, 0o700)  # noqa: PTH102 - see grant
+                os.mkdir(target, 0o700)  # noqa: PTH102 - see set_permissions
                 directories[target] = _permissions_of(entry)  # Applied last, because the mode may forbid writing.
             elif entry.issym():
                 Path(target).symlink_to(entry.linkname)
-                grant(target, _permissions_of(entry), is_written=is_written)
+                set_permissions(target, _permissions_of(entry), is_written=is_written)
             else:
                 # Bypass the buffer, which reads more than ``_BoundedReader`` allows (128 KiB since Python 3.14).
                 buffered = cast("io.BufferedReader", archive.extractfile(entry))
@@ -165,14 +165,14 @@ def unpack(
             raise tarfile.ReadError("the archive is empty")
         for target, permissions in reversed(directories.items()):
             with _open_directory(target) as directory:
-                grant(target, permissions, is_written=is_written)
+                set_permissions(target, permissions, is_written=is_written)
                 if count <= FLUSHED_SINGLY_MAX:
                     os.fsync(directory)
         if count > FLUSHED_SINGLY_MAX:
             syncfs(parent)
 
 
-def restore_rights(source: Archive, path: Path) -> bool:
+def restore_permissions(source: Archive, path: Path) -> bool:
     """Reset the files under ``path`` to the owners and modes in the archive. Return whether any of them differed.
 
     Entries that were deleted or replaced by another file type are skipped, with everything below them. Closes
@@ -183,7 +183,7 @@ def restore_rights(source: Archive, path: Path) -> bool:
         for entry in _entries(archive):
             target = _target(path, entry)
             if target.rpartition("/")[0] not in skipped and _has_same_type(target, entry):
-                has_changed |= grant(target, _permissions_of(entry), is_written=False)
+                has_changed |= set_permissions(target, _permissions_of(entry), is_written=False)
             elif entry.isdir():
                 skipped.add(target)
     return has_changed

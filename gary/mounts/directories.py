@@ -18,7 +18,7 @@ class MountDirs:
     """An agent's directories for mounted files: ``disk``, and the tmpfs candidates for secrets, best first."""
 
     state_dir: Path
-    memories: tuple[Path, ...]
+    tmpfs_dirs: tuple[Path, ...]
 
     @classmethod
     def of(cls, state_dir: Path) -> MountDirs:
@@ -31,21 +31,21 @@ class MountDirs:
         return self.state_dir / "files"
 
     def in_use(self) -> list[Path]:
-        return [root for root in (self.disk, *self.memories) if _is_private(root)]
+        return [root for root in (self.disk, *self.tmpfs_dirs) if _is_private(root)]
 
     def holds(self, path: str) -> bool:
         """Whether ``path``, after resolving symbolic links, is inside the agent's directories for mounted files."""
-        return any(Path(os.path.realpath(path)).is_relative_to(root) for root in (self.disk, *self.memories))
+        return any(Path(os.path.realpath(path)).is_relative_to(root) for root in (self.disk, *self.tmpfs_dirs))
 
-    def make_memory(self) -> Path:
+    def create_secrets_dir(self) -> Path:
         """Create and return the tmpfs directory for secrets. Raises ``MountError`` if no tmpfs is usable."""
-        for root in self.memories:
+        for root in self.tmpfs_dirs:
             if os.access(root.parent, os.W_OK) and _is_in_memory(root.parent):
                 root.mkdir(0o700, exist_ok=True)
                 if not _is_private(root):
                     raise MountError(f"the secrets directory {root} is not private to the agent's user; remove it")
                 return root
-        tried = " or ".join(str(root.parent) for root in self.memories)
+        tried = " or ".join(str(root.parent) for root in self.tmpfs_dirs)
         raise MountError(f"no writable tmpfs was found for secrets; mount one that the agent can write to at {tried}")
 
 

@@ -26,9 +26,9 @@ from gary.mounts.archives import (
     Permissions,
     atomic_create,
     flush,
-    grant,
     remove,
-    restore_rights,
+    restore_permissions,
+    set_permissions,
     unpack,
     write,
 )
@@ -63,7 +63,7 @@ class HostFiles:
         """
         self._unpacked: dict[tuple[str, str], int] = {}
 
-    def lay_down(
+    def prepare(
         self,
         deployment: str,
         fingerprint: str,
@@ -82,7 +82,7 @@ class HostFiles:
             prepared[file] = Mount(MountType.BIND, str(path), file.target, read_only=True)
         # One mount's initial contents may include the source of another, so prepare parent paths first.
         for mount in sorted(service.mounts, key=lambda mount: mount.source):
-            prepared[mount] = ordinary(service, mount, seedable)
+            prepared[mount] = plain_mount(service, mount, seedable)
             with _mount_errors(mount.beside or mount.source):
                 if mount.read_only and mount.payload is not None:
                     path = self._prepare_read_only(deployment, fingerprint, mount.payload)
@@ -106,7 +106,7 @@ class HostFiles:
             for number, file in enumerate(service.files):
                 with _mount_errors(f"{file.kind} {file.name}", "restore the permissions of"):
                     if (path := directory / f"{fingerprint}.{number}").exists():
-                        grant(path, Permissions(file.uid, file.gid, file.mode), is_written=False)
+                        set_permissions(path, Permissions(file.uid, file.gid, file.mode), is_written=False)
             for mount in service.mounts:
                 with _mount_errors(mount.beside, "restore the permissions of"):
                     if mount.read_only and mount.payload and (path := _tree_in(directory, mount.payload)).exists():
@@ -141,11 +141,11 @@ class HostFiles:
     def _prepare_file(self, deployment: str, name: str, file: File) -> Path:
         if file.payload is None:
             raise MountError("the deployment has no value for this secret or config; deploy it with `gary deploy`")
-        root = self._dirs.make_memory() if file.kind is FileKind.SECRET else self._dirs.disk
+        root = self._dirs.create_secrets_dir() if file.kind is FileKind.SECRET else self._dirs.disk
         path = self._directory(root, deployment) / name
         permissions = Permissions(file.uid, file.gid, file.mode)
         if _has_content(path, file.payload):
-            grant(path, permissions, is_written=False)
+            set_permissions(path, permissions, is_written=False)
         else:
             with self._open_payload(deployment, file.payload) as source, atomic_create(path, replaces=True) as staged:
                 write(source, staged, permissions)
@@ -172,7 +172,9 @@ class HostFiles:
         running.
         """
         changed_at = path.lstat().st_ctime_ns
-        if self._verified.get(path) != changed_at and not restore_rights(self._open_payload(deployment, payload), path):
+        if self._verified.get(path) != changed_at and not restore_permissions(
+            self._open_payload(deployment, payload), path
+        ):
             self._verified[path] = changed_at
 
     def _prepare_writable(self, deployment: str, service: Service, mount: Mount, *, may_seed: bool) -> None:
@@ -204,7 +206,9 @@ class HostFiles:
             with self._open_payload(deployment, payload) as source, atomic_create(path, replaces=True) as staged:
                 unpack(source, staged, is_written=True)
                 former = path.lstat()
-                grant(staged, Permissions(former.st_uid, former.st_gid, staged.stat().st_mode & 0o777), is_written=True)
+                set_permissions(
+                    staged, Permissions(former.st_uid, former.st_gid, staged.stat().st_mode & 0o777), is_written=True
+                )
                 if not is_outdated():
                     raise MountError("the file was modified during the update, so it was not replaced")
 
@@ -262,7 +266,7 @@ class HostFiles:
         return directory
 
 
-def ordinary(service: Service, mount: Mount, seedable: Collection[str]) -> Mount:
+def plain_mount(service: Service, mount: Mount, seedable: Collection[str]) -> Mount:
     """Return ``mount`` without its upload fields, as a plain mount for the container engine.
 
     Drops ``create_host_path`` where uploaded files or existing data are expected, so that the engine does not create an
@@ -300,7 +304,7 @@ def _create_empty_directory(path: Path, user: str) -> None:
     uid, gid = (int(part) if part.isdecimal() and len(part) < 10 else 0 for part in user.partition(":")[::2])
     with atomic_create(path) as staged:
         staged.mkdir()
-        grant(staged, Permissions(uid, gid, 0o755), is_written=True)
+        set_permissions(staged, Permissions(uid, gid, 0o755), is_written=True)
 
 
 def _tree_in(directory: Path, payload: Payload) -> Path:

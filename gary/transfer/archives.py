@@ -113,7 +113,7 @@ def _files(stream: Readable) -> Iterator[tuple[str, _File]]:
         _read_exactly(stream, -size % _BLOCK_BYTES)
 
 
-def pieces(stream: Readable) -> Iterator[ArchiveFile]:
+def read_files(stream: Readable) -> Iterator[ArchiveFile]:
     """Yield each file of a ``docker save`` stream that may be an image config or a layer.
 
     The files come in any order and may belong to any platform. Raises ``ArchiveError``.
@@ -184,7 +184,7 @@ def _document(data: bytes) -> dict[str, Any]:
 
 
 @dataclass(frozen=True, slots=True)
-class Survey:
+class ArchiveSummary:
     """A summary of the OCI archive of one image from the containerd image store.
 
     - ``ids``: the config digest for each platform whose layers are all in the archive.
@@ -215,7 +215,7 @@ class Survey:
         return Pin(Origin.PRIVATE if digest else Origin.LOCAL, variants, digest) if variants else None
 
 
-def survey(stream: Readable, id: str = "") -> Survey:
+def survey(stream: Readable, id: str = "") -> ArchiveSummary:
     """Summarize the platforms and layers of the image ``id`` in an OCI archive. Without ``id``, use its only image.
 
     Other images and attestations are ignored. Raises ``ArchiveError``, also if the image is not in the archive.
@@ -237,7 +237,7 @@ def survey(stream: Readable, id: str = "") -> Survey:
     notes = (roots[0].get("annotations") or {}).items()
     hosts = {key.removeprefix(_SOURCE): str(paths) for key, paths in notes if key.startswith(_SOURCE)}
     sources = frozenset(f"{host}/{path}" for host, paths in hosts.items() for path in paths.split(","))
-    return Survey(ids, blobs, incomplete, sources)
+    return ArchiveSummary(ids, blobs, incomplete, sources)
 
 
 def _documents(stream: Readable) -> dict[str, Document]:

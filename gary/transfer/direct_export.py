@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import closing
 from typing import TypeVar
 
-from gary.transfer.archives import pieces
+from gary.transfer.archives import read_files
 from gary.transfer.base import Image
 from gary.transfer.engine import Engine
 from gary.transfer.errors import PeerFailed
@@ -62,9 +62,9 @@ class DirectExport:
         """Map each blob's key to its position among the archive's files and its size in bytes."""
         keys, locations = keys_of(self._engine, self._image), {}
         with self._engine.export(self._image) as stream:
-            for index, piece in enumerate(pieces(stream)):
+            for index, archive_file in enumerate(read_files(stream)):
                 hashed, size_bytes = hashlib.sha256(), 0
-                for chunk in piece.chunks:
+                for chunk in archive_file.chunks:
                     hashed.update(chunk)
                     size_bytes += len(chunk)
                 if key := keys.get(SHA256 + hashed.hexdigest()):
@@ -73,8 +73,8 @@ class DirectExport:
 
     def _chunks(self, index: int, offset: int) -> Generator[bytes, None, None]:
         with self._engine.export(self._image) as stream:
-            for piece in itertools.islice(pieces(stream), index, index + 1):
-                for chunk in piece.chunks:
+            for archive_file in itertools.islice(read_files(stream), index, index + 1):
+                for chunk in archive_file.chunks:
                     if offset < len(chunk):
                         yield chunk[offset:]
                     offset = max(0, offset - len(chunk))

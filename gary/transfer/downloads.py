@@ -15,7 +15,7 @@ from gary.transfer.engine import Engine, EngineError
 from gary.transfer.errors import TransferFailed
 from gary.transfer.exports import export
 from gary.transfer.partial_blobs import KEEPALIVE_INTERVAL_S, OpenBlob, PartialBlobs
-from gary.transfer.protocol import SILENCE_S
+from gary.transfer.protocol import READ_TIMEOUT_S
 from gary.transfer.sources import Sources
 from gary.transfer.store import CONFIGURATION_BYTES_MAX, key_of
 
@@ -46,7 +46,7 @@ class Downloads:
     ``engine`` is None on a host without a container engine. Methods block and raise one of ``FAILURES``.
     """
 
-    def __init__(self, partials: PartialBlobs, engine: Engine | None, timeout_s: float = SILENCE_S) -> None:
+    def __init__(self, partials: PartialBlobs, engine: Engine | None, timeout_s: float = READ_TIMEOUT_S) -> None:
         self.partials = partials
         self._store = partials.store
         self.engine = engine

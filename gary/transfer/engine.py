@@ -142,10 +142,10 @@ class Engine:
         """Return the engine's copy of exactly this image (by ID or digest, not just by tag), or None."""
         for name in self._candidates(image):
             if (inspected := self.inspect(name)) is not None:
-                is_meant = image_identity.is_meant(image, inspected)
-                if is_meant is None:
-                    is_meant = image_identity.variant_of(image).id in self._surveyed(inspected).ids.values()
-                if is_meant:
+                is_same_image = image_identity.is_same_image(image, inspected)
+                if is_same_image is None:
+                    is_same_image = image_identity.variant_of(image).id in self._surveyed(inspected).ids.values()
+                if is_same_image:
                     return Found(name, inspected)
         return None
 
@@ -184,11 +184,15 @@ class Engine:
             return image_identity.layers_in(inspected)
         id = self.id_of(image)  # The inspect data describes another platform, so read the config from an export.
         with self.export(image) as stream:
-            found = (b"".join(piece.chunks) for piece in archives.pieces(stream) if piece.digest == id)
+            found = (
+                b"".join(archive_file.chunks)
+                for archive_file in archives.read_files(stream)
+                if archive_file.digest == id
+            )
             return archives.layers_of(next(found, b""))
 
     def export(self, image: Image) -> contextlib.AbstractContextManager[archives.Readable]:
-        """Open a ``docker save`` stream of the image, to be read with ``archives.pieces``."""
+        """Open a ``docker save`` stream of the image, to be read with ``archives.read_files``."""
         return self._save(self._require(image).inspected["Id"])
 
     @_engine_errors()
@@ -317,7 +321,7 @@ class Engine:
         inspected = self.inspect(id)
         return () if inspected is None else image_identity.layers_in(inspected)
 
-    def _surveyed(self, inspected: Mapping[str, Any]) -> archives.Survey:
+    def _surveyed(self, inspected: Mapping[str, Any]) -> archives.ArchiveSummary:
         """Export the inspected image to find its platforms and blobs. The result is cached."""
         with self._survey_lock:  # Several replicas request the same image at once; export it only once.
             survey = self._surveys(inspected["Id"], str([inspected.get(key) for key in ("Metadata", "Size", "RootFS")]))
@@ -325,7 +329,7 @@ class Engine:
             self._manifests = dict(known) | dict.fromkeys(survey.ids.values(), inspected["Id"])
         return survey
 
-    def _survey(self, id: str, _changed: str) -> archives.Survey:
+    def _survey(self, id: str, _changed: str) -> archives.ArchiveSummary:
         """Export the image ``id`` and summarize the archive.
 
         ``_changed`` is only part of the cache key: more platforms or layers may be pulled under the same ID later.

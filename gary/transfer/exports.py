@@ -6,7 +6,7 @@ import hashlib
 import os
 from collections.abc import Collection, Mapping
 
-from gary.transfer.archives import ArchiveFile, pieces
+from gary.transfer.archives import ArchiveFile, read_files
 from gary.transfer.base import Image
 from gary.transfer.engine import Engine
 from gary.transfer.errors import TransferFailed
@@ -31,9 +31,9 @@ def export(partials: PartialBlobs, engine: Engine, deployment: str, image: Image
     def read(sizes_skipped: Collection[int]) -> None:
         partials.count("exports")
         with engine.export(image) as stream:
-            for piece in pieces(stream):
-                if piece.digest or piece.size_bytes not in sizes_skipped:
-                    _store_file(partials, deployment, piece, missing())
+            for archive_file in read_files(stream):
+                if archive_file.digest or archive_file.size_bytes not in sizes_skipped:
+                    _store_file(partials, deployment, archive_file, missing())
                 if not missing():
                     return
 
@@ -51,26 +51,26 @@ def export(partials: PartialBlobs, engine: Engine, deployment: str, image: Image
         )
 
 
-def _store_file(partials: PartialBlobs, deployment: str, piece: ArchiveFile, missing: Mapping[str, str]) -> None:
+def _store_file(partials: PartialBlobs, deployment: str, archive_file: ArchiveFile, missing: Mapping[str, str]) -> None:
     """Store one file of the image archive if it is among the ``missing`` blobs."""
-    if piece.digest and piece.digest not in missing:
+    if archive_file.digest and archive_file.digest not in missing:
         return
-    if piece.digest and piece.size_bytes is not None:
-        with partials.claim(deployment, missing[piece.digest], waits=False) as partial:
+    if archive_file.digest and archive_file.size_bytes is not None:
+        with partials.claim(deployment, missing[archive_file.digest], waits=False) as partial:
             if partial is not None:
                 partials.discard(partial)
-                partials.receive(partial, piece.size_bytes, piece.chunks)
+                partials.receive(partial, archive_file.size_bytes, archive_file.chunks)
                 return
-    _store_unnamed_file(partials, deployment, piece, missing)
+    _store_unnamed_file(partials, deployment, archive_file, missing)
 
 
 def _store_unnamed_file(
-    partials: PartialBlobs, deployment: str, piece: ArchiveFile, missing: Mapping[str, str]
+    partials: PartialBlobs, deployment: str, archive_file: ArchiveFile, missing: Mapping[str, str]
 ) -> None:
     """Write a file of the image archive to disk while hashing it, and keep it only if it is a ``missing`` blob."""
     path = partials.store.directory(deployment) / f"{os.urandom(8).hex()}.part"
     hashed = hashlib.sha256()
-    partials.store.check_free_space(piece.size_bytes or 0)
+    partials.store.check_free_space(archive_file.size_bytes or 0)
     try:
         with path.open("wb") as file:
 
@@ -78,7 +78,7 @@ def _store_unnamed_file(
                 partials.write(deployment, file, chunk)
                 return chunk
 
-            consume_in_thread(map(write, piece.chunks), hashed.update)
+            consume_in_thread(map(write, archive_file.chunks), hashed.update)
         if key := missing.get(SHA256 + hashed.hexdigest()):
             with partials.changed:
                 path.rename(partials.store.path(deployment, key))

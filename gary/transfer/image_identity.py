@@ -156,7 +156,7 @@ def layers_in(inspected: Mapping[str, Any]) -> tuple[str, ...]:
     return tuple(inspected["RootFS"].get("Layers") or ())
 
 
-def is_meant(image: Image, inspected: Mapping[str, Any]) -> bool | None:
+def is_same_image(image: Image, inspected: Mapping[str, Any]) -> bool | None:
     """Whether the inspect data belongs to ``image``. None means that only exporting the image can decide this."""
     wanted, found = variant_of(image).id, id_in(inspected)
     if wanted and found:

@@ -55,7 +55,7 @@ class Sweep(NamedTuple):
     needed: Mapping[str, tuple[Content, ...] | None]
 
 
-Errand = Admit | Get | Sweep
+WorkerRequest = Admit | Get | Sweep
 
 
 class Report(NamedTuple):
@@ -72,7 +72,7 @@ class Report(NamedTuple):
     is_idle: bool = False
 
 
-def framed(value: Setup | tuple[int, Errand] | Report) -> bytes:
+def framed(value: Setup | tuple[int, WorkerRequest] | Report) -> bytes:
     """Pickle ``value`` and prefix it with its length."""
     data = pickle.dumps(value)
     return len(data).to_bytes(LENGTH_BYTES) + data

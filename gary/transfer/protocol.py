@@ -21,7 +21,7 @@ GREETING = b"gary courier 1\n"
 CHUNK_BYTES = 2**20
 MESSAGE_BYTES_MAX = 2**16
 CONNECT_S = 3.0
-SILENCE_S = 10.0
+READ_TIMEOUT_S = 10.0
 """The read timeout of a download. A source that is itself waiting for data sends "wait" messages to stay alive."""
 WAIT_TIMEOUT_S = 600.0
 """The timeout for a peer that may have to wait for its container engine or for its own download."""
@@ -45,7 +45,7 @@ def string_list(message: Message, name: str) -> list[str]:
     return value
 
 
-def closed_port(host: str, port: int, error: OSError) -> str:
+def describe_connect_error(host: str, port: int, error: OSError) -> str:
     """Return the error message, with a suggested fix, for a failed connection to a host's transfer port."""
     return (
         f"cannot connect to TCP port {port} of {host} ({error.strerror or 'timed out'}); allow that port between the "
@@ -117,7 +117,7 @@ def dial(host: str, ticket: Ticket, key: str, timeout_s: float) -> Connection:
     try:
         sock = socket.create_connection((host, ticket.port), CONNECT_S)
     except OSError as error:
-        raise PeerFailed(closed_port(host, ticket.port, error)) from error
+        raise PeerFailed(describe_connect_error(host, ticket.port, error)) from error
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return begin(sock, ticket, key, timeout_s)
 

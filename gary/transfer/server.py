@@ -17,7 +17,7 @@ from gary.transfer.base import Content, Ticket
 from gary.transfer.downloads import FAILURES, Downloads, describe_error
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.ipc import Admit
-from gary.transfer.protocol import CHUNK_BYTES, GREETING, SILENCE_S, WAIT_TIMEOUT_S, Connection
+from gary.transfer.protocol import CHUNK_BYTES, GREETING, READ_TIMEOUT_S, WAIT_TIMEOUT_S, Connection
 from gary.transfer.sessions import Session
 from gary.transfer.store import key_of
 
@@ -98,7 +98,7 @@ class Server:
                 if now > grant.used_at + (UPLOAD_TICKET_S if grant.to_upload else TICKET_S):
                     del self._grants[hashed]
             for sock, since in self._unauthenticated.items():
-                if now > since + SILENCE_S or not self._grants:
+                if now > since + READ_TIMEOUT_S or not self._grants:
                     _shut_down(sock)
             if not self._grants and self._listener is not None:
                 listener, self._listener = self._listener, None

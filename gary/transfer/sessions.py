@@ -49,7 +49,7 @@ class Session:
                 if (digest := str(message.get("put"))) not in missing:
                     raise PeerFailed("the transfer ticket does not allow uploading this blob")
                 self._receive(digest, number(message, "size", size_bytes_max(self._content, digest)))
-        if not self._store.is_whole(self._deployment, self._content):
+        if not self._store.is_complete(self._deployment, self._content):
             raise PeerFailed("the uploaded data is not a valid image")
         self._store.flush(self._deployment, self._content)
         self._connection.send_message(missing=[])

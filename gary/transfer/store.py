@@ -96,7 +96,7 @@ class Store:
         configuration = None if isinstance(content, Blob) else self.configuration(deployment, key)
         return (key,) if configuration is None else (key, *dict.fromkeys(layers_of(configuration)))
 
-    def is_whole(self, deployment: str, content: Content) -> bool:
+    def is_complete(self, deployment: str, content: Content) -> bool:
         is_known = isinstance(content, Blob) or self.configuration(deployment, key_of(content)) is not None
         return is_known and all(self.has(deployment, digest) for digest in self.digests(deployment, content))
 

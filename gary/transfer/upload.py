@@ -16,7 +16,7 @@ from typing import IO
 from urllib.parse import quote
 
 from gary.errors import CommandError, ErrorCode, error_in
-from gary.transfer.archives import ArchiveError, ArchiveFile, pieces
+from gary.transfer.archives import ArchiveError, ArchiveFile, read_files
 from gary.transfer.base import Blob, Content, Ticket
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.protocol import (
@@ -69,7 +69,7 @@ def upload(
         sender = _Sender(connection, progress)
         try:
             if not isinstance(content, Blob):
-                _send_image(sender, key, pieces(stream))
+                _send_image(sender, key, read_files(stream))
             elif sender.missing:
                 sender.put(key, content.size_bytes, _chunks(stream))
             while stream.read(CHUNK_BYTES):
@@ -131,12 +131,12 @@ def _send_image(sender: _Sender, key: str, found: Iterator[ArchiveFile]) -> None
     """
     waiting: dict[str, IO[bytes]] = {}
     with ExitStack() as files:
-        while sender.missing and (piece := next(found, None)) is not None:
-            if piece.digest in sender.missing and piece.size_bytes is not None:
-                sender.put(piece.digest, piece.size_bytes, piece.chunks)
-            elif not piece.digest or piece.digest in sender.missing or key in sender.missing:
+        while sender.missing and (archive_file := next(found, None)) is not None:
+            if archive_file.digest in sender.missing and archive_file.size_bytes is not None:
+                sender.put(archive_file.digest, archive_file.size_bytes, archive_file.chunks)
+            elif not archive_file.digest or archive_file.digest in sender.missing or key in sender.missing:
                 spool, hashed = files.enter_context(tempfile.TemporaryFile()), hashlib.sha256()
-                for chunk in piece.chunks:
+                for chunk in archive_file.chunks:
                     hashed.update(chunk)
                     spool.write(chunk)
                 waiting[SHA256 + hashed.hexdigest()] = spool

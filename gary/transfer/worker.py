@@ -18,7 +18,7 @@ from typing import Any, NoReturn
 from gary.transfer.base import Ticket
 from gary.transfer.downloads import FAILURES, Downloads, describe_error
 from gary.transfer.engine import Engine
-from gary.transfer.ipc import LENGTH_BYTES, Admit, Errand, Get, Report, Setup, Sweep, framed
+from gary.transfer.ipc import LENGTH_BYTES, Admit, Get, Report, Setup, Sweep, WorkerRequest, framed
 from gary.transfer.partial_blobs import PartialBlobs
 from gary.transfer.server import Server
 from gary.transfer.store import Store
@@ -37,7 +37,7 @@ class TransferWorker:
         self._reporting = threading.Lock()
         self._busy_at = time.monotonic()
 
-    def handle(self, number: int, worker_request: Errand) -> None:
+    def handle(self, number: int, worker_request: WorkerRequest) -> None:
         """Handle one request from the agent. Requests start in order; each download continues in its own thread."""
         try:
             if not isinstance(worker_request, Sweep):

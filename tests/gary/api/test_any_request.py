@@ -26,7 +26,7 @@ from tests.gary.api.raw_client import Raw
 
 CORPUS = sorted((Path(__file__).parent / "corpus").glob("*.http"))
 STATUSES = {200, 403, 408, 413, 417, 431, *STATUS.values()} - {STATUS[code] for code in STATUS if code == "internal"}
-HASTY = Limits(head_s=0.05, body_s=0.05, farewell_s=0.05)
+HASTY = Limits(head_s=0.05, body_s=0.05, close_timeout_s=0.05)
 
 any_request = settings(max_examples=examples(200), suppress_health_check=[HealthCheck.function_scoped_fixture])
 
@@ -39,7 +39,7 @@ def agents() -> Iterator[dict[bool, AgentDouble]]:
             is_hasty: running.enter_context(
                 AgentDouble(Path(directory) / f"s{is_hasty}", PreparedCommands(), limits=limits)
             )
-            for is_hasty, limits in ((True, HASTY), (False, Limits(head_s=1.0, body_s=1.0, farewell_s=0.05)))
+            for is_hasty, limits in ((True, HASTY), (False, Limits(head_s=1.0, body_s=1.0, close_timeout_s=0.05)))
         }
 
 

@@ -22,7 +22,7 @@ from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.api.raw_client import WAIT_S, Raw
 
 PATIENT = Limits()
-HASTY = Limits(head_s=0.5, farewell_s=0.2)
+HASTY = Limits(head_s=0.5, close_timeout_s=0.2)
 GET = b"GET /v1/version HTTP/1.1\r\nHost: gary\r\n\r\n"
 FOLLOW = b"GET /v1/events?follow=1 HTTP/1.1\r\nHost: gary\r\n\r\n"
 
@@ -81,7 +81,7 @@ def test_a_head_that_comes_byte_by_byte_has_no_more_time_than_another(serve: Ser
 
 
 def test_a_body_that_does_not_come_is_not_waited_for(serve: Serve, client: Client) -> None:
-    agent = serve(Limits(body_s=0.2, farewell_s=0.2))
+    agent = serve(Limits(body_s=0.2, close_timeout_s=0.2))
     head = b"POST /v1/leave HTTP/1.1\r\nHost: gary\r\nContent-Length: 100\r\n\r\n"
     slow = client(agent).say(head, b"{")
     assert client(agent).say(GET).answer()[0] == 200
@@ -145,7 +145,7 @@ def test_one_too_many_is_told_so_until_somebody_goes(serve: Serve, client: Clien
 
 
 def test_a_crowd_does_not_outlast_its_time(serve: Serve, client: Client) -> None:
-    agent = serve(Limits(head_s=0.5, farewell_s=0.2, connections_max=20))
+    agent = serve(Limits(head_s=0.5, close_timeout_s=0.2, connections_max=20))
     crowd = [client(agent) for _ in range(200)]
     for one in crowd:
         one.hear()
@@ -199,7 +199,7 @@ def _get(*headers: bytes, target: bytes = b"/v1/version") -> bytes:
     ids=lambda value: ascii(value[:70]) if isinstance(value, bytes) else str(value),
 )
 def test_what_is_too_large_is_refused(serve: Serve, client: Client, request_: bytes, status: int) -> None:
-    agent = serve(Limits(farewell_s=0.2))
+    agent = serve(Limits(close_timeout_s=0.2))
     found, answer = client(agent).say(request_).answer()
     assert (found, answer["error"]["code"]) == (status, "bad_request")
     assert agent.commands.asked == []

@@ -51,10 +51,10 @@ async def test_an_item_larger_than_all_room_is_lost_and_the_end_never() -> None:
 
 async def test_whoever_feeds_it_waits_until_half_of_it_is_read() -> None:
     replies = Replies(7, ROOM_FOR_TEN)
-    await replies.room()
+    await replies.wait_until_not_full()
     for number in range(10):
         replies.put(_line(number))
-    feeding = [asyncio.create_task(replies.room()) for _ in range(2)]
+    feeding = [asyncio.create_task(replies.wait_until_not_full()) for _ in range(2)]
     for _ in range(4):
         await replies.get()
         await asyncio.sleep(0)

@@ -66,7 +66,7 @@ class Node:
 
     def lay(self, what: Mount | File, fingerprint: str = "f1", *, may_seed: bool = True) -> Path:
         service = Service("web", files=(what,)) if isinstance(what, File) else Service("web", mounts=(what,))
-        return Path(self.files.lay_down("shop", fingerprint, service, [str(self.data)] * may_seed)[0].source)
+        return Path(self.files.prepare("shop", fingerprint, service, [str(self.data)] * may_seed)[0].source)
 
     def stored(self, payload: Payload) -> Payload:
         self.store.prepare("shop")
@@ -186,7 +186,7 @@ def test_other_users_of_a_host_cannot_reach_what_is_seeded_in_new_directories(no
 
 def test_restoring_modes_follows_no_link_and_leaves_what_services_write(node: Node) -> None:
     service = Service("web", mounts=(node.mount(TREE, read_only=True), replace(node.mount(TREE), target="/rw")))
-    tree, data = (Path(one.source) for one in node.files.lay_down("shop", "f1", service, [str(node.data)]))
+    tree, data = (Path(one.source) for one in node.files.prepare("shop", "f1", service, [str(node.data)]))
     remove(tree / "bin")
     (tree / "bin").symlink_to(data / "bin")
     (data / "bin/run").chmod(0o600)
@@ -198,7 +198,7 @@ def test_an_absolute_path_is_created_only_below_what_has_to_exist(node: Node) ->
     service = Service("web", user=f"{os.getuid()}:{os.getgid()}", mounts=(node.mount(None).of_the_host(),))
 
     def create(path: Path, base: Path) -> None:
-        node.files.lay_down("shop", "f1", service, (), [(str(path), str(base))])
+        node.files.prepare("shop", "f1", service, (), [(str(path), str(base))])
 
     with pytest.raises(MountError, match="may have held data"):
         create(node.data, node.data.parent)

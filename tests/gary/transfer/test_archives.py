@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.spec import Origin, Pin, Variant
-from gary.transfer.archives import CHUNK_BYTES, ArchiveError, archive, layers_of, pieces, survey
+from gary.transfer.archives import CHUNK_BYTES, ArchiveError, archive, layers_of, read_files, survey
 from gary.transfer.base import Image
 from gary.transfer.image_identity import own_name, source_of
 from tests.engines.engines import configuration_of, digest_of, tar_of
@@ -31,11 +31,14 @@ def blobs(*contents: bytes) -> io.BytesIO:
 
 
 def read(stream: io.BytesIO) -> list[bytes]:
-    return [b"".join(piece.chunks) for piece in pieces(stream)]
+    return [b"".join(archive_file.chunks) for archive_file in read_files(stream)]
 
 
 def test_an_uncompressed_blob_is_known_before_it_is_read() -> None:
-    told = [(piece.digest, piece.size_bytes) for piece in pieces(blobs(LAYER, gzip.compress(LAYER)))]
+    told = [
+        (archive_file.digest, archive_file.size_bytes)
+        for archive_file in read_files(blobs(LAYER, gzip.compress(LAYER)))
+    ]
     assert told == [(digest_of(LAYER), len(LAYER)), ("", None)]
 
 
@@ -44,7 +47,10 @@ def test_a_compressed_layer_is_unpacked_in_small_chunks_or_left_half_read(progra
     require_programs(program)
     packed = subprocess.run([program], input=LAYER, capture_output=True, check=True).stdout
     assert read(blobs(packed + packed, b"next")) == [LAYER + LAYER, b"next"]
-    assert [next(piece.chunks) for piece in pieces(blobs(packed, b"next"))] == [LAYER[:CHUNK_BYTES], b"next"]
+    assert [next(archive_file.chunks) for archive_file in read_files(blobs(packed, b"next"))] == [
+        LAYER[:CHUNK_BYTES],
+        b"next",
+    ]
     with pytest.raises(ArchiveError, match="corrupt"):
         read(blobs(packed[:-100]))
 
@@ -64,7 +70,7 @@ def test_an_archive_that_breaks_off_is_not_taken_for_whole(length: int) -> None:
 def test_the_size_of_a_huge_layer_is_in_a_header_of_its_own() -> None:
     entry = tarfile.TarInfo("a/layer.tar")
     entry.size = 9 << 30
-    assert next(pieces(io.BytesIO(entry.tobuf(tarfile.PAX_FORMAT) + LAYER))).size_bytes == entry.size
+    assert next(read_files(io.BytesIO(entry.tobuf(tarfile.PAX_FORMAT) + LAYER))).size_bytes == entry.size
 
 
 @pytest.mark.parametrize("data", [b"", b"[]", b'{"rootfs": 1}', b'{"rootfs": {"diff_ids": ["../x"]}}'])

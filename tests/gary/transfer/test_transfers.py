@@ -87,7 +87,7 @@ def test_a_public_image_travels_though_its_pin_has_no_id(host: Hosts) -> None:
 def test_an_empty_blob_travels(host: Hosts) -> None:
     empty, second = Blob(digest_of(b""), 0), host()
     second.fetch(empty, host().holding(b"").source(empty))
-    assert second.store.is_whole(APP, empty)
+    assert second.store.is_complete(APP, empty)
 
 
 def test_a_layer_is_passed_on_and_loaded_as_it_arrives_and_goes_on_from_the_next_source(
