@@ -24,7 +24,7 @@ async def test_a_peer_is_found_by_its_host_name_and_a_bad_one_keeps_no_engine_fr
     world = IoHandler(tmp_path, Mock(), Mock(), Mock(), {"docker": engine}, made)
     answer = await world.answer(ApplyNetwork(Wanted((ours,), (peer("localhost:51820"), peer("nonsense")))))
     assert isinstance(answer, IoFailure)
-    assert "'nonsense' is left out" in answer.reason
+    assert "ignoring the invalid peer at 'nonsense'" in answer.reason
     assert made.applied.peers == (peer("127.0.0.1:51820"),)
     engine.keep_networks.assert_awaited_once_with([ours.id])
 
