@@ -7,12 +7,10 @@ import random
 
 from gary.core.io_requests import SendJoinRequest
 from gossip import GossipError, Lane, Peer, TransportConfig, TransportFactory
-from gossip.transport import NOT_TRUSTED
+from gossip.transport import NOT_TRUSTED, PEER_CLOSED
 
 ANSWER_WAIT_S = 10.0
 RETRY_DELAY_RANGE_S = (0.1, 0.4)
-HUNG_UP = "hung up"
-"""The phrase in a transport's failure reason that shows that the peer closed the connection without replying."""
 
 
 class JoinConnectionFailed(Exception):
@@ -43,7 +41,7 @@ async def knock(make_transport: TransportFactory, request: SendJoinRequest) -> b
                 try:
                     return await _send_once(make_transport, request)
                 except JoinConnectionFailed as closed:
-                    if HUNG_UP not in str(closed):
+                    if PEER_CLOSED not in str(closed):
                         raise
                 # The peer has reached its limit of joining nodes. Retry after a random delay.
                 await asyncio.sleep(random.uniform(*RETRY_DELAY_RANGE_S))
