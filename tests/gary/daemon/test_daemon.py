@@ -73,7 +73,7 @@ async def test_who_asks_for_an_engine_that_is_not_there_hears_of_it() -> None:
         async with aclosing(started.stream("events", {"follow": True})) as events:
             event = await anext(events)
         assert event["kind"] == "engine"
-        assert "the docker runtime does not answer" in str(event["message"])
+        assert "cannot reach the docker runtime" in str(event["message"])
 
 
 async def test_the_network_of_the_settings_is_used_with_their_range_and_its_counts_are_metrics(
