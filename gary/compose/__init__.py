@@ -1,22 +1,26 @@
-"""Compose files: a file's text and an environment in, a canonical spec or every error with its line out.
+"""Parse Compose files into a canonical spec, or report every error with its line number.
 
-This package belongs to the CLI's process; an agent never imports it.
+Only the CLI imports this package. The agent never does.
 
-How the parser was chosen. The index has ``compose-spec`` (0.2.1, bindings of a Rust crate), the JSON schema of the
-specification, and PyYAML. Tried on the files that Docker Compose takes, ``compose-spec``
+Gary has its own parser because the alternatives fall short. On files that Docker Compose accepts, ``compose-spec``
+(0.2.1, bindings to a Rust crate):
 
-- refuses valid ones: merge keys (``<<``), ``restart: on-failure:3``, ``~/data:/data``, images with tag and digest,
-  ``1.5g``, ``replicas: "3"``, ``user: 1000``;
-- takes wrong ones (``80:80/icmp``, an unbalanced quote in a command, any text as constraint, capability or network
-  mode) and drops keys without a word (``create_host_path``, ``env_file.format``);
-- reports only the first error, replaces no variables, and loads pydantic (0.3 s at each start).
+- rejects valid input: merge keys (``<<``), ``restart: on-failure:3``, ``~/data:/data``, images with both a tag and a
+  digest, ``1.5g``, ``replicas: "3"``, ``user: 1000``;
+- accepts invalid input (``80:80/icmp``, an unbalanced quote in a command, any string as a constraint, capability or
+  network mode) and silently drops keys (``create_host_path``, ``env_file.format``);
+- reports only the first error, does not interpolate variables, and loads pydantic (0.3 s at each start).
 
-The JSON schema knows types and names, but no lines, no short syntaxes and no reasons. So the text is read as YAML
-events by PyYAML (``tree``), which keeps the place of every key; variables are replaced as Compose does
-(``interpolation``, ``dotenv``); one table says of each key of the specification whether it is honoured (``keys``); and
-each value is read by the rules of the specification (``values``, ``mounts``, ``service``). Scalars keep the text that
-the file shows: ``1.10`` stays ``1.10``, where Compose makes it ``1.1``. Several files become one tree before any
-key is read (``sources``, ``assembly``, ``merge``).
+The JSON schema of the specification checks types and names, but has no line numbers, short syntaxes or explanations.
+
+Parsing has these steps:
+
+1. ``tree`` reads PyYAML's events and records the position of every key. Scalars keep their spelling: ``1.10`` stays
+   ``1.10``, whereas Compose turns it into ``1.1``.
+2. ``interpolation`` and ``dotenv`` substitute variables as Compose does.
+3. ``sources``, ``assembly`` and ``merge`` combine several files into one tree before any key is interpreted.
+4. The table in ``keys`` decides whether each key is supported.
+5. ``values``, ``mounts`` and ``service`` parse each value by the rules of the specification.
 """
 
 from gary.compose.application import Application, default_name, load, read

@@ -8,7 +8,7 @@ from gary.compose.reference import reference
 
 
 def main(arguments: list[str]) -> int:
-    """Print what is asked for; 2 if that is nothing known."""
+    """Print the Compose key reference and return 0, or print the usage and return 2 for any other arguments."""
     if arguments != ["reference"]:
         print("usage: python -m gary.compose reference", file=sys.stderr)
         return 2

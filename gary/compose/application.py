@@ -1,4 +1,4 @@
-"""Compose files from their bytes to a ``Spec``: the whole way, with everything that is wrong told at once."""
+"""Entry points that load Compose files into a ``Spec`` and report all errors at once."""
 
 from __future__ import annotations
 
@@ -44,11 +44,13 @@ _DECLARING = ("volumes", "networks", "secrets", "configs")
 
 @dataclass(frozen=True, slots=True)
 class Application:
-    """``own_name``: what its files or their directory call it; the spec may have been given another name.
+    """The result of parsing an application's Compose files: the spec, and the extra data that ``gary deploy`` needs.
 
-    ``builds``: in the order in which to make them. ``declarations``: where the values of secrets and configs are; the
-    spec has none of them yet. ``with_partition``: the services that say ``x-gary.partition`` themselves.
-    ``creatable_paths``: the absolute paths that Compose would create.
+    - ``own_name``: the name from the files or their directory. A flag or variable may give the spec another name.
+    - ``builds``: the images to build, in build order.
+    - ``declarations``: where to get the values of secrets and configs. The spec does not contain the values yet.
+    - ``with_partition``: the services that set ``x-gary.partition`` explicitly.
+    - ``creatable_paths``: the absolute bind mount sources that Compose would create if they are missing.
     """
 
     spec: Spec
@@ -68,12 +70,14 @@ def load(
     env_files: Sequence[Path] = (),
     warn: Warn = lambda warning: None,
 ) -> Spec:
-    """The canonical spec of the Compose file at ``path``.
+    """Parse the Compose file at ``path`` and return its canonical spec. Raises ``ComposeErrors`` with all errors.
 
-    ``text``: its contents, if they have been read already (from a pipe, say; ``path`` None then means the working
-    directory). ``environment`` (default: the process's) and, where it is silent, ``.env`` beside the file, or else
-    ``env_files``, fill in variables. ``name`` overrides the application's name. ``warn`` hears of what is odd and no
-    error. Raises ``ComposeErrors`` with all that is wrong.
+    - ``text``: the file's contents, if already read (for example from a pipe). If ``path`` is then None, relative paths
+      start at the working directory.
+    - ``environment``: the variables for interpolation; default: those of this process. Unset variables are looked up in
+      ``env_files``, or else in the ``.env`` file in the Compose file's directory.
+    - ``name``: overrides the application's name.
+    - ``warn``: called with each warning.
     """
     outside = os.environ if environment is None else environment
     return read([Source(path, text)], outside.get, name=name, env_files=env_files, warn=warn).spec
@@ -88,10 +92,13 @@ def read(
     profiles: Sequence[str] = (),
     warn: Warn = lambda warning: None,
 ) -> Application:
-    """As ``load``, for files of which each is laid over those before it. ``profiles`` go before COMPOSE_PROFILES."""
+    """Parse several Compose files like ``load``; later files override earlier ones.
+
+    ``profiles`` takes precedence over ``COMPOSE_PROFILES``.
+    """
     directory = next((source.path for source in sources if source.path), Path("-")).absolute().parent
     problems = Problems()
-    assembly = Assembly(directory, problems, _once(warn))
+    assembly = Assembly(directory, problems, _warn_once(warn))
     try:
         given = variables(environment, env_files or default_env_files(directory), problems)
         own_name = _own_name(assembly.name(sources, given), directory, problems)
@@ -101,22 +108,22 @@ def read(
             return (given(variable) or chosen) if variable == _NAME_VARIABLE else given(variable)
 
         tree, renamed = with_plain_names(assembly.tree(sources, lookup), problems, assembly.warn)
-        asked = profiles or [one.strip() for one in (lookup("COMPOSE_PROFILES") or "").split(",")]
-        left_out = _left_out(tree.entries, set(asked), problems, warn)
+        active_profiles = profiles or [profile.strip() for profile in (lookup("COMPOSE_PROFILES") or "").split(",")]
+        left_out = _inactive_services(tree.entries, set(active_profiles), problems, warn)
         spec, builds, declarations = _application(chosen, tree, assembly, lookup, left_out, renamed)
     except Wrong as wrong:
-        problems.add(wrong.place, wrong.reason, wrong.hint)
+        problems.add(wrong.place, wrong.reason, wrong.hint, kind=wrong.kind)
         raise ComposeErrors(explained(problems.errors, assembly.texts)) from wrong
     if problems.errors or problems.conflicts:
         raise ComposeErrors(explained(problems.errors or problems.conflicts, assembly.texts))
     written = entries_under(tree, "services")
-    with_partition = frozenset(one for one in written if under(written[one].value, "x-gary", "partition"))
+    with_partition = frozenset(key for key in written if under(written[key].value, "x-gary", "partition"))
     creatable_paths = short_syntax_paths(written, spec)
     return Application(_canonical(spec, tree), own_name, builds, declarations, with_partition, creatable_paths)
 
 
 def default_name(directory: Path) -> str:
-    """The name that Compose gives to an application in ``directory``; empty if nothing of that can be used."""
+    """Return the project name that Compose derives from ``directory``, or "" if its name has no usable characters."""
     return _normalised(Path(os.path.normpath(directory)).name)[:63]
 
 
@@ -124,13 +131,13 @@ def _normalised(name: str) -> str:
     return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
 
 
-def _once(warn: Warn) -> Tell:
-    """Tells each reason where it is first met."""
-    told: set[str] = set()
+def _warn_once(warn: Warn) -> Tell:
+    """Wrap ``warn`` so that each distinct warning is reported only at its first occurrence."""
+    reported: set[str] = set()
 
     def warn_once(place: Place, reason: str) -> None:
-        if reason not in told:
-            told.add(reason)
+        if reason not in reported:
+            reported.add(reason)
             warn(problem(place, reason))
 
     return warn_once
@@ -142,8 +149,8 @@ def _application(
     directory, problems, warn = assembly.directory, assembly.problems, assembly.warn
     entries = keys.honoured(tree, keys.TOP, problems)
     if "version" in entries:
-        warn(entries["version"].place, "has no effect; Compose calls it obsolete")
-    # Reading ends at one of these that is no mapping, or else each use of its names would be an error, too.
+        warn(entries["version"].place, "this key is obsolete and ignored, as in Compose")
+    # Stop if one of these sections is not a mapping. Otherwise every reference to its entries would be an error too.
     declared = {
         key: table(entries[key].value) for key in _DECLARING if key in entries and not is_null(entries[key].value)
     }
@@ -154,36 +161,38 @@ def _application(
     if "resilience" in gary:
         reader = parsed(lambda written: values.integer(written, 1, RESILIENCE_MAX))
         resilience = problems.read(reader, gary["resilience"].value, resilience)
-    everywhere = _everywhere(gary, directory, volumes, problems)
+    everywhere = _read_same_everywhere(gary, directory, volumes, problems)
     names = Names((), networks)
     declarations = read_declarations(entries, directory, assembly.variables, problems)
-    around = Surroundings(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {}, declarations)
-    services, builds = _services(name, entries, left_out, tree, around, renamed, assembly.lookups)
+    context = Surroundings(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {}, declarations)
+    services, builds = _services(name, entries, left_out, tree, context, renamed, assembly.lookups)
     used = {source for service in services for source in service.same_everywhere}
     for source, place in everywhere.items():
-        if not left_out and not any(PurePath(one).is_relative_to(source) for one in used):
+        if not left_out and not any(PurePath(path).is_relative_to(source) for path in used):
             problems.add_conflict(
-                place, f"names {source[:64]!r}, which no service mounts", "Write it as the services do"
+                place,
+                f"no service mounts {source[:64]!r}",
+                "Spell the volume or path as it appears under the service's volumes",
             )
     services, networks = with_ingress_networks(services, networks, tree, warn)
     joined = {network for service in services for network in service.networks}
-    special = tuple(networks[one] for one in sorted(joined & networks.keys()) if is_special(networks[one]))
+    special = tuple(networks[key] for key in sorted(joined & networks.keys()) if is_special(networks[key]))
     spec = Spec(name, services, resilience, special)
     check_together(spec, tree, problems)
     return spec, in_order(builds, services, problems), declarations
 
 
-def _everywhere(
+def _read_same_everywhere(
     gary: Mapping[str, Entry], directory: Path, volumes: Mapping[str, Mount], problems: Problems
 ) -> dict[str, Place]:
-    """The volumes and directories that every node has alike, and where the file says so."""
+    """Return the volumes and directories listed in ``x-gary.same_everywhere``, each with its position in the file."""
     if "same_everywhere" not in gary:
         return {}
 
     def source(node: Node) -> tuple[str, Place]:
         written = text_of(node)
         if not written:
-            raise Wrong(node.place, "is empty")
+            raise Wrong(node.place, "must not be empty")
         if written.startswith((".", "/", "~")):
             return host_path(written, directory, node.place), node.place
         return source_of(volumes[written]) if written in volumes else written, node.place
@@ -191,18 +200,20 @@ def _everywhere(
     return dict(problems.read(lambda node: texts(node, problems, source), gary["same_everywhere"].value, ()))
 
 
-def _left_out(entries: Mapping[str, Entry], asked: set[str], problems: Problems, warn: Warn) -> frozenset[str]:
-    """The services that have profiles, of which none is asked for."""
+def _inactive_services(
+    entries: Mapping[str, Entry], active_profiles: set[str], problems: Problems, warn: Warn
+) -> frozenset[str]:
+    """Return the services that are skipped because none of their profiles is active, and warn about each."""
     services = entries["services"].value if "services" in entries else None
     found = set()
     for name, entry in services.entries.items() if isinstance(services, Table) else ():
         profiles = entry.value.entries.get("profiles") if isinstance(entry.value, Table) else None
         if profiles is None or name.startswith("x-"):
             continue
-        own = problems.read(lambda node: texts(node, problems, text_of), profiles.value, ())
-        if own and "*" not in asked and not asked.intersection(own):
+        service_profiles = problems.read(lambda node: texts(node, problems, text_of), profiles.value, ())
+        if service_profiles and "*" not in active_profiles and not active_profiles.intersection(service_profiles):
             found.add(name)
-            warn(problem(entry.place, f"is left out: it needs --profile {' or '.join(own)}"))
+            warn(problem(entry.place, f"service skipped: enable it with --profile {' or '.join(service_profiles)}"))
     return frozenset(found)
 
 
@@ -211,48 +222,50 @@ def _services(
     entries: Mapping[str, Entry],
     left_out: frozenset[str],
     tree: Table,
-    around: Surroundings,
+    context: Surroundings,
     renamed: Mapping[str, str],
     lookups: Mapping[str, Lookup],
 ) -> tuple[tuple[Service, ...], list[Build]]:
     if "services" not in entries:
-        raise Wrong(tree.place, "has no services", "Add services: with at least one service")
+        raise Wrong(tree.place, "the file defines no services", "Add a services section with at least one service")
     found, builds = [], []
-    written = {name: one for name, one in table(entries["services"].value).entries.items() if name not in left_out}
+    written = {name: entry for name, entry in table(entries["services"].value).entries.items() if name not in left_out}
     count = sum(not name.startswith("x-") for name in written)
     if count > SERVICES_MAX:
-        raise Wrong(entries["services"].place, f"has {count} services; at most {SERVICES_MAX} are taken")
-    around = replace(around, names=replace(around.names, services=written.keys()), services=written)
+        raise Wrong(entries["services"].place, f"too many services: {count}, the limit is {SERVICES_MAX}")
+    context = replace(context, names=replace(context.names, services=written.keys()), services=written)
     for name, entry in written.items():
         if name.startswith("x-"):
             continue
         if not NAME.fullmatch(name):
-            reason = f"is no name that a service can have: it is {WRITTEN_NAME_RULE}, and does not begin like x-"
-            around.problems.add(entry.place, reason, "Rename it")
+            reason = f"invalid service name: expected {WRITTEN_NAME_RULE}, not beginning with x-"
+            context.problems.add(entry.place, reason, "Rename the service")
         elif name in RESERVED_SERVICES:
-            around.problems.add(entry.place, f"is no name that a service can have: {name} is Gary's own", "Rename it")
-        called = renamed.get(name, name)
-        own = replace(around, lookup=lookups.get(called, around.lookup))
-        service = read_service(name, entry, own)
-        if build := read_build(service, entry, f"{app}-{called}", own):
+            context.problems.add(entry.place, f"invalid service name: {name} is reserved by Gary", "Rename the service")
+        written_name = renamed.get(name, name)
+        service_context = replace(context, lookup=lookups.get(written_name, context.lookup))
+        service = read_service(name, entry, service_context)
+        if build := read_build(service, entry, f"{app}-{written_name}", service_context):
             builds.append(build)
             service = replace(service, image=build.image)
-        found.append(also_called(service, called))
+        found.append(also_called(service, written_name))
     if not found:
-        hint = "Name one of their profiles with --profile" if left_out else "Add at least one"
-        raise Wrong(entries["services"].place, "has no service", hint)
-    _check_ingress(found, written, around.problems)
-    return with_dependencies(found, written, left_out, around.problems), builds
+        hint = "Enable one of their profiles with --profile" if left_out else "Add at least one service"
+        raise Wrong(entries["services"].place, "no service to deploy", hint)
+    _check_ingress(found, written, context.problems)
+    return with_dependencies(found, written, left_out, context.problems), builds
 
 
 def _check_ingress(services: Sequence[Service], written: Mapping[str, Entry], problems: Problems) -> None:
-    """Where every node answers for one service, none can answer for another."""
+    """Report services that publish a port which another service already uses as its cluster-wide ingress port."""
     owners = {(port.host, port.protocol): service.name for service in services for port in service.ingress}
     for service in services:
         for port in (*service.ingress, *service.fixed_ports):
             owner = owners.get((port.host, port.protocol), service.name)
             if owner != service.name:
-                reason = f"publishes port {port.host}/{port.protocol}, at which every node answers for {owner}"
+                reason = (
+                    f"port {port.host}/{port.protocol} is already the ingress port of service {owner} on every node"
+                )
                 problems.add(written[service.name].place, reason, "Publish another port")
 
 
@@ -261,7 +274,7 @@ def _own_name(node: Node | None, directory: Path, problems: Problems) -> str:
         return default_name(directory)
     written = problems.read(text_of, node, "unnamed")
     if not NAME.fullmatch(_normalised(written)):
-        problems.add(node.place, f"is {written[:64]!r}; a name is {NAME_RULE}")
+        problems.add(node.place, f"invalid application name {written[:64]!r}: expected {NAME_RULE}")
     return _normalised(written) or written
 
 
@@ -269,11 +282,13 @@ def _name(flag: str | None, variable: str | None, own: str, source: Source, prob
     for key, given in (("--name", flag), (_NAME_VARIABLE, _normalised(variable or "") or variable or None)):
         if given is not None:
             if not NAME.fullmatch(given):
-                problems.add(Place(source.shown, 0, 0, key), f"is {given[:64]!r}; a name is {NAME_RULE}")
+                problems.add(
+                    Place(source.shown, 0, 0, key), f"invalid application name {given[:64]!r}: expected {NAME_RULE}"
+                )
             return given
     if not own:
-        reason = "is missing, and the file's directory cannot give one"
-        problems.add(Place(source.shown, 0, 0, "name"), reason, "Add name: at the top")
+        reason = "the application has no name, and none can be derived from the directory name"
+        problems.add(Place(source.shown, 0, 0, "name"), reason, "Add name: at the top of the file")
     return own
 
 
@@ -281,12 +296,12 @@ def _canonical(spec: Spec, tree: Table) -> Spec:
     try:
         return from_json(to_json(spec))
     except SpecError as error:
-        # Only limits of size are left for the codec to find; the service is as near as it can tell.
+        # At this point the codec can only find exceeded size limits. The service is the most precise position known.
         place = tree.place
         first, _, rest = error.path.partition(".")
         services = tree.entries.get(first)
         if services is not None and isinstance(services.value, Table):
             entry = services.value.entries.get(rest.partition(".")[0])
             place = entry.place if entry is not None else services.place
-        reason = error.reason if error.path else f"the application is too large: expanded, it {error.reason}"
+        reason = error.reason if error.path else f"the application is too large after expansion: {error.reason}"
         raise ComposeErrors([problem(replace(place, key=error.path), reason)]) from error

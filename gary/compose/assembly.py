@@ -1,7 +1,7 @@
-"""The one tree that an application's files make: documents merged in order, ``extends`` and ``include`` resolved.
+"""Combine an application's Compose files into one tree: merge them in order, and resolve ``extends`` and ``include``.
 
-Files that are laid over each other share the first one's directory. A file that is included or extended has its own,
-which the ``Place`` of each of its nodes carries; ``readers.host_path`` goes by that.
+Relative paths in override files start at the first file's directory. An included or extended file has its own base
+directory. The ``Place`` of each node records that directory, and ``readers.host_path`` uses it.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from gary.compose import keys
-from gary.compose.errors import Place, Problems, Tell, Wrong
+from gary.compose.errors import ErrorKind, Place, Problems, Tell, Wrong
 from gary.compose.interpolation import Lookup
 from gary.compose.merge import cleared, merged_tables
 from gary.compose.readers import host_path, is_null, items, table, text
@@ -25,37 +25,44 @@ _FILES_MAX: Final = 512
 _DEPTH_MAX: Final = 32
 _RESOURCES: Final[Sequence[str]] = ("services", "volumes", "networks", "secrets", "configs")
 _REMOTE: Final = re.compile(r"[a-z]+://|git@")
-_OF_PATHS: Final = ("file", "env_file", "label_file", "path", "build", "context")
+_PATH_KEYS: Final = ("file", "env_file", "label_file", "path", "build", "context")
 
 
 @dataclass(slots=True)
 class Assembly:
-    """Reads the files of one application. Its methods raise ``Wrong`` where reading cannot go on."""
+    """Loader that reads and merges the Compose files of one application.
+
+    Its methods raise ``Wrong`` for fatal errors.
+    """
 
     directory: Path
     problems: Problems
     warn: Tell
     texts: dict[str, str] = field(default_factory=dict)
-    """Of each file that was read, by the name that errors give it."""
+    """The contents of each file read so far, by the file name shown in errors."""
     lookups: dict[str, Lookup] = field(default_factory=dict)
-    """The variables of the services that were included."""
+    """The variable lookup for each service that comes from an included file."""
     variables: dict[str, Lookup] = field(default_factory=dict)
-    """Those with which each file was read, by the same name as ``texts``."""
+    """The variable lookup used for each file, with the same keys as ``texts``."""
     _bases: dict[tuple[Path, Lookup], Table] = field(default_factory=dict)
     _files: int = 0
 
     def name(self, sources: Sequence[Source], lookup: Lookup) -> Node | None:
-        """The last ``name`` that the files give. It is read before the rest, which may use it as a variable."""
-        found = (under(one, "name") for source in sources for one in self._documents(source, lookup, only="name"))
+        """Return the last top-level ``name`` in the files. It is read first, because other values may use it as a
+        variable.
+        """
+        found = (
+            under(document, "name") for source in sources for document in self._documents(source, lookup, only="name")
+        )
         named = [node for node in found if node is not None and not (isinstance(node, Text) and not node.text)]
         return named[-1] if named else None
 
     def tree(self, sources: Sequence[Source], lookup: Lookup) -> Table:
-        """All that ``sources`` say, each one laid over those before it."""
-        documents = [one for source in sources for one in self._documents(source, lookup)]
+        """Return the merged YAML tree of the Compose files ``sources``. Later files override earlier ones."""
+        documents = [document for source in sources for document in self._documents(source, lookup)]
         if not documents:
-            raise Wrong(Place(sources[0].shown, 1, 1, ""), "is empty")
-        return self._layered(documents, lookup, ())
+            raise Wrong(Place(sources[0].shown, 1, 1, ""), "the Compose file is empty")
+        return self._merge_documents(documents, lookup, ())
 
     def _documents(
         self, source: Source, lookup: Lookup, named_at: Place | None = None, directory: str = "", only: str = ""
@@ -63,7 +70,7 @@ class Assembly:
         top = Place(source.shown, 0, 0, "", directory)
         self._files += 1
         if self._files > _FILES_MAX:
-            raise Wrong(named_at or top, f"is one file too many; at most {_FILES_MAX} are read")
+            raise Wrong(named_at or top, f"too many Compose files: the limit is {_FILES_MAX}")
         if source.shown not in self.texts:
             self.texts[source.shown] = source.text(named_at)
         self.problems.count(named_at or top, characters=len(self.texts[source.shown]))
@@ -73,20 +80,25 @@ class Assembly:
             if isinstance(node, Table):
                 found.append(node)
             elif not is_null(node):
-                raise Wrong(node.place, "is no Compose file: it must be a mapping with services")
+                raise Wrong(node.place, "not a Compose file: expected a mapping with a services key")
         return found
 
-    def _layered(self, documents: Sequence[Table], lookup: Lookup, includers: tuple[Place, ...]) -> Table:
+    def _merge_documents(self, documents: Sequence[Table], lookup: Lookup, includers: tuple[Place, ...]) -> Table:
         tree = Table(documents[0].place, {})
         for document in documents:
-            whole = self._with_included(self._with_extended(document, lookup), lookup, includers)
-            tree = merged_tables(cleared(tree, document, self.warn), whole)
+            resolved = self._with_included(self._with_extended(document, lookup), lookup, includers)
+            tree = merged_tables(cleared(tree, document, self.warn), resolved)
         return tree
 
     def _path(self, node: Node) -> Path:
         written = text(node)
         if _REMOTE.match(written):
-            raise Wrong(node.place, "is not supported: Gary fetches no Compose files", "Fetch it, and name the copy")
+            raise Wrong(
+                node.place,
+                "remote Compose files are not supported",
+                "Download the file and use the local path",
+                kind=ErrorKind.UNSUPPORTED,
+            )
         return Path(host_path(written, self.directory, node.place))
 
     # extends
@@ -101,27 +113,29 @@ class Assembly:
         }
         return with_value(document, "services", replace(services, entries=entries))
 
-    def _extended(self, service: Node, document: Table, lookup: Lookup, heirs: tuple[Place, ...] = ()) -> Node:
+    def _extended(self, service: Node, document: Table, lookup: Lookup, chain: tuple[Place, ...] = ()) -> Node:
         if not isinstance(service, Table) or "extends" not in service.entries:
             return service
         extends = service.entries["extends"]
-        _check_chain(extends.place, heirs)
+        _check_chain(extends.place, chain)
         options = self._options(extends.value, keys.EXTENDS, "service")
         if "file" in options:
             document = self._base_file(options["file"], lookup)
         name = text(options["service"])
         base = under(document, "services", name)
         if base is None:
-            reason = f"refers to the service {name[:64]!r}, which {document.place.file} does not have"
-            raise Wrong(options["service"].place, reason, "Name one of its services, or another file under file")
+            reason = f"cannot extend service {name[:64]!r}: {document.place.file} does not define it"
+            raise Wrong(
+                options["service"].place, reason, "Name a service of that file, or set extends.file to another file"
+            )
         own = _without(service, "extends")
         if is_null(base):
             return own
-        inherited = table(self._extended(base, document, lookup, (*heirs, extends.place)))
+        inherited = table(self._extended(base, document, lookup, (*chain, extends.place)))
         values, characters = extent(inherited)
         self.problems.count(extends.place, values=values, characters=characters)
-        whole = merged_tables(cleared(inherited, own, self.warn, keys.SERVICE), own, keys.SERVICE)
-        return replace(whole, place=own.place)
+        merged = merged_tables(cleared(inherited, own, self.warn, keys.SERVICE), own, keys.SERVICE)
+        return replace(merged, place=own.place)
 
     def _base_file(self, node: Node, lookup: Lookup) -> Table:
         path = self._path(node)
@@ -133,12 +147,12 @@ class Assembly:
         return self._bases[path, lookup]
 
     def _options(self, node: Node, scope: str, main: str) -> dict[str, Node]:
-        """The long form of a key whose short form is the value of ``main``."""
+        """Return the options of a key in long syntax. A value in short syntax becomes the option ``main``."""
         if not isinstance(node, Table):
             return {main: node}
         found = keys.honoured(node, scope, self.problems)
         if main not in found:
-            raise Wrong(node.place, f"has no {main}", f"Add {main}")
+            raise Wrong(node.place, f"missing required key {main}", f"Add the key {main}")
         return {key: entry.value for key, entry in found.items()}
 
     # include
@@ -148,7 +162,7 @@ class Assembly:
         for item in () if node is None or is_null(node) else items(node):
             _check_chain(item.place, includers)
             included = keys.honoured(self._included(item, lookup, (*includers, item.place)), keys.TOP, self.problems)
-            taken = {kind: self._new(kind, included[kind], tree) for kind in _RESOURCES if kind in included}
+            taken = {kind: self._new_resources(kind, included[kind], tree) for kind in _RESOURCES if kind in included}
             if "x-gary" in included:
                 taken["x-gary"] = included["x-gary"]
             tree = merged_tables(Table(tree.place, taken), tree)
@@ -158,47 +172,54 @@ class Assembly:
         options = self._options(item, keys.INCLUDE, "path")
         paths = [self._path(node) for node in _each(options["path"])]
         if not paths:
-            raise Wrong(options["path"].place, "names no file", "Add one")
+            raise Wrong(options["path"].place, "the list of files to include is empty", "Add a file")
         directory = self._path(options["project_directory"]) if "project_directory" in options else paths[0].parent
         env_files = [self._path(node) for node in _each(options["env_file"])] if "env_file" in options else []
         lookup = variables(outer, env_files or default_env_files(directory), self.problems, item.place)
-        documents = [one for path in paths for one in self._documents(Source(path), lookup, item.place, str(directory))]
-        tree = self._layered(documents, lookup, includers) if documents else Table(item.place, {})
+        documents = [
+            document for path in paths for document in self._documents(Source(path), lookup, item.place, str(directory))
+        ]
+        tree = self._merge_documents(documents, lookup, includers) if documents else Table(item.place, {})
         for name in entries_under(tree, "services"):
             self.lookups.setdefault(name, lookup)
         return tree
 
-    def _new(self, kind: str, included: Entry, tree: Table) -> Entry:
-        """Those of ``included`` that ``tree`` has not. The others have to be the same in both."""
+    def _new_resources(self, kind: str, included: Entry, tree: Table) -> Entry:
+        """Return the included services, volumes or other resources that ``tree`` does not define yet.
+
+        A resource that both define must be identical; otherwise an error is recorded.
+        """
         if is_null(included.value):
             return included
         known, new = entries_under(tree, kind), {}
         for name, entry in table(included.value).entries.items():
             if name not in known:
                 new[name] = entry
-            elif self._meaning(entry.value) != self._meaning(known[name].value):
-                reason = f"differs from the one that is included from {entry.place.file}:{entry.place.line}"
+            elif self._comparable(entry.value) != self._comparable(known[name].value):
+                reason = f"conflicts with the definition included from {entry.place.file}:{entry.place.line}"
                 empty = " (a renamed volume starts empty)" if kind == "volumes" else ""
-                self.problems.add(known[name].place, reason, f"Change it in an override file, or rename one{empty}")
+                self.problems.add(
+                    known[name].place, reason, f"Change it in an override file, or rename one of the two{empty}"
+                )
         return Entry(included.place, Table(included.value.place, new))
 
-    def _meaning(self, node: Node, key: str = "") -> object:
-        """``node`` without its place, so that it can be compared."""
+    def _comparable(self, node: Node, key: str = "") -> object:
+        """Convert a YAML node to plain values without file positions, so that two definitions can be compared."""
         if isinstance(node, Table):
-            return {name: self._meaning(entry.value, name) for name, entry in node.entries.items()} or None
+            return {name: self._comparable(entry.value, name) for name, entry in node.entries.items()} or None
         if isinstance(node, Items):
-            return [self._meaning(item, key) for item in node.items]
-        if key in _OF_PATHS or (key in ("volumes", "source", "device") and node.text.startswith(".")):
+            return [self._comparable(item, key) for item in node.items]
+        if key in _PATH_KEYS or (key in ("volumes", "source", "device") and node.text.startswith(".")):
             return os.path.normpath(self.directory / node.place.directory / node.text)
         return None if node.null else node.text
 
 
 def _check_chain(place: Place, before: Sequence[Place]) -> None:
     if place in before:
-        circle = " -> ".join(f"{one.file}:{one.line}" for one in (*before[before.index(place) :], place))
-        raise Wrong(place, f"goes in a circle: {circle}", "Remove one of these")
+        cycle = " -> ".join(f"{step.file}:{step.line}" for step in (*before[before.index(place) :], place))
+        raise Wrong(place, f"circular include or extends: {cycle}", "Remove one of these references")
     if len(before) >= _DEPTH_MAX:
-        raise Wrong(place, f"is nested more than {_DEPTH_MAX} deep")
+        raise Wrong(place, f"include or extends is nested more than {_DEPTH_MAX} levels deep")
 
 
 def _each(node: Node) -> Iterable[Node]:

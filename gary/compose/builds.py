@@ -1,4 +1,4 @@
-"""``build`` of a service: how its image is made. It is no part of the spec, and only its text is judged here."""
+"""Parse the ``build`` section of a service. Builds are not part of the spec, and no build files are opened here."""
 
 from __future__ import annotations
 
@@ -21,16 +21,19 @@ from gary.spec import FileKind, RuntimeName, Service
 from gary.spec.platforms import platform
 
 OF_SERVICE: Final = "service:"
-"""How a further context begins that is the image of another service."""
+"""The prefix of an additional build context that refers to another service's image."""
 
-_ELSEWHERE: Final = re.compile(r"[a-z][a-z-]*://|git@|github\.com/|service:")
+_NON_LOCAL_CONTEXT: Final = re.compile(r"[a-z][a-z-]*://|git@|github\.com/|service:")
 
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """A ``flag`` of the build tool, and the ``key`` that asks for it. ``value`` None: it takes none."""
+    """A command-line ``flag`` for the image builder, and the Compose ``key`` that sets it.
+
+    ``value`` is None for a flag without an argument.
+    """
 
     key: str
     flag: str
@@ -39,10 +42,13 @@ class Option:
 
 @dataclass(frozen=True, slots=True)
 class Build:
-    """``context``, and those in ``contexts``: an absolute path, or an address. ``inline``: the Dockerfile's text.
+    """The instructions for building one service's image.
 
-    ``is_named``: the file names the image, so a registry may have it. ``is_forced``: by ``pull_policy: build``.
-    ``secrets``: each with its id in the Dockerfile.
+    - ``context`` and the values in ``contexts``: an absolute path or a URL.
+    - ``inline``: the contents of ``dockerfile_inline``.
+    - ``is_named``: the Compose file sets ``image``, so a registry may have the image.
+    - ``is_forced``: the service sets ``pull_policy: build``.
+    - ``secrets``: the build secrets, each with its id in the Dockerfile.
     """
 
     service: str
@@ -60,19 +66,21 @@ class Build:
 
     @property
     def bases(self) -> list[str]:
-        """The services whose images are contexts of this one."""
+        """Return the services whose images this build uses as additional contexts."""
         return [source.removeprefix(OF_SERVICE) for _, source in self.contexts if source.startswith(OF_SERVICE)]
 
 
 def read_build(service: Service, entry: Entry, default_image: str, around: Surroundings) -> Build | None:
-    """The build of the service at ``entry``, if it has one."""
+    """Parse the ``build`` section of the service at ``entry``. Return None if it has none."""
     node, policy, problems = under(entry.value, "build"), under(entry.value, "pull_policy"), around.problems
     if node is None:
         return None
     assert isinstance(entry.value, Table)
     place = entry.value.entries["build"].place
     if service.runtime is RuntimeName.PROCESS:
-        problems.add(place, "does not go with x-gary.runtime: process: a process has no image", "Remove it")
+        problems.add(
+            place, "cannot be combined with x-gary.runtime: process, because a process has no image", "Remove build"
+        )
     entries = {"context": Entry(place, node)}
     if not isinstance(node, Text):
         entries = keys.honoured(problems.read(table, node, Table(place, {})), keys.BUILD, problems)
@@ -86,11 +94,11 @@ def read_build(service: Service, entry: Entry, default_image: str, around: Surro
         service.name,
         service.image or _default_image(default_image, place, problems),
         place,
-        context=read("context", lambda one: _context(text(one), one.place, around), here),
+        context=read("context", lambda value: _context(text(value), value.place, around), here),
         dockerfile=read("dockerfile", text, ""),
         inline=read("dockerfile_inline", text, ""),
-        contexts=read("additional_contexts", lambda one: _contexts(one, around), ()),
-        platforms=read("platforms", lambda one: texts(one, problems, parsed(platform)), ()),
+        contexts=read("additional_contexts", lambda value: _contexts(value, around), ()),
+        platforms=read("platforms", lambda value: texts(value, problems, parsed(platform)), ()),
         options=tuple(
             Option(key, flag, value)
             for key, (flag, reader) in _options(around).items()
@@ -98,30 +106,46 @@ def read_build(service: Service, entry: Entry, default_image: str, around: Surro
         ),
         is_named=bool(service.image),
         is_forced=isinstance(policy, Text) and policy.text == "build",
-        secrets=read("secrets", lambda one: texts(one, problems, lambda item: _secret(item, around)), ()),
+        secrets=read("secrets", lambda value: texts(value, problems, lambda item: _secret(item, around)), ()),
     )
     if build.dockerfile and build.inline:
-        problems.add(entries["dockerfile_inline"].place, "does not go with dockerfile", "Remove one of the two")
+        problems.add(
+            entries["dockerfile_inline"].place,
+            "dockerfile_inline cannot be combined with dockerfile",
+            "Remove one of the two",
+        )
     if service.platform and build.platforms and service.platform not in build.platforms:
-        problems.add_conflict(entries["platforms"].place, f"lacks {service.platform}, the service's platform", "Add it")
+        problems.add_conflict(
+            entries["platforms"].place,
+            f"build.platforms does not include the service's platform {service.platform}",
+            "Add that platform",
+        )
     return replace(build, platforms=(service.platform,)) if service.platform else build
 
 
 def in_order(builds: Sequence[Build], services: Sequence[Service], problems: Problems) -> tuple[Build, ...]:
-    """Each after its bases, and as far as that allows after those that it depends on: its ``FROM`` may name them."""
+    """Sort the builds so that each image is built after the images that it uses as contexts.
+
+    Where possible, a build also follows those of its ``depends_on`` services, because its ``FROM`` may name them.
+    """
     by_service = {build.service: build for build in builds}
     for build in builds:
         for base in set(build.bases) - by_service.keys():
-            reason = f"has service:{base[:64]} as a context, which is no service that is built"
-            problems.add_conflict(build.place, reason, "Name one that has build, or write docker-image://IMAGE")
+            reason = f"the build context service:{base[:64]} does not refer to a service with a build section"
+            problems.add_conflict(
+                build.place, reason, "Name a service that has a build section, or use docker-image://IMAGE"
+            )
     needed = {build.service: build.bases for build in builds}
-    wished = {one.name: [*needed.get(one.name, ()), *(on.service for on in one.depends_on)] for one in services}
-    for graph in (wished, needed):
+    preferred = {
+        service.name: [*needed.get(service.name, ()), *(on.service for on in service.depends_on)]
+        for service in services
+    }
+    for graph in (preferred, needed):
         try:
             return tuple(by_service[name] for name in TopologicalSorter(graph).static_order() if name in by_service)
         except CycleError as error:
-            circle = error.args[1]
-    problems.add(by_service[circle[0]].place, f"has contexts in a circle: {' -> '.join(circle)}", "Remove one of them")
+            cycle = error.args[1]
+    problems.add(by_service[cycle[0]].place, f"circular build contexts: {' -> '.join(cycle)}", "Remove one of them")
     return ()
 
 
@@ -129,7 +153,9 @@ def _default_image(name: str, place: Place, problems: Problems) -> str:
     try:
         values.image(name.lower())
     except ValueError:
-        problems.add_conflict(place, f"would make an image called {name!r}, which no image can be", "Name it in image")
+        problems.add_conflict(
+            place, f"the default image name {name!r} is not a valid image reference", "Set image explicitly"
+        )
     return name.lower()
 
 
@@ -137,16 +163,18 @@ def _secret(node: Node, around: Surroundings) -> tuple[str, Declared]:
     name, target = reference(FileKind.SECRET, around.declarations, around.problems, node)
     declared = around.declarations[FileKind.SECRET, name]
     if declared.external:
-        raise Wrong(node.place, "is external, and the cluster hands no secret to a build", "Use file or environment")
+        raise Wrong(
+            node.place, "external secrets cannot be used in a build", "Declare the secret with file or environment"
+        )
     if any(under(node, key) for key in ("uid", "gid", "mode")):
-        around.warn(node.place, "uid, gid and mode have no effect in a build; say them in RUN --mount=type=secret")
+        around.warn(node.place, "uid, gid and mode are ignored for build secrets; set them in RUN --mount=type=secret")
     return target, declared
 
 
 def _context(written: str, place: Place, around: Surroundings) -> str:
     if written.startswith(OF_SERVICE):
         return OF_SERVICE + plain_name(written.removeprefix(OF_SERVICE))
-    return written if _ELSEWHERE.match(written) else host_path(written, around.directory, place)
+    return written if _NON_LOCAL_CONTEXT.match(written) else host_path(written, around.directory, place)
 
 
 def _contexts(node: Node, around: Surroundings) -> tuple[tuple[str, str], ...]:
@@ -155,15 +183,15 @@ def _contexts(node: Node, around: Surroundings) -> tuple[tuple[str, str], ...]:
         if name and source:
             found[name] = _context(source, place, around)
         else:
-            around.problems.add_conflict(place, "must be NAME=CONTEXT")
+            around.problems.add_conflict(place, "invalid additional context: expected NAME=CONTEXT")
     return tuple(found.items())
 
 
 def _options(around: Surroundings) -> Mapping[str, tuple[str, Callable[[Node], Sequence[str | None]]]]:
-    """The keys that the build tool alone has to know: the flag of each, and a reader of its values."""
+    """Return the build keys that are only passed on to the image builder, each with its flag and its value parser."""
     problems = around.problems
 
-    def one(node: Node) -> list[str]:
+    def single(node: Node) -> list[str]:
         return [text(node)] if text(node) else []
 
     def each(node: Node) -> Sequence[str]:
@@ -189,15 +217,18 @@ def _options(around: Surroundings) -> Mapping[str, tuple[str, Callable[[Node], S
         "entitlements": ("--allow", each),
         "extra_hosts": ("--add-host", lambda node: extra_hosts(node, problems)),
         "labels": ("--label", lambda node: ["=".join(pair) for pair in named_texts(node, problems)]),
-        "network": ("--network", one),
+        "network": ("--network", single),
         "no_cache": ("--no-cache", switch(None)),
         "privileged": ("--allow", switch("security.insecure")),
-        "provenance": ("--provenance", one),
+        "provenance": ("--provenance", single),
         "pull": ("--pull", switch(None)),
-        "sbom": ("--sbom", one),
+        "sbom": ("--sbom", single),
         "shm_size": ("--shm-size", lambda node: [str(parsed(values.shm_size_bytes)(node))]),
         "ssh": ("--ssh", ssh),
         "tags": ("--tag", lambda node: texts(node, problems, parsed(values.image))),
-        "target": ("--target", one),
-        "ulimits": ("--ulimit", lambda node: [f"{it.name}={it.soft}:{it.hard}" for it in ulimits(node, problems)]),
+        "target": ("--target", single),
+        "ulimits": (
+            "--ulimit",
+            lambda node: [f"{limit.name}={limit.soft}:{limit.hard}" for limit in ulimits(node, problems)],
+        ),
     }

@@ -1,4 +1,4 @@
-"""``depends_on``: which services wait for which, and what follows from that for both."""
+"""Parse ``depends_on``, detect dependency cycles, and adjust the restart policy of services awaited as jobs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from gary.spec import Condition, Dependency, RestartCondition, RestartPolicy, Se
 
 
 @dataclass(frozen=True, slots=True)
-class _Written:
+class _ParsedDependency:
     dependency: Dependency
     place: Place
     restarts: bool = False
@@ -26,18 +26,27 @@ class _Written:
 def with_dependencies(
     services: Sequence[Service], entries: Mapping[str, Entry], left_out: Collection[str], problems: Problems
 ) -> tuple[Service, ...]:
-    """``services`` with what each waits for. ``entries``: where they stand. ``left_out``: by their profiles."""
+    """Return ``services`` with their ``depends_on`` parsed and checked.
+
+    ``entries`` holds each service's YAML. ``left_out`` lists the services that inactive profiles skip.
+    """
     found = {service.name: service for service in services}
-    written = {name: list(_present(_read(entries[name], problems), found, left_out, problems)) for name in found}
-    for one in (one for ones in written.values() for one in ones if one.dependency.condition is Condition.COMPLETED):
-        name = one.dependency.service
-        found[name] = _as_job(found[name], entries[name], one.place, problems)
+    written = {
+        name: list(_existing_dependencies(_read(entries[name], problems), found, left_out, problems)) for name in found
+    }
+    for link in (
+        link for links in written.values() for link in links if link.dependency.condition is Condition.COMPLETED
+    ):
+        name = link.dependency.service
+        found[name] = _as_job(found[name], entries[name], link.place, problems)
     for name in _in_order(found, written, entries, problems):
-        followed = sorted(one.dependency.service for one in written[name] if one.restarts)
+        followed = sorted(link.dependency.service for link in written[name] if link.restarts)
         found[name] = replace(
             found[name],
-            depends_on=tuple(dict.fromkeys(one.dependency for one in written[name])),
-            replaced_with=() if problems.errors else tuple(_fingerprint(found[one], entries[one]) for one in followed),
+            depends_on=tuple(dict.fromkeys(link.dependency for link in written[name])),
+            replaced_with=()
+            if problems.errors
+            else tuple(_fingerprint(found[link], entries[link]) for link in followed),
         )
     return tuple(found.values())
 
@@ -46,62 +55,67 @@ def _under(entry: Entry | None, key: str) -> Entry | None:
     return entry.value.entries.get(key) if entry is not None and isinstance(entry.value, Table) else None
 
 
-def _read(service: Entry, problems: Problems) -> list[_Written]:
+def _read(service: Entry, problems: Problems) -> list[_ParsedDependency]:
     entry = _under(service, "depends_on")
     if entry is None:
         return []
     if isinstance(entry.value, Table):
-        return [_long(name, one, problems) for name, one in entry.value.entries.items()]
+        return [_long(name, dependency, problems) for name, dependency in entry.value.entries.items()]
     read = (problems.read(_short, item, None) for item in problems.read(items, entry.value, ()))
-    return [one for one in read if one is not None]
+    return [dependency for dependency in read if dependency is not None]
 
 
-def _short(node: Node) -> _Written:
-    return _Written(Dependency(text(node)), node.place)
+def _short(node: Node) -> _ParsedDependency:
+    return _ParsedDependency(Dependency(text(node)), node.place)
 
 
-def _long(name: str, entry: Entry, problems: Problems) -> _Written:
+def _long(name: str, entry: Entry, problems: Problems) -> _ParsedDependency:
     options = {} if is_null(entry.value) else table_of(entry.value, keys.DEPENDENCY, problems)
     condition = Condition.STARTED
     if "condition" in options:
         condition = Condition(problems.read(one_of(*Condition), options["condition"].value, condition))
     required = "required" not in options or problems.read(parsed(flag), options["required"].value, True)
     restarts = "restart" in options and problems.read(parsed(flag), options["restart"].value, False)
-    return _Written(Dependency(name, condition, required), entry.place, restarts)
+    return _ParsedDependency(Dependency(name, condition, required), entry.place, restarts)
 
 
-def _present(
-    written: Sequence[_Written], services: Collection[str], left_out: Collection[str], problems: Problems
-) -> Iterator[_Written]:
-    for one in written:
-        name = one.dependency.service
+def _existing_dependencies(
+    written: Sequence[_ParsedDependency], services: Collection[str], left_out: Collection[str], problems: Problems
+) -> Iterator[_ParsedDependency]:
+    for declared in written:
+        name = declared.dependency.service
         if name in services:
-            yield one
+            yield declared
         elif name not in left_out:
-            problems.add(one.place, f"refers to the service {name[:64]!r}, which the file does not have")
-        elif one.dependency.required:
-            hint = "Name one of them with --profile, or write required: false"
-            problems.add_conflict(one.place, f"refers to the service {name[:64]!r}, which its profiles leave out", hint)
+            problems.add(declared.place, f"depends on undefined service {name[:64]!r}")
+        elif declared.dependency.required:
+            hint = "Enable one of its profiles with --profile, or set required: false"
+            problems.add_conflict(
+                declared.place, f"depends on service {name[:64]!r}, whose profiles are not active", hint
+            )
 
 
 def _as_job(service: Service, entry: Entry, awaited_at: Place, problems: Problems) -> Service:
-    """Gary starts again whatever ends, unless the file says otherwise. To wait for its end is to say so."""
+    """Default to ``restart: "no"`` for a service that another one waits for with ``service_completed_successfully``.
+
+    Gary otherwise restarts every container that exits. An explicit policy that always restarts is an error.
+    """
     if _under(entry, "restart") is None and _under(_under(entry, "deploy"), "restart_policy") is None:
         return replace(service, restart=RestartPolicy(RestartCondition.NONE))
     if service.restart.condition is RestartCondition.ANY:
-        reason = f"waits for the end of {service.name}, which is always started again"
-        problems.add_conflict(awaited_at, reason, 'Give it restart: "no" or on-failure')
+        reason = f"waits for {service.name} to complete, but that service is always restarted"
+        problems.add_conflict(awaited_at, reason, 'Set restart: "no" or restart: on-failure on that service')
     return service
 
 
 def _in_order(
     services: Mapping[str, Service],
-    written: Mapping[str, Sequence[_Written]],
+    written: Mapping[str, Sequence[_ParsedDependency]],
     entries: Mapping[str, Entry],
     problems: Problems,
 ) -> Sequence[str]:
-    """Each service after those that it waits for; none if some wait for each other."""
-    awaited = {name: {one.dependency.service: one.place for one in ones} for name, ones in written.items()}
+    """Return the service names in dependency order. If there is a cycle, report it and return an empty sequence."""
+    awaited = {name: {link.dependency.service: link.place for link in links} for name, links in written.items()}
     for name, service in services.items():
         mode = _under(entries[name], "network_mode")
         if mode is not None and service.network_of in services.keys() - {name}:
@@ -109,10 +123,10 @@ def _in_order(
     try:
         return tuple(TopologicalSorter(awaited).static_order())
     except CycleError as error:
-        circle = error.args[1][::-1]
-        for name, other in pairwise(circle):
-            reason = f"waits in a circle: {' -> '.join(circle)}"
-            problems.add_conflict(awaited[name][other], reason, "Remove one of these")
+        cycle = error.args[1][::-1]
+        for name, other in pairwise(cycle):
+            reason = f"dependency cycle: {' -> '.join(cycle)}"
+            problems.add_conflict(awaited[name][other], reason, "Remove one of these dependencies")
         return ()
 
 

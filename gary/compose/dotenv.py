@@ -1,10 +1,10 @@
-"""Files of variables (``.env``, ``env_file``) with Compose's rules.
+"""Parse environment files (``.env``, ``env_file``) by Compose's rules.
 
-A line is ``NAME=value``, ``NAME: value``, ``export NAME=value``, or ``NAME`` alone, which takes the variable from the
-environment. An unquoted value ends at a ``#`` after a space; in single quotes everything is literal; in double quotes
-a backslash escapes ``"``, ``$`` and itself, and stands before ``n``, ``t`` and the like, or before ``0`` and three
-octal digits. Quoted values may span lines. Variables are replaced except in single quotes, by the environment first and
-the file's earlier lines next.
+A line is ``NAME=value``, ``NAME: value``, ``export NAME=value``, or just ``NAME``, which takes the value from the
+environment. An unquoted value ends at a ``#`` that follows a space. Single-quoted values are literal. In double quotes,
+a backslash escapes ``"``, ``$`` and itself, and starts sequences such as ``n`` and ``t``, or ``0`` with three octal
+digits. Quoted values may span lines. Variables are interpolated except in single quotes. They come from the environment
+first, then from earlier lines of the file.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _ESCAPES: Final = {**dict(zip('abfnrtv"\\', '\a\b\f\n\r\t\v"\\', strict=True)), 
 def read_dotenv(
     path: Path, lookup: Lookup, problems: Problems, place: Place, earlier: Mapping[str, str] = {}
 ) -> dict[str, str]:
-    """The variables in the file at ``path``. ``place``: who asked, blamed if the file cannot be read."""
+    """Return the variables in the env file at ``path``. A read error is reported at ``place``, which names the file."""
     try:
         text = file_text(path, place, problems)
     except Wrong as wrong:
@@ -40,9 +40,9 @@ def read_dotenv(
 def parse_dotenv(
     text: str, file: str, lookup: Lookup, problems: Problems, earlier: Mapping[str, str] = {}
 ) -> dict[str, str]:
-    """The variables in ``text``; lines that cannot be read are noted in ``problems`` and skipped.
+    """Return the variables in the env file contents ``text``. Invalid lines are recorded in ``problems`` and skipped.
 
-    ``earlier``: those of files before it, which its values may use.
+    ``earlier`` holds the variables from previous files, which values may refer to.
     """
     found: dict[str, str] = {}
 
@@ -59,7 +59,7 @@ def parse_dotenv(
         problems.count(place, values=1, characters=end - position)
         try:
             name, value, end = _statement(text, position, end, lookup, known)
-        except _Unreadable as error:
+        except _InvalidLine as error:
             problems.add(place, error.reason, error.hint)
             end = max(end, error.end)
         else:
@@ -71,19 +71,22 @@ def parse_dotenv(
 
 
 def _after_comments(text: str, position: int) -> int:
-    """Where the next statement begins."""
+    """Skip whitespace and comments from ``position``, and return the index where the next assignment begins."""
     skipped = _COMMENTS.match(text, position)
     return skipped.end() if skipped else position
 
 
-class _Unreadable(Exception):
+class _InvalidLine(Exception):
     def __init__(self, reason: str, hint: str = "", end: int = 0) -> None:
         super().__init__(reason)
         self.reason, self.hint, self.end = reason, hint, end
 
 
 def _statement(text: str, start: int, end: int, lookup: Lookup, known: Lookup) -> tuple[str, str | None, int]:
-    """The name and value that the line from ``start`` to ``end`` gives, and where its last line ends."""
+    """Parse the assignment on the line from ``start`` to ``end``. Return its name, value and end index.
+
+    The end index is past ``end`` if a quoted value spans several lines.
+    """
     statement = _STATEMENT.match(text, start, end)
     rest = text[statement.end() : end].rstrip() if statement else ""
     if statement is None or (statement["sign"] is None and rest and not rest.startswith("#")):
@@ -93,30 +96,32 @@ def _statement(text: str, start: int, end: int, lookup: Lookup, known: Lookup) -
         return name, lookup(name), end
     quote, value = rest[:1], rest.partition(" #")[0].rstrip()
     if quote and quote in "'\"":
-        closing = _closing(text, statement.end())
+        closing = _closing_quote(text, statement.end())
         if closing < 0:
-            raise _Unreadable(f"the value of {name} begins with {quote} and does not end", end=len(text))
+            raise _InvalidLine(f"the value of {name} has no closing {quote}", end=len(text))
         end = _line_end(text, closing)
         after = text[closing + 1 : end].strip()
         if (following := _STATEMENT.match(after)) and following["sign"]:
             end = closing
         elif after and not after.startswith("#"):
-            raise _Unreadable(f"something follows the quoted value of {name}", end=end)
+            raise _InvalidLine(f"unexpected text after the quoted value of {name}", end=end)
         value = text[statement.end() + 1 : closing]
     try:
         return name, _unquoted(value, quote, known), end
     except InterpolationError as error:
-        raise _Unreadable(f"the value of {name} {error.without_text}", end=end) from error
+        raise _InvalidLine(f"invalid value of {name}: {error.without_text}", end=end) from error
 
 
-def _not_a_statement(line: str) -> _Unreadable:
+def _not_a_statement(line: str) -> _InvalidLine:
     if line.startswith(("```", "~~~")):
-        return _Unreadable("is a Markdown fence", "Keep only the lines between the fences")
+        return _InvalidLine("this line is a Markdown code fence", "Keep only the lines between the fences")
     if re.match(r"(?i)set +\w+=|\$env:", line):
-        return _Unreadable("is a command of a Windows shell", "Write NAME=value")
+        return _InvalidLine("this line is a Windows shell command", "Write NAME=value")
     if re.match(r"[\w. -]*[\u200b-\u200f\u2060\ufeff]", line):
-        return _Unreadable("has an invisible character before the value", "Type the line again")
-    return _Unreadable("is not NAME=value", "Put quotes around a value of several lines, and # before a comment")
+        return _InvalidLine("this line has an invisible character before the value", "Type the line again")
+    return _InvalidLine(
+        "invalid line: expected NAME=value", "Quote values that span several lines, and start comments with #"
+    )
 
 
 def _line_end(text: str, position: int) -> int:
@@ -138,8 +143,8 @@ def _escaped(match: re.Match[str]) -> str:
     return _ESCAPES.get(match[1], "\\" + match[1].removeprefix("0"))
 
 
-def _closing(text: str, opening: int) -> int:
-    """Where the quote that opens at ``opening`` ends; -1 if it does not."""
+def _closing_quote(text: str, opening: int) -> int:
+    """Return the index of the quote that closes the one at ``opening``, or -1 if there is none."""
     position = opening + 1
     while position < len(text):
         if text[position] == "\\":

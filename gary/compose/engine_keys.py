@@ -1,4 +1,4 @@
-"""Keys of a service that an engine honours by itself: they are read, and passed to it as they are."""
+"""Parse the service keys that Gary passes unchanged to the container engine, such as ulimits, devices and sysctls."""
 
 from __future__ import annotations
 
@@ -34,19 +34,19 @@ Entries = Mapping[str, Entry]
 
 _PROFILES: Final = ("unconfined", "builtin")
 _CDI_NAME: Final = re.compile(r"[A-Za-z][\w.-]*/[\w.-]+=[\w.:-]+")
-"""A device by its name in the Container Device Interface: ``nvidia.com/gpu=all``."""
+"""Matches a Container Device Interface (CDI) device name, such as ``nvidia.com/gpu=all``."""
 _PERMISSIONS: Final = re.compile(r"[rwm]{1,3}")
 
 
 def engine_fields(entries: Entries, deploy: Entries, directory: Path, problems: Problems) -> dict[str, Any]:
-    """Fields of a ``Service``."""
+    """Parse the keys that are passed on to the container engine into keyword arguments for ``Service``."""
     found: dict[str, Any] = {}
     for key, (field, read) in _READERS.items():
         if key in entries:
             try:
                 found[field] = read(entries[key].value, problems)
             except Wrong as wrong:
-                problems.add(wrong.place, wrong.reason, wrong.hint)
+                problems.note(wrong)
     if "logging" in entries:
         logging = table_of(entries["logging"].value, keys.LOGGING, problems)
         if "driver" in logging:
@@ -58,7 +58,7 @@ def engine_fields(entries: Entries, deploy: Entries, directory: Path, problems: 
     if "security_opt" in entries:
         option = partial(_security_option, directory=directory, problems=problems)
         found["security_opt"] = problems.read(
-            lambda one: texts(one, problems, option), entries["security_opt"].value, ()
+            lambda node: texts(node, problems, option), entries["security_opt"].value, ()
         )
     for key, check in (("attach", parsed(values.flag)), ("develop", table), ("pull_refresh_after", text)):
         if key in entries and not is_null(entries[key].value):
@@ -73,24 +73,26 @@ def _check_sysctls(entries: Entries, found: Mapping[str, Any], problems: Problem
         return
     for name, _ in found.get("sysctls", ()):
         if name.startswith("net."):
-            reason = f"sets {name[:64]}, which belongs to the node with network_mode: host"
-            problems.add(entries["sysctls"].place, reason, "Set it on the nodes")
+            reason = (
+                f"cannot set sysctl {name[:64]} with network_mode: host, because it would change the host's network"
+            )
+            problems.add(entries["sysctls"].place, reason, "Set the sysctl on the hosts instead")
 
 
 def _flag(node: Node, problems: Problems) -> bool:
     return parsed(values.flag)(node)
 
 
-def _word(node: Node, problems: Problems) -> str:
+def _string(node: Node, problems: Problems) -> str:
     return text(node)
 
 
-def _words(node: Node, problems: Problems) -> tuple[str, ...]:
+def _strings(node: Node, problems: Problems) -> tuple[str, ...]:
     return texts(node, problems, text)
 
 
 def _security_option(node: Node, directory: Path, problems: Problems) -> str:
-    """Engines take a seccomp profile itself, not its path."""
+    """Parse one ``security_opt`` item. A seccomp path is replaced by the file's JSON, which is what engines expect."""
     written = text(node)
     if not written.startswith(("seccomp:", "seccomp=")) or (value := written[len("seccomp=") :]) in _PROFILES:
         return written
@@ -98,7 +100,7 @@ def _security_option(node: Node, directory: Path, problems: Problems) -> str:
     try:
         profile = json.loads(file_text(path, node.place, problems))
     except (ValueError, RecursionError) as error:
-        raise Wrong(node.place, f"the seccomp profile {path} is not JSON: {error}") from error
+        raise Wrong(node.place, f"the seccomp profile {path} is not valid JSON: {error}") from error
     return f"seccomp={json.dumps(profile, separators=(',', ':'))}"
 
 
@@ -119,19 +121,19 @@ def _ulimit_single(node: Node) -> tuple[int, int]:
 def _ulimit_pair(node: Node) -> tuple[int, int]:
     entries = table(node).entries
     if entries.keys() != {"soft", "hard"}:
-        raise Wrong(node.place, "must have soft and hard, and nothing else")
+        raise Wrong(node.place, "invalid ulimit: expected exactly the keys soft and hard")
     (soft, _), (hard, _) = (_ulimit_single(entries[key].value) for key in ("soft", "hard"))
     if hard != -1 and not 0 <= soft <= hard:
-        raise Wrong(node.place, "has a soft limit above the hard one")
+        raise Wrong(node.place, "invalid ulimit: the soft limit is above the hard limit")
     return soft, hard
 
 
 def _devices(node: Node, problems: Problems) -> tuple[Device, ...]:
-    found = (problems.read(_device, item, None) for item in items(node) if not _is_named(item))
+    found = (problems.read(_device, item, None) for item in items(node) if not _is_cdi_name(item))
     return tuple({device.target: device for device in found if device}.values())
 
 
-def _is_named(device: Node) -> bool:
+def _is_cdi_name(device: Node) -> bool:
     return isinstance(device, Text) and _CDI_NAME.fullmatch(device.text) is not None
 
 
@@ -139,7 +141,7 @@ def _device(node: Node) -> Device:
     if isinstance(node, Table):
         parts = {key: text(entry.value) for key, entry in node.entries.items()}
         if not {"source"} <= parts.keys() <= {"source", "target", "permissions"}:
-            raise Wrong(node.place, "must have a source, and may have a target and permissions")
+            raise Wrong(node.place, "invalid device: expected the key source, and optionally target and permissions")
         device = Device(parts["source"], parts.get("target", parts["source"]), parts.get("permissions", "rwm"))
     else:
         source, *further = text(node).split(":")
@@ -147,16 +149,20 @@ def _device(node: Node) -> Device:
         device = Device(source, ":".join(further) or source, permissions)
     for path in (device.source, device.target):
         if not path.startswith("/") or ":" in path:
-            raise Wrong(node.place, f"has {path[:64]!r} where the path of a device should stand, such as /dev/fuse")
+            raise Wrong(node.place, f"invalid device path {path[:64]!r}: expected an absolute path such as /dev/fuse")
     if not _PERMISSIONS.fullmatch(device.permissions):
-        raise Wrong(node.place, f"has the permissions {device.permissions[:64]!r}; they are made of r, w and m")
+        raise Wrong(
+            node.place, f"invalid device permissions {device.permissions[:64]!r}: expected a combination of r, w and m"
+        )
     return device
 
 
 def device_requests(entries: Entries, reservations: Entries, problems: Problems) -> tuple[DeviceRequest, ...]:
-    """What ``gpus``, names under ``devices`` and ``deploy.resources.reservations.devices`` ask for."""
+    """Return the device requests from ``gpus``, CDI names in ``devices``, and
+    ``deploy.resources.reservations.devices``.
+    """
     devices = one_or_more(entries["devices"].value) if "devices" in entries else ()
-    named = tuple(text(device) for device in devices if _is_named(device))
+    named = tuple(text(device) for device in devices if _is_cdi_name(device))
     found = [DeviceRequest("cdi", ids=named)] if named else []
     for entry, implied in ((reservations.get("devices"), ()), (entries.get("gpus"), ("gpu",))):
         if entry is None:
@@ -172,11 +178,11 @@ def device_requests(entries: Entries, reservations: Entries, problems: Problems)
 
 def _device_request(node: Node, implied: tuple[str, ...], problems: Problems) -> DeviceRequest:
     own = {key: entry.value for key, entry in keys.honoured(table(node), keys.DEVICE_REQUEST, problems).items()}
-    ids, capabilities = (_words(own[key], problems) if key in own else () for key in ("device_ids", "capabilities"))
+    ids, capabilities = (_strings(own[key], problems) if key in own else () for key in ("device_ids", "capabilities"))
     if ids and "count" in own:
-        raise Wrong(node.place, "has both count and device_ids", "Remove one of the two")
+        raise Wrong(node.place, "count cannot be combined with device_ids", "Remove one of the two")
     if not capabilities and not implied:
-        raise Wrong(node.place, "has no capabilities", "Add capabilities: [gpu]")
+        raise Wrong(node.place, "the device request has no capabilities", "Add capabilities: [gpu]")
     count = 0 if ids else -1
     if "count" in own and text(own["count"]) != "all":
         count = parsed(lambda written: values.integer(written, -1, COUNT_MAX))(own["count"])
@@ -196,7 +202,10 @@ def _single(parse: Callable[[str], object]) -> Callable[[Node, Problems], object
 def _namespace(*words: str) -> Callable[[Node, Problems], str]:
     def read(node: Node, problems: Problems) -> str:
         if text(node).startswith(("service:", "container:")):
-            reason = f"names another container, which may run on another node; it must be one of {', '.join(words)}"
+            reason = (
+                "cannot share a namespace with another container, which may run on another node; expected one of "
+                f"{', '.join(words)}"
+            )
             raise Wrong(node.place, reason, "Run both programs in one container")
         return text(node) and one_of(*words)(node)
 
@@ -209,17 +218,17 @@ _READERS: Final[Mapping[str, tuple[str, Callable[[Node, Problems], Any]]]] = {
     "mac_address": ("mac_address", _single(values.mac_address)),
     "sysctls": ("sysctls", named_texts),
     "devices": ("devices", _devices),
-    "group_add": ("group_add", _words),
+    "group_add": ("group_add", _strings),
     "privileged": ("privileged", _flag),
     "tty": ("tty", _flag),
     "stdin_open": ("stdin_open", _flag),
-    "runtime": ("engine_runtime", _word),
+    "runtime": ("engine_runtime", _string),
     "pid": ("pid_mode", _namespace("host")),
     "ipc": ("ipc_mode", _namespace("host", "private", "shareable", "none")),
     "uts": ("uts_mode", _namespace("host")),
-    "userns_mode": ("userns_mode", _word),
+    "userns_mode": ("userns_mode", _string),
     "cgroup": ("cgroup_mode", _namespace("host", "private")),
-    "device_cgroup_rules": ("device_cgroup_rules", _words),
+    "device_cgroup_rules": ("device_cgroup_rules", _strings),
     "platform": ("platform", _single(platform)),
 }
-"""Keys that stand for one field: the field and its reader."""
+"""Maps each Compose key that sets a single ``Service`` field to that field and its parser."""

@@ -1,25 +1,39 @@
-"""What is wrong with a Compose file: every single thing, with its place, its reason and what to do instead."""
+"""Collect, deduplicate and sort the errors in Compose files. Each error has a position, a reason and a hint."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 from typing import Final, TypeVar
 
 _SHORT_LIST_MAX: Final = 10
 _ERRORS_MAX: Final = 1000
 _VALUES_MAX: Final = 150_000
 _CHARACTERS_MAX: Final = 32 << 20
-"""Of all files of an application together. Its spec has at most 1 MiB, so one that can be deployed needs far less."""
-_WEIGHTY: Final = ("is not supported", "needs the variable", "the file ")
-"""How the reasons begin that decide whether a file can run at all, the weightiest first."""
+"""Limits for all files of an application together. A spec is at most 1 MiB, so a deployable one needs far less."""
+
+
+class ErrorKind(Enum):
+    """The category of a Compose error. Code uses it to sort and group errors, and never inspects their messages."""
+
+    UNSUPPORTED = auto()
+    MISSING_VARIABLE = auto()
+    UNREADABLE_FILE = auto()
+    SYNTAX = auto()
+    UNKNOWN_KEY = auto()
+    OTHER = auto()
+
+
+_IMPORTANT: Final = (ErrorKind.UNSUPPORTED, ErrorKind.MISSING_VARIABLE, ErrorKind.UNREADABLE_FILE)
+"""The kinds of errors that decide whether a file can run at all, most important first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where something stands in a file. ``line`` and ``column`` count from 1; 0 is the file as a whole.
+    """A position in a Compose file. ``line`` and ``column`` start at 1; 0 refers to the whole file.
 
-    ``directory``: where relative paths that stand here begin; empty: in the application's directory.
+    ``directory`` is the base for relative paths written here. Empty means the application's directory.
     """
 
     file: str
@@ -31,7 +45,10 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class ComposeError:
-    """One thing wrong. ``key``: its path (``services.web.ports[0]``); ``hint``: what to do instead, may be empty."""
+    """One error or warning in a Compose file.
+
+    ``key`` is the path of the key (``services.web.ports[0]``). ``hint`` suggests a fix and may be empty.
+    """
 
     file: str
     line: int
@@ -39,6 +56,7 @@ class ComposeError:
     key: str
     reason: str
     hint: str = ""
+    kind: ErrorKind = field(default=ErrorKind.OTHER, compare=False)
 
     def __str__(self) -> str:
         where = f"{self.file}:{self.line}:{self.column}" if self.line else self.file
@@ -47,56 +65,65 @@ class ComposeError:
 
 
 Tell = Callable[[Place, str], None]
-"""Hears of what is odd at a place, and no error."""
+"""A callback that receives a warning and its position."""
 
 
 class ComposeErrors(Exception):
-    """All that is wrong. ``errors``: in the order of files and lines. ``as_told``: in the order for people."""
+    """Raised with all errors found in the Compose files.
+
+    ``errors`` is sorted by file and line. ``as_told`` has the display order: a long list starts with the most important
+    errors.
+    """
 
     def __init__(self, errors: Iterable[ComposeError]) -> None:
         ordered = sorted(set(errors), key=lambda error: (error.file, error.line, error.column, error.key, error.reason))
-        self.errors = tuple(_once_each(ordered))
-        self.as_told = self.errors if len(self.errors) <= _SHORT_LIST_MAX else _by_weight(self.errors)
+        self.errors = tuple(_deduplicated(ordered))
+        self.as_told = self.errors if len(self.errors) <= _SHORT_LIST_MAX else _by_importance(self.errors)
         super().__init__("\n".join(str(error) for error in self.as_told))
 
 
-def _kind(error: ComposeError) -> tuple[str, str]:
-    """The same for one mistake, in whichever service it is made."""
+def _mistake(error: ComposeError) -> tuple[str, str]:
+    """Return a grouping key that is equal for errors that repeat the same mistake in different services."""
     parent, _, key = error.key.rpartition(".")
-    return key.partition("[")[0], error.reason.removesuffix(parent[:64])
+    # The message for an unknown key names its parent, which differs between services.
+    return key.partition("[")[0], "" if parent and error.kind is ErrorKind.UNKNOWN_KEY else error.reason
 
 
-def _once_each(errors: Sequence[ComposeError]) -> Iterator[ComposeError]:
-    """What an anchor brings to many keys is mended in one place."""
-    alike: dict[object, list[ComposeError]] = {}
+def _deduplicated(errors: Sequence[ComposeError]) -> Iterator[ComposeError]:
+    """Merge errors that have the same source position, because one YAML anchor is used in several places."""
+    groups: dict[object, list[ComposeError]] = {}
     for error in errors:
-        alike.setdefault((error.file, error.line, error.column, _kind(error)), []).append(error)
-    for first, *others in alike.values():
+        groups.setdefault((error.file, error.line, error.column, _mistake(error)), []).append(error)
+    for first, *others in groups.values():
         yield replace(first, reason=f"{first.reason} (used in {len(others) + 1} places)") if others else first
 
 
-def _by_weight(errors: Sequence[ComposeError]) -> tuple[ComposeError, ...]:
-    """One error of each kind, the weighty ones first; then those that repeat them."""
-    firsts = {_kind(error): error for error in reversed(errors)}
+def _by_importance(errors: Sequence[ComposeError]) -> tuple[ComposeError, ...]:
+    """Sort errors for display: the first occurrence of each mistake, most important first, and then the repetitions."""
+    firsts = {_mistake(error): error for error in reversed(errors)}
 
     def rank(error: ComposeError) -> list[bool]:
-        return [firsts[_kind(error)] is not error, *(not error.reason.startswith(words) for words in _WEIGHTY)]
+        return [firsts[_mistake(error)] is not error, *(error.kind is not kind for kind in _IMPORTANT)]
 
     return tuple(sorted(errors, key=rank))
 
 
 class Wrong(Exception):
-    """Raised by whoever reads one value and cannot; ``Problems`` collects it and reading goes on with the next."""
+    """Raised by a parser for one invalid value. ``Problems`` records it, and parsing continues with the next value."""
 
-    def __init__(self, place: Place, reason: str, hint: str = "") -> None:
+    def __init__(self, place: Place, reason: str, hint: str = "", *, kind: ErrorKind = ErrorKind.OTHER) -> None:
         super().__init__(reason)
         self.place = place
         self.reason = reason
         self.hint = hint
+        self.kind = kind
 
 
 class Conflict(Wrong):
-    """Values that do not fit together. It is told only if all values could be read: it may follow from a wrong one."""
+    """Raised for values that contradict each other.
+
+    It is reported only if there are no other errors, because an invalid value may have caused it.
+    """
 
 
 In = TypeVar("In")
@@ -106,44 +133,52 @@ Default = TypeVar("Default")
 
 @dataclass(slots=True)
 class Problems:
-    """Collects what is wrong, so that the user hears all of it at once.
+    """Collector of the errors in Compose files, so that the user sees all of them at once.
 
-    It also bounds the work. ``add`` and ``count`` raise ``ComposeErrors`` where reading on would take too long.
+    It also limits the parsing work: ``add`` and ``count`` raise ``ComposeErrors`` once a limit is exceeded.
     """
 
     errors: list[ComposeError] = field(default_factory=list)
     conflicts: list[ComposeError] = field(default_factory=list)
-    spoilt: set[tuple[str, str]] = field(default_factory=set)
-    """Files and keys."""
+    _suppressed: set[tuple[str, str]] = field(default_factory=set)
+    """The (file, key) pairs for which further errors are suppressed."""
     _values: int = 0
     _characters: int = 0
 
-    def add(self, place: Place, reason: str, hint: str = "", *, spoils: bool = False) -> None:
-        """Note that something is wrong at ``place``.
+    def add(
+        self, place: Place, reason: str, hint: str = "", *, kind: ErrorKind = ErrorKind.OTHER, spoils: bool = False
+    ) -> None:
+        """Record an error at ``place``.
 
-        ``spoils``: whatever else is found at its key, or in the list item that has this key, is its consequence.
+        If ``spoils`` is true, suppress later errors at the same key, or at the list item that contains the key, because
+        they would only be consequences of this error.
         """
-        if (place.file, place.key) not in self.spoilt or spoils:
-            self.errors.append(problem(place, reason, hint))
+        if (place.file, place.key) not in self._suppressed or spoils:
+            self.errors.append(problem(place, reason, hint, kind))
         if spoils:
             parent = place.key.rpartition(".")[0]
-            self.spoilt |= {(place.file, place.key), (place.file, parent if parent.endswith("]") else place.key)}
+            self._suppressed |= {(place.file, place.key), (place.file, parent if parent.endswith("]") else place.key)}
         if len(self.errors) >= _ERRORS_MAX:
-            last = problem(replace(place, key=""), f"reading stopped here, after {_ERRORS_MAX} errors")
+            last = problem(replace(place, key=""), f"too many errors: stopped reading after {_ERRORS_MAX}")
             raise ComposeErrors([*self.errors, last])
 
     def add_conflict(self, place: Place, reason: str, hint: str = "") -> None:
-        """Note a ``Conflict``."""
+        """Record a conflict between values. Conflicts are reported only if there are no other errors."""
         if len(self.conflicts) < _ERRORS_MAX:
             self.conflicts.append(problem(place, reason, hint))
 
     def note(self, wrong: Wrong) -> None:
-        """Note what a reader has raised."""
-        add = self.add_conflict if isinstance(wrong, Conflict) else self.add
-        add(wrong.place, wrong.reason, wrong.hint)
+        """Record the error or conflict that a value parser raised."""
+        if isinstance(wrong, Conflict):
+            self.add_conflict(wrong.place, wrong.reason, wrong.hint)
+        else:
+            self.add(wrong.place, wrong.reason, wrong.hint, kind=wrong.kind)
 
     def count(self, place: Place, *, values: int = 0, characters: int = 0) -> None:
-        """Count what is read or copied at ``place``. Everything that can multiply the input has to call this."""
+        """Add to the count of parsed values and characters, and raise ``ComposeErrors`` if it exceeds the size limit.
+
+        All code that can expand the input, such as aliases and port ranges, must call this.
+        """
         self._values += values
         self._characters += characters
         if self._values > _VALUES_MAX or self._characters > _CHARACTERS_MAX:
@@ -152,7 +187,7 @@ class Problems:
             raise ComposeErrors([problem(place, reason, "Look for a large value that is used many times")])
 
     def read(self, reader: Callable[[In], Out], value: In, default: Default) -> Out | Default:
-        """``reader(value)``, or ``default`` once what is wrong has been noted."""
+        """Return ``reader(value)``. If it raises ``Wrong``, record the error and return ``default``."""
         try:
             return reader(value)
         except Wrong as wrong:
@@ -160,11 +195,11 @@ class Problems:
             return default
 
     def check(self) -> None:
-        """Raise ``ComposeErrors`` if anything was noted."""
+        """Raise ``ComposeErrors`` if any error or conflict was recorded."""
         if self.errors or self.conflicts:
             raise ComposeErrors(self.errors or self.conflicts)
 
 
-def problem(place: Place, reason: str, hint: str = "") -> ComposeError:
-    """What is wrong at ``place``, as a value."""
-    return ComposeError(place.file, place.line, place.column, place.key, reason, hint)
+def problem(place: Place, reason: str, hint: str = "", kind: ErrorKind = ErrorKind.OTHER) -> ComposeError:
+    """Create a ``ComposeError`` at the file position ``place``."""
+    return ComposeError(place.file, place.line, place.column, place.key, reason, hint, kind)

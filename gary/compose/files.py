@@ -1,4 +1,4 @@
-"""``secrets`` and ``configs``: where their values come from, and how services see them. No file is opened here."""
+"""Parse ``secrets`` and ``configs``: their top-level declarations and their use in services. Opens no files."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ _SOURCES: Final = ("file", "environment", "content")
 
 @dataclass(frozen=True, slots=True)
 class Declared:
-    """Where a value comes from: the file at ``path``, a ``variable``, the cluster (``external``), or else the text.
+    """The declared source of a secret or config value.
 
-    ``value``: the text, or what the variable holds; None if that is not set.
+    The source is the file at ``path``, an environment ``variable``, the cluster (``external``), or else inline content.
+    ``value`` is the inline content or the variable's value; it is None if the variable is unset.
     """
 
     place: Place
@@ -43,7 +44,7 @@ Declarations = Mapping[tuple[FileKind, str], Declared]
 def read_declarations(
     top: Mapping[str, Entry], directory: Path, lookups: Mapping[str, Lookup], problems: Problems
 ) -> Declarations:
-    """Those at the top of a file. ``lookups``: the variables of each file that was read."""
+    """Parse the top-level ``secrets`` and ``configs`` sections. ``lookups`` has the variables of each Compose file."""
     found = {}
     for kind in FileKind:
         section = top.get(f"{kind}s")
@@ -63,18 +64,20 @@ def _declared(
     entries = keys.honoured(entry.value, scope, problems) if isinstance(entry.value, Table) else {}
     given = [key for key in _SOURCES if key in entries]
     if given[1:]:
-        raise Wrong(entries[given[1]].place, f"does not go with {given[0]}", "Remove one of the two")
+        raise Wrong(entries[given[1]].place, f"cannot be combined with {given[0]}", "Remove one of the two")
     external = under(entry.value, "external")
     if external is not None and (isinstance(external, Table) or parsed(values.flag)(external)):
         own = under(external, "name") or under(entry.value, "name") or Text(entry.place, name)
         return Declared(entry.place, external=_name(own, NAME, NAME_RULE))
     if not given:
-        raise Wrong(entry.place, "does not say where its value is", f"Add {', '.join(_SOURCES)} or external")
+        raise Wrong(
+            entry.place, "the secret or config has no source for its value", f"Add {', '.join(_SOURCES)} or external"
+        )
     node = entries[given[0]].value
     if "content" in given:
         return Declared(node.place, value=text(node))
     if not text(node):
-        raise Wrong(node.place, "is empty", "Name the file" if "file" in given else "Name the variable")
+        raise Wrong(node.place, "must not be empty", "Name the file" if "file" in given else "Name the variable")
     if "file" in given:
         return Declared(node.place, path=host_path(text(node), directory, node.place))
     value = lookups[node.place.file](text(node))
@@ -84,14 +87,17 @@ def _declared(
 
 def _name(node: Node, pattern: re.Pattern[str], rule: str) -> str:
     if not pattern.fullmatch(text(node)):
-        raise Wrong(node.place, f"must be {rule}", "Rename it")
+        raise Wrong(node.place, f"invalid name: expected {rule}", "Choose another name")
     return text(node)
 
 
 def read_files(
     entries: Mapping[str, Entry], declarations: Declarations, mounts: Sequence[Mount], problems: Problems
 ) -> tuple[File, ...]:
-    """Those of one service. As in Compose a target goes to a mount, else to the last secret, else to a config."""
+    """Return the secrets and configs that one service mounts.
+
+    If several use the same target path, a volume wins over the last secret, and a secret over a config, as in Compose.
+    """
 
     def written() -> Iterator[File]:
         for kind in (FileKind.CONFIG, FileKind.SECRET):
@@ -100,22 +106,24 @@ def read_files(
                 yield from problems.read(each, entries[f"{kind}s"].value, ())
 
     found = {file.target: file for file in written()}
-    return tuple(found[target] for target in sorted(found.keys() - {posixpath.normpath(one.target) for one in mounts}))
+    return tuple(
+        found[target] for target in sorted(found.keys() - {posixpath.normpath(mount.target) for mount in mounts})
+    )
 
 
 def reference(kind: FileKind, declarations: Declarations, problems: Problems, node: Node) -> tuple[str, str]:
-    """The name that an item of ``secrets`` or ``configs`` refers to, and its target as written. Raises ``Wrong``."""
+    """Return the name and the target of one item in a service's ``secrets`` or ``configs`` list. Raises ``Wrong``."""
     options = (
         keys.honoured(node, keys.FILE, problems) if isinstance(node, Table) else {"source": Entry(node.place, node)}
     )
     if "source" not in options:
-        raise Wrong(node.place, "has no source", f"Add source, with the name of a {kind}")
+        raise Wrong(node.place, "missing required key source", f"Add source, with the name of a {kind}")
     name = text(options["source"].value)
     if (kind, name) not in declarations:
-        # It is not quoted: people write NAME=VALUE here, as under environment.
-        known = ", ".join(one for its_kind, one in declarations if its_kind is kind)[:200]
-        hint = f"Add it under {kind}s at the top of the file" + (f", which has {known}" if known else "")
-        raise Wrong(options["source"].value.place, f"refers to a {kind} that the file does not declare", hint)
+        # Do not quote the name in the error: users write NAME=VALUE here by mistake, and the value may be a secret.
+        known = ", ".join(declared_name for declared_kind, declared_name in declarations if declared_kind is kind)[:200]
+        hint = f"Declare it in the top-level {kind}s section" + (f", which has {known}" if known else "")
+        raise Wrong(options["source"].value.place, f"refers to an undeclared {kind}", hint)
     return name, (text(options["target"].value) if "target" in options else "") or name
 
 
@@ -123,20 +131,26 @@ def _file(kind: FileKind, declarations: Declarations, problems: Problems, node: 
     name, target = reference(kind, declarations, problems, node)
     target = "/" + posixpath.normpath(posixpath.join(_DIRECTORIES[kind], target)).lstrip("/")
     if target in _DIRECTORIES.values():
-        raise Wrong(node.place, f"has the target {target}, which is a directory", "Name a file in it")
+        raise Wrong(
+            node.place, f"invalid target {target}: it is a directory", "Use the path of a file in that directory"
+        )
     owner = parsed(lambda written: values.integer(written or "0", 0, OWNER_MAX))
-    uid, gid = (problems.read(owner, one, 0) if (one := under(node, key)) else 0 for key in ("uid", "gid"))
+    uid, gid = (problems.read(owner, value, 0) if (value := under(node, key)) else 0 for key in ("uid", "gid"))
     file = File(kind, name, target, uid, gid, external=declarations[kind, name].external)
     mode = under(node, "mode")
     return file if mode is None else replace(file, mode=_mode(mode))
 
 
 def _mode(node: Node) -> int:
-    """Compose reads a text as octal, and a number as YAML does. Of one like 644 only octal makes sense."""
+    """Parse the file permissions of a secret or config.
+
+    Compose reads a string as octal and a number by YAML's rules. A number such as 644 is too large as a decimal, so it
+    is read as octal.
+    """
     written = text(node)
     assert isinstance(node, Text)
     if node.is_bare and re.fullmatch(r"[1-9][0-9]{0,2}", written) and int(written) <= FILE_MODE_MAX:
         return int(written)
     if not re.fullmatch(r"(?:0o?)?0?[0-7]{1,3}", written):
-        raise Wrong(node.place, f"is {written[:64]!r}; it must be permissions from 0000 to 0777, such as 0440")
+        raise Wrong(node.place, f"invalid mode {written[:64]!r}: expected permissions from 0000 to 0777, such as 0440")
     return int(written, 8)

@@ -1,8 +1,8 @@
-"""Variables in a text, as Compose replaces them.
+"""Interpolate environment variables in a string, as Compose does.
 
-``$NAME``, ``${NAME}``, ``${NAME:-default}``, ``${NAME-default}``, ``${NAME:?error}``, ``${NAME?error}``,
-``${NAME:+other}``, ``${NAME+other}`` and ``$$``; defaults, errors and alternatives may hold variables themselves. With
-a colon an empty variable counts as unset. A ``$`` that begins no variable is itself.
+Supports ``$NAME``, ``${NAME}``, ``${NAME:-default}``, ``${NAME-default}``, ``${NAME:?error}``, ``${NAME?error}``,
+``${NAME:+other}``, ``${NAME+other}`` and ``$$``. Defaults, error messages and alternatives may contain variables too.
+The forms with a colon treat an empty variable as unset. A ``$`` that does not start a variable is kept.
 """
 
 from __future__ import annotations
@@ -11,10 +11,11 @@ import re
 from collections.abc import Callable
 from typing import Final
 
+from gary.compose.errors import ErrorKind
 from gary.spec.limits import TEXT_MAX
 
 Lookup = Callable[[str], str | None]
-"""The value of a variable, None if it is unset."""
+"""A function that returns the value of a variable, or None if it is unset."""
 
 _NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _OPERATOR: Final = re.compile(r":?[-?+]")
@@ -22,26 +23,30 @@ _ALL_BRACES: Final = re.compile(r"[{}]")
 _VARIABLES_BRACES: Final = re.compile(r"\$\{|}")
 _PAIRED_CHARACTERS_MAX: Final = 4096
 _NESTING_MAX: Final = 32
-_MALFORMED: Final = 'has a "${" that begins no variable; write "$${" to keep it'
+_MALFORMED: Final = 'invalid variable syntax after "${"; write "$${" for a literal "${"'
 
 
 class InterpolationError(Exception):
-    """``reason`` says what is wrong with the text or which variable is missing. ``without_text`` quotes nothing."""
+    """Raised for invalid variable syntax or a missing required variable.
 
-    def __init__(self, reason: str, without_text: str = "") -> None:
+    ``reason`` may quote the input. ``without_text`` is a variant that does not, for values that may be secret.
+    """
+
+    def __init__(self, reason: str, without_text: str = "", *, kind: ErrorKind = ErrorKind.OTHER) -> None:
         super().__init__(reason)
         self.reason = reason
         self.without_text = without_text or reason
+        self.kind = kind
 
 
 def interpolate(text: str, lookup: Lookup, unset: Callable[[str], None]) -> str:
-    """``text`` with its variables replaced. ``unset`` hears of variables that are replaced by nothing."""
+    """Return ``text`` with its variables substituted. ``unset`` is called with the name of each unset variable."""
     return _interpolate(text, lookup, unset, 0) if "$" in text else text
 
 
 def _interpolate(text: str, lookup: Lookup, unset: Callable[[str], None], depth: int) -> str:
     if depth > _NESTING_MAX:
-        raise InterpolationError(f"nests variables more than {_NESTING_MAX} deep")
+        raise InterpolationError(f"variables are nested more than {_NESTING_MAX} levels deep")
     parts, size, position = [], 0, 0
     while position < len(text):
         dollar = text.find("$", position)
@@ -53,12 +58,12 @@ def _interpolate(text: str, lookup: Lookup, unset: Callable[[str], None], depth:
         parts.append(part)
         size += len(part)
         if size > TEXT_MAX and depth + len(parts) > 1:
-            raise InterpolationError(f"becomes longer than {TEXT_MAX} characters")
+            raise InterpolationError(f"the value is longer than {TEXT_MAX} characters after substituting variables")
     return "".join(parts)
 
 
 def _replace(text: str, dollar: int, lookup: Lookup, unset: Callable[[str], None], depth: int) -> tuple[str, int]:
-    """What stands for the variable at ``dollar``, and where the text goes on."""
+    """Expand the variable that starts at index ``dollar``. Return its value and the index after it."""
     after = text[dollar + 1 : dollar + 2]
     if after == "$":
         return "$", dollar + 2
@@ -74,25 +79,26 @@ def _replace(text: str, dollar: int, lookup: Lookup, unset: Callable[[str], None
 def _braced(inner: str, lookup: Lookup, unset: Callable[[str], None], depth: int) -> str:
     name = _NAME.match(inner)
     if name is None:
-        raise InterpolationError(f'has "${{{inner[:40]}}}", which names no variable', _MALFORMED)
+        raise InterpolationError(f'invalid variable "${{{inner[:40]}}}": expected a variable name', _MALFORMED)
     if name.end() == len(inner):
         return _value(inner, lookup, unset)
     operator = _OPERATOR.match(inner, name.end())
     if operator is None:
         raise InterpolationError(
-            f'has "${{{inner[:40]}}}", which is no form of variable that Compose knows', _MALFORMED
+            f'invalid variable "${{{inner[:40]}}}": expected one of :- - :? ? :+ + after the name', _MALFORMED
         )
     value = lookup(name[0])
-    there = value if value is not None and (value or len(operator[0]) == 1) else None
+    set_value = value if value is not None and (value or len(operator[0]) == 1) else None
     argument = inner[operator.end() :]
     if operator[0].endswith("+"):
-        return "" if there is None else _interpolate(argument, lookup, unset, depth + 1)
-    if there is not None:
-        return there
+        return "" if set_value is None else _interpolate(argument, lookup, unset, depth + 1)
+    if set_value is not None:
+        return set_value
     argument = _interpolate(argument, lookup, unset, depth + 1)
     if operator[0].endswith("?"):
         raise InterpolationError(
-            f"needs the variable {name[0]}" + (f": {argument[:1000]}" if argument else ", which is not set")
+            f"required variable {name[0]} has no value" + (f": {argument[:1000]}" if argument else ""),
+            kind=ErrorKind.MISSING_VARIABLE,
         )
     return argument
 
@@ -105,11 +111,13 @@ def _value(name: str, lookup: Lookup, unset: Callable[[str], None]) -> str:
 
 
 def _closing(text: str, start: int) -> int:
-    """Where the variable at ``start`` ends. Other braces in it, as in JSON, count if they are pairs."""
+    """Return the index of the ``}`` that closes the variable at ``start``. Balanced inner braces, as in JSON, are
+    skipped.
+    """
     for braces, end in ((_ALL_BRACES, start + _PAIRED_CHARACTERS_MAX), (_VARIABLES_BRACES, len(text))):
         depth = 0
         for brace in braces.finditer(text, start, end):
             depth += -1 if brace[0] == "}" else 1
             if not depth:
                 return brace.start()
-    raise InterpolationError('has a "${" without its "}"')
+    raise InterpolationError('invalid variable syntax: "${" has no closing "}"')

@@ -1,8 +1,8 @@
-"""One tree laid over another, by the rules of Compose (the package ``override`` of compose-go).
+"""Merge a Compose override file into a base file, by the rules of compose-go's ``override`` package.
 
-Mappings are merged key by key, lists are joined, and a single value takes the place of the earlier one. The tables at
-the end have the exceptions. Every node keeps its place, so errors and relative paths belong to the file that has them.
-Nothing is judged here: what has a wrong shape is passed on to its reader.
+Mappings are merged key by key, lists are concatenated, and a later scalar replaces an earlier one. The tables at the
+end of this module list the exceptions. Every node keeps its position, so errors and relative paths refer to the
+original file. Nothing is validated here: a value of the wrong type is passed on to its parser.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from gary.compose.errors import Tell
 from gary.compose.readers import is_null, items
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
 
-_OF_NAMES: Final = frozenset({"services", "networks", "volumes", "services.*.networks", "services.*.ulimits"})
-"""Mappings whose keys people choose; in a scope such a key is ``*``."""
+_USER_KEYED_SCOPES: Final = frozenset({"services", "networks", "volumes", "services.*.networks", "services.*.ulimits"})
+"""Mappings whose keys are user-chosen names. A scope has ``*`` in place of such a key."""
 
 
 def merged(base: Node, over: Node, scope: str = "") -> Node:
-    """``over`` laid over ``base``. ``scope``: where both stand, as ``services.*``."""
-    if scope in _REPLACED or (scope == "services.*.logging" and _have_other_drivers(base, over)):
+    """Merge the override value ``over`` into ``base``. ``scope`` is the key path of both, such as ``services.*``."""
+    if scope in _REPLACED or (scope == "services.*.logging" and _have_different_drivers(base, over)):
         return over
     if is_null(over):
         return base
@@ -34,14 +34,16 @@ def merged(base: Node, over: Node, scope: str = "") -> Node:
         return over
     if scope == "networks.*.ipam.config":
         earlier = {_field(pool, "subnet"): pool for pool in base.items}
-        return replace(over, items=tuple(merged(earlier.get(_field(one, "subnet"), one), one) for one in over.items))
-    identity = _IDENTITIES.get(scope, _written)
+        return replace(
+            over, items=tuple(merged(earlier.get(_field(later, "subnet"), later), later) for later in over.items)
+        )
+    identity = _IDENTITIES.get(scope, _scalar_text)
     found = {identity(item) or index: item for index, item in enumerate((*base.items, *over.items))}
     return replace(over, items=tuple(found.values()))
 
 
 def merged_tables(base: Table, over: Table, scope: str = "") -> Table:
-    """``merged`` for two mappings."""
+    """Merge the override mapping ``over`` into the mapping ``base``, key by key."""
     entries = dict(base.entries)
     for key, entry in over.entries.items():
         if key not in entries:
@@ -53,7 +55,7 @@ def merged_tables(base: Table, over: Table, scope: str = "") -> Table:
 
 
 def cleared(base: Table, over: Table, warn: Tell, scope: str = "") -> Table:
-    """``base`` without what ``over`` marks with ``!reset`` or ``!override``."""
+    """Return ``base`` without the keys that the override file ``over`` tags with ``!reset`` or ``!override``."""
     entries = {key: entry for key, entry in base.entries.items() if key not in over.clears}
     for key, entry in over.entries.items():
         if key not in entries or not isinstance(entry.value, Table):
@@ -63,20 +65,20 @@ def cleared(base: Table, over: Table, warn: Tell, scope: str = "") -> Table:
         if isinstance(earlier, Table):
             entries[key] = replace(entries[key], value=cleared(earlier, entry.value, warn, inner))
         elif isinstance(earlier, Items) and (kept := entry.value.clears - entry.value.entries.keys()):
-            reason = "as in Compose, it takes nothing out of a list, or of what two files have set"
-            warn(entry.place, f"!reset of {', '.join(sorted(kept))} has no effect: {reason}. Write {key}: !override")
+            reason = "as in Compose, it cannot remove items from a list or from a value merged from two files"
+            warn(entry.place, f"!reset of {', '.join(sorted(kept))} has no effect: {reason}. Use {key}: !override")
     return replace(base, entries=entries)
 
 
 def _inner(scope: str, key: str) -> str:
-    return f"{scope}.{'*' if scope in _OF_NAMES else key}" if scope else key
+    return f"{scope}.{'*' if scope in _USER_KEYED_SCOPES else key}" if scope else key
 
 
-def _have_other_drivers(base: Node, over: Node) -> bool:
+def _have_different_drivers(base: Node, over: Node) -> bool:
     return len({_field(base, "driver"), _field(over, "driver")} - {""}) == 2
 
 
-# The form in which a key is merged, where it has several
+# Convert keys that have several syntaxes to the one in which they are merged.
 
 
 def _listed(node: Node) -> Node:
@@ -102,66 +104,66 @@ def _by_name(**defaults: str) -> Callable[[Node], Node]:
         return Entry(item.place, Table(item.place, options))
 
     def form(node: Node) -> Node:
-        is_short = isinstance(node, Items) and all(map(_written, node.items))
-        return Table(node.place, {_written(item): entry(item) for item in items(node)}) if is_short else node
+        is_short = isinstance(node, Items) and all(map(_scalar_text, node.items))
+        return Table(node.place, {_scalar_text(item): entry(item) for item in items(node)}) if is_short else node
 
     return form
 
 
 def _with_context(node: Node) -> Node:
-    return Table(node.place, {"context": Entry(node.place, node)}) if _written(node) else node
+    return Table(node.place, {"context": Entry(node.place, node)}) if _scalar_text(node) else node
 
 
-# What makes two items of a list the same one; empty: nothing does
+# Identity functions: list items with equal identities replace each other. An empty identity matches nothing.
 
 
-def _written(node: Node | None) -> str:
+def _scalar_text(node: Node | None) -> str:
     return node.text if isinstance(node, Text) else ""
 
 
 def _field(node: Node, key: str) -> str:
-    return _written(under(node, key))
+    return _scalar_text(under(node, key))
 
 
 def _name(node: Node) -> str:
-    return _written(node).partition("=")[0]
+    return _scalar_text(node).partition("=")[0]
 
 
 def _target(node: Node) -> str:
-    target = _field(node, "target") or _written(node).split(":")[:2][-1]
+    target = _field(node, "target") or _scalar_text(node).split(":")[:2][-1]
     return target and posixpath.normpath(target)
 
 
 def _file_in(directory: str) -> Callable[[Node], str]:
-    return lambda node: _field(node, "target") or f"{directory}/{_field(node, 'source') or _written(node)}"
+    return lambda node: _field(node, "target") or f"{directory}/{_field(node, 'source') or _scalar_text(node)}"
 
 
 def _path(node: Node) -> Hashable:
-    return node.place.directory, _field(node, "path") or _written(node)
+    return node.place.directory, _field(node, "path") or _scalar_text(node)
 
 
 def _port(node: Node) -> Hashable:
     if isinstance(node, Table):
         address, host, target, protocol = (_field(node, key) for key in ("host_ip", "published", "target", "protocol"))
     else:
-        numbers, _, protocol = _written(node).partition("/")
+        numbers, _, protocol = _scalar_text(node).partition("/")
         address, host, target = ("", "", *numbers.rsplit(":", 2))[-3:]
     return address.strip("[]") or "0.0.0.0", host, target, protocol or "tcp"
 
 
-def _of_services(*keys: str) -> tuple[str, ...]:
+def _service_scopes(*keys: str) -> tuple[str, ...]:
     return tuple(f"services.*.{key}" for key in keys)
 
 
-_REPLACED: Final = _of_services("command", "entrypoint", "healthcheck.test", "ulimits.*")
+_REPLACED: Final = _service_scopes("command", "entrypoint", "healthcheck.test", "ulimits.*")
 _PAIRS: Final = (
-    *_of_services("environment", "labels", "annotations", "sysctls", "deploy.labels"),
-    *_of_services("build.args", "build.labels", "build.additional_contexts", "build.ssh"),
+    *_service_scopes("environment", "labels", "annotations", "sysctls", "deploy.labels"),
+    *_service_scopes("build.args", "build.labels", "build.additional_contexts", "build.ssh"),
     *("networks.*.labels", "volumes.*.labels"),
 )
 _AS_LIST: Final[Mapping[str, Callable[[Node], Node]]] = {
-    **dict.fromkeys((*_PAIRS, *_of_services("extra_hosts", "build.extra_hosts")), _assignments),
-    **dict.fromkeys(_of_services("dns", "dns_opt", "dns_search", "env_file", "label_file", "tmpfs"), _listed),
+    **dict.fromkeys((*_PAIRS, *_service_scopes("extra_hosts", "build.extra_hosts")), _assignments),
+    **dict.fromkeys(_service_scopes("dns", "dns_opt", "dns_search", "env_file", "label_file", "tmpfs"), _listed),
 }
 _AS_TABLE: Final[Mapping[str, Callable[[Node], Node]]] = {
     "services.*.build": _with_context,
@@ -170,10 +172,13 @@ _AS_TABLE: Final[Mapping[str, Callable[[Node], Node]]] = {
 }
 _IDENTITIES: Final[Mapping[str, Callable[[Node], Hashable]]] = {
     **dict.fromkeys((*_PAIRS, "services.*.tmpfs"), _name),
-    **dict.fromkeys(_of_services("volumes", "devices"), _target),
-    **dict.fromkeys((*_of_services("env_file", "label_file"), "x-gary.same_everywhere"), _path),
+    **dict.fromkeys(_service_scopes("volumes", "devices"), _target),
+    **dict.fromkeys((*_service_scopes("env_file", "label_file"), "x-gary.same_everywhere"), _path),
     "services.*.ports": _port,
     "services.*.secrets": _file_in("/run/secrets"),
     "services.*.configs": _file_in(""),
 }
-"""Of two items that are the same the later one stands where the earlier one stood. Elsewhere equal texts count once."""
+"""The identity function of each list. A later item replaces an earlier one with the same identity, in its position.
+
+In all other lists, duplicate strings are dropped.
+"""

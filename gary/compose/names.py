@@ -1,7 +1,7 @@
-"""Names of services and networks that Compose takes and a spec does not: with capitals or dots, or ``_`` in front.
+"""Normalize service and network names that Compose allows but a spec does not: upper case, dots, or a leading ``_``.
 
-They are made plain in the tree, with all that refers to them. Containers still find a service as the file calls it:
-name servers do not tell capitals apart, and any other name becomes an alias.
+The names and all references to them are replaced in the YAML tree. Containers can still resolve a service by its
+original name: DNS is case-insensitive, and any other spelling becomes an alias.
 """
 
 from __future__ import annotations
@@ -16,11 +16,14 @@ from gary.identity import plain_name
 from gary.spec.limits import HOST_NAME, NAME
 from gary.spec.model import Alias, RuntimeName, Service
 
-WRITTEN_NAME_RULE: Final = "1 to 63 of a-z, A-Z, 0-9, _, - and ., with a letter or a digit among them"
+WRITTEN_NAME_RULE: Final = "1 to 63 characters of a-z, A-Z, 0-9, _, - and ., including a letter or a digit"
 
 
 def with_plain_names(tree: Table, problems: Problems, warn: Tell) -> tuple[Table, dict[str, str]]:
-    """The tree, and for each service that has another name there the one that was written."""
+    """Normalize the service and network names in ``tree``.
+
+    Return the new tree, and a map from the new name of each renamed service to its original name.
+    """
     services, networks = (_renamings(entries_under(tree, kind), problems, warn) for kind in ("services", "networks"))
 
     def service(name: str) -> str:
@@ -41,8 +44,10 @@ def with_plain_names(tree: Table, problems: Problems, warn: Tell) -> tuple[Table
     references |= dict.fromkeys(("network_mode", "pid", "ipc"), mode)
     if isinstance(node := under(tree, "services"), Table):
         entries = {
-            name: Entry(one.place, _renamed_under(one.value, references)) if isinstance(one.value, Table) else one
-            for name, one in node.entries.items()
+            name: Entry(entry.place, _renamed_under(entry.value, references))
+            if isinstance(entry.value, Table)
+            else entry
+            for name, entry in node.entries.items()
         }
         tree = with_value(tree, "services", replace(node, entries=entries))
     tree = _renamed_under(tree, {"services": service, "networks": network})
@@ -50,7 +55,7 @@ def with_plain_names(tree: Table, problems: Problems, warn: Tell) -> tuple[Table
 
 
 def also_called(service: Service, written: str) -> Service:
-    """``service``, found by the name that the file gives it."""
+    """Add the service's original name ``written`` as a DNS alias, if normalizing changed more than its letter case."""
     is_in_network = service.runtime is RuntimeName.DOCKER and service.network_mode == "bridge"
     if written.lower() == service.name or not is_in_network or not HOST_NAME.fullmatch(written):
         return service
@@ -58,18 +63,21 @@ def also_called(service: Service, written: str) -> Service:
 
 
 def _renamings(entries: Mapping[str, Entry], problems: Problems, warn: Tell) -> dict[str, str]:
-    found, bearers = {}, {name: name for name in entries}
+    found, owners = {}, {name: name for name in entries}
     for name, entry in entries.items():
         plain = plain_name(name)
-        # With x- in front it would be taken for an extension.
+        # A name that begins with x- would be mistaken for an extension key.
         if plain == name or not NAME.fullmatch(plain) or plain.startswith("x-"):
             continue
-        if bearers.setdefault(plain, name) == name:
+        if owners.setdefault(plain, name) == name:
             found[name] = plain
-            warn(entry.place, f"is called {plain} in Gary")
+            warn(entry.place, f"Gary normalizes this name to {plain}")
         else:
             problems.add(
-                entry.place, f"is called {plain} in Gary, and so is {bearers[plain]}", "Rename one", spoils=True
+                entry.place,
+                f"this name and {owners[plain]} both normalize to {plain}",
+                "Rename one of the two",
+                spoils=True,
             )
     return found
 

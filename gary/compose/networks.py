@@ -1,4 +1,4 @@
-"""The networks of a file, and how its services find each other and the rest of the world."""
+"""Parse the top-level ``networks`` section and each service's network settings: aliases, links, DNS and host names."""
 
 from __future__ import annotations
 
@@ -24,26 +24,26 @@ from gary.spec.networks import network_faults, parse_subnet
 Entries = Mapping[str, Entry]
 
 _DRIVERS: Final = ("bridge", "overlay")
-_ENGINES_OWN: Final = {
-    "host": "Write network_mode: host in the services",
-    "none": "Write network_mode: none in the services",
-    "bridge": "Leave networks out of the services",
+_BUILT_IN_NETWORKS: Final = {
+    "host": "Set network_mode: host on the services",
+    "none": "Set network_mode: none on the services",
+    "bridge": "Remove this network from the services",
 }
-"""Networks that every engine has, and what to write instead of naming them."""
-_ON_THE_WIRE: Final = (
-    "puts containers into the local network of one host, and Gary's networks span all nodes",
-    "Publish ports, or write network_mode: host with a constraint that chooses the node",
+"""The engine's built-in networks, each with a hint on what to use instead."""
+_HOST_LAN_REFUSAL: Final = (
+    "it attaches containers to one host's local network, but Gary's networks span all nodes",
+    "Publish ports, or use network_mode: host with a placement constraint that selects the node",
 )
 _REFUSED_DRIVERS: Final = {
-    **dict.fromkeys(("macvlan", "ipvlan"), _ON_THE_WIRE),
-    **dict.fromkeys(("none", "null"), ("is no network at all", _ENGINES_OWN["none"])),
-    "host": ("is the network of the host itself", _ENGINES_OWN["host"]),
+    **dict.fromkeys(("macvlan", "ipvlan"), _HOST_LAN_REFUSAL),
+    **dict.fromkeys(("none", "null"), ("it provides no network", _BUILT_IN_NETWORKS["none"])),
+    "host": ("it uses the host's own network", _BUILT_IN_NETWORKS["host"]),
 }
-_IPV4_ONLY: Final = "has no effect: private networks have IPv4 addresses only"
+_IPV4_ONLY: Final = "IPv6 settings are ignored: private networks are IPv4 only"
 _POOL_KEYS_WITHOUT_EFFECT: Final = {
-    "gateway": "each node takes a part of the subnet, with a gateway of its own",
-    "ip_range": "containers get addresses from all of the subnet",
-    "aux_addresses": "these addresses are not kept free",
+    "gateway": "each node gets a part of the subnet and its own gateway",
+    "ip_range": "containers get addresses from the whole subnet",
+    "aux_addresses": "Gary does not reserve these addresses",
 }
 _OPTIONS: Final[Mapping[str, str]] = {
     "encrypted": "",
@@ -54,18 +54,20 @@ _OPTIONS: Final[Mapping[str, str]] = {
     "com.docker.network.bridge.enable_ip_masquerade": "true",
     "com.docker.network.bridge.host_binding_ipv4": "0.0.0.0",
 }
-"""Options of drivers that change nothing here: with any value (empty), or with the one that says what is so anyway.
+"""Driver options that are safe to ignore, each with the only accepted value. Empty accepts any value.
 
-Another value would shut something off, so a warning is not enough.
+Other values restrict access, so ignoring them would be unsafe and they are errors.
 """
-_INSTEAD: Final = {
+_OPTION_HINTS: Final = {
     "com.docker.network.bridge.enable_icc": "Put services that must not reach each other into separate networks",
-    "com.docker.network.bridge.enable_ip_masquerade": "Write internal: true to keep the network from the outside",
-    "com.docker.network.bridge.host_binding_ipv4": "Put the address into each published port: ADDRESS:8080:80",
+    "com.docker.network.bridge.enable_ip_masquerade": "Set internal: true to block traffic to the outside",
+    "com.docker.network.bridge.host_binding_ipv4": "Add the address to each published port: ADDRESS:8080:80",
 }
-"""What restricts as much as these options do. Removing one without that would open what it kept closed."""
-_HOSTS_OWN: Final = re.compile(r"(?i)localhost|(?:host|gateway)\.(?:docker|containers)\.internal|\d+(?:\.\d+){3}")
-_OF_THE_OWNER: Final = (
+"""Hints on how to get the same restriction in Gary. Just removing one of these options would open up access."""
+_RESERVED_HOST_NAME: Final = re.compile(
+    r"(?i)localhost|(?:host|gateway)\.(?:docker|containers)\.internal|\d+(?:\.\d+){3}"
+)
+_INHERITED_KEYS: Final = (
     "ports",
     "expose",
     "links",
@@ -76,38 +78,42 @@ _OF_THE_OWNER: Final = (
     "dns_search",
     "dns_opt",
 )
-"""What a container gets together with the network of another one."""
+"""Keys that a service cannot set if it uses another service's network, because it inherits them."""
 _STEM_CHARACTERS_MAX: Final = 58
-"""Leaves room for a number in the name of a network."""
+"""Leaves space for a numeric suffix in a generated network name."""
 _HOST_NAME_CHARACTERS_MAX: Final = 64
-"""Linux takes no longer name of a host or its domain."""
+"""The Linux limit for a host name or domain name."""
 
 
 def read_networks(node: Node, problems: Problems, warn: Tell) -> dict[str, Network]:
-    """The networks that a file declares, by their names in it."""
+    """Parse the top-level ``networks`` section, and return the networks by name."""
     found = {}
     for name, entry in table(node).entries.items():
         if not NAME.fullmatch(name):
-            problems.add(entry.place, f"is no name that a network can have: it is {WRITTEN_NAME_RULE}", "Rename it")
+            problems.add(entry.place, f"invalid network name: expected {WRITTEN_NAME_RULE}", "Rename the network")
         found[name] = _network(name, entry.value, problems, warn)
     return found
 
 
 def _network(name: str, node: Node, problems: Problems, warn: Tell) -> Network:
     entries = {} if is_null(node) else table_of(node, keys.NETWORK, problems)
-    own, external = _external(entries, problems)
+    shared_name, external = _external(entries, problems)
     if "name" in entries:
-        own = problems.read(_shared_name, entries["name"].value, "")
-    if external and not own:
-        own = name
-        if name in _ENGINES_OWN:
-            problems.add(entries["external"].place, "means a network of the engine itself", _ENGINES_OWN[name])
-    if own != plain_name(own):
-        own = plain_name(own)
-        warn(node.place, f"is shared under the name {own} in Gary")
+        shared_name = problems.read(_shared_name, entries["name"].value, "")
+    if external and not shared_name:
+        shared_name = name
+        if name in _BUILT_IN_NETWORKS:
+            problems.add(
+                entries["external"].place,
+                "the engine's built-in networks cannot be used as external networks",
+                _BUILT_IN_NETWORKS[name],
+            )
+    if shared_name != plain_name(shared_name):
+        shared_name = plain_name(shared_name)
+        warn(node.place, f"Gary normalizes the name of this shared network to {shared_name}")
     _check_driver(entries, problems, warn)
     if "enable_ipv4" in entries and not problems.read(parsed(flag), entries["enable_ipv4"].value, True):
-        reason = "is false, but the containers of a private network find each other by IPv4"
+        reason = "IPv4 cannot be disabled: containers in a private network reach each other over IPv4"
         problems.add(entries["enable_ipv4"].value.place, reason, "Remove the key")
     if "enable_ipv6" in entries and problems.read(parsed(flag), entries["enable_ipv6"].value, False):
         warn(entries["enable_ipv6"].place, _IPV4_ONLY)
@@ -117,28 +123,28 @@ def _network(name: str, node: Node, problems: Problems, warn: Tell) -> Network:
         pairs(entries["labels"].value, problems)
     subnet = _subnet(entries["ipam"].value, problems, warn) if "ipam" in entries else ""
     internal = "internal" in entries and problems.read(parsed(flag), entries["internal"].value, False)
-    return Network(name, internal, own, subnet=subnet)
+    return Network(name, internal, shared_name, subnet=subnet)
 
 
 def _subnet(node: Node, problems: Problems, warn: Tell) -> str:
-    """The addresses that ``ipam`` asks for; empty: any."""
+    """Return the IPv4 subnet that a network's ``ipam`` section requests, or "" to let Gary choose."""
     ipam = table_of(node, keys.NETWORK_IPAM, problems)
     if "driver" in ipam:
         problems.read(parsed(_address_driver), ipam["driver"].value, "")
     if "options" in ipam:
-        warn(ipam["options"].place, "has no effect: Gary chooses the addresses")
+        warn(ipam["options"].place, "ipam options are ignored: Gary assigns the addresses")
     pools = []
-    for one in problems.read(items, ipam["config"].value, ()) if "config" in ipam else ():
-        if _is_ipv6(under(one, "subnet")):
-            warn(one.place, _IPV4_ONLY)
+    for config in problems.read(items, ipam["config"].value, ()) if "config" in ipam else ():
+        if _is_ipv6(under(config, "subnet")):
+            warn(config.place, _IPV4_ONLY)
         else:
-            pools.append(one)
-    for further in pools[1:]:
-        problems.add(further.place, "is a second range; a private network has one", "Remove it")
+            pools.append(config)
+    for extra_pool in pools[1:]:
+        problems.add(extra_pool.place, "a private network can have only one IPv4 range", "Remove this range")
     pool = table_of(pools[0], keys.IPAM_CONFIG, problems) if pools else {}
     for key, reason in _POOL_KEYS_WITHOUT_EFFECT.items():
         if key in pool:
-            warn(pool[key].place, f"has no effect: {reason}")
+            warn(pool[key].place, f"this key is ignored: {reason}")
     if "subnet" not in pool:
         return ""
     return problems.read(parsed(lambda written: str(parse_subnet(written))), pool["subnet"].value, "")
@@ -149,7 +155,7 @@ def _is_ipv6(subnet: Node | None) -> bool:
 
 
 def _external(entries: Entries, problems: Problems) -> tuple[str, bool]:
-    """The name that the old form gives, ``external: {name: NAME}``, and whether the network is an external one."""
+    """Parse a network's ``external`` key. Return the name from the legacy ``external: {name: NAME}``, and the flag."""
     if "external" not in entries:
         return "", False
     node = entries["external"].value
@@ -160,63 +166,72 @@ def _external(entries: Entries, problems: Problems) -> tuple[str, bool]:
 
 def _shared_name(node: Node) -> str:
     name = text(node)
-    if name in _ENGINES_OWN:
-        raise Wrong(node.place, f"is {name}, a network of the engine itself", _ENGINES_OWN[name])
+    if name in _BUILT_IN_NETWORKS:
+        raise Wrong(node.place, f"cannot use the engine's built-in network {name}", _BUILT_IN_NETWORKS[name])
     if not NAME.fullmatch(plain_name(name)):
-        raise Wrong(node.place, f"is {name[:64]!r}; a network's name is {WRITTEN_NAME_RULE}")
+        raise Wrong(node.place, f"invalid network name {name[:64]!r}: expected {WRITTEN_NAME_RULE}")
     return name
 
 
 def _check_driver(entries: Entries, problems: Problems, warn: Tell) -> None:
     driver = problems.read(_driver, entries["driver"].value, "") if "driver" in entries else ""
     if driver and driver not in _DRIVERS:
-        warn(entries["driver"].place, f"{driver[:64]!r} is not used: Gary makes the network itself, across all nodes")
+        warn(
+            entries["driver"].place,
+            f"driver {driver[:64]!r} is ignored: Gary creates the network itself, across all nodes",
+        )
     if "driver_opts" not in entries:
         return
     for name, value, place in pairs(entries["driver_opts"].value, problems):
         wanted = _OPTIONS.get(name)
         if wanted is None:
-            warn(place, f"has no effect: Gary makes the network itself, and has no option {name[:64]!r}")
+            warn(place, f"driver option {name[:64]!r} is ignored: Gary creates the network itself")
         elif wanted and value != wanted:
-            problems.add(place, f"is {(value or '')[:64]!r}; private networks have {wanted}", _INSTEAD[name])
+            problems.add(
+                place,
+                f"unsupported value {(value or '')[:64]!r}: private networks always use {wanted}",
+                _OPTION_HINTS[name],
+            )
 
 
 def _driver(node: Node) -> str:
     written = text(node)
     if written in _REFUSED_DRIVERS:
         reason, hint = _REFUSED_DRIVERS[written]
-        raise Wrong(node.place, f"is {written}, which {reason}", hint)
+        raise Wrong(node.place, f"cannot use network driver {written}: {reason}", hint)
     return written
 
 
 def _address_driver(written: str) -> str:
     if written != "default":
-        raise ValueError(f"is {written[:64]!r}; it must be default, because Gary chooses the addresses")
+        raise ValueError(f"invalid ipam driver {written[:64]!r}: expected default, because Gary assigns the addresses")
     return written
 
 
-# A service
+# The network settings of one service
 
 
 @dataclass(frozen=True, slots=True)
 class Names:
-    """What services can refer to by name."""
+    """The names of the services and networks that the Compose file defines."""
 
     services: Collection[str]
     networks: Mapping[str, Network]
 
 
 def connections(name: str, entries: Entries, file: Names, problems: Problems) -> dict[str, Any]:
-    """In which networks the service ``name`` is, and what it and others are called there: fields of a ``Service``."""
+    """Parse the networks, aliases, links and DNS settings of a service into keyword arguments for ``Service``."""
     joined, has_mode = _joined(entries, file.networks, problems), "network_mode" in entries
     if joined and has_mode:
-        problems.add(entries["networks"].place, "does not go with network_mode", "Remove one of the two")
-    everywhere = set() if has_mode else set(_own_names(entries, problems))
+        problems.add(
+            entries["networks"].place, "networks cannot be combined with network_mode", "Remove one of the two"
+        )
+    everywhere = set() if has_mode else set(_container_names(entries, problems))
     somewhere = {(alias, network) for network, options in joined.items() for alias in _aliases(options, problems)}
     aliases = {Alias(alias, network) for alias, network in somewhere if alias not in everywhere}
     aliases |= {Alias(alias) for alias in everywhere}
     networks = tuple(sorted(joined or {DEFAULT_NETWORK}))
-    # Which network is meant when none is named needs no mention, unless a container could not do without it.
+    # Leave the default network implicit, unless it has special settings that the container needs.
     is_plain = networks == (DEFAULT_NETWORK,) and not is_special(file.networks.get(DEFAULT_NETWORK))
     return {
         "networks": () if is_plain or has_mode else networks,
@@ -224,7 +239,7 @@ def connections(name: str, entries: Entries, file: Names, problems: Problems) ->
         "links": _links(entries, file.services, problems),
         "addresses": tuple(sorted(_fixed_addresses(joined, problems))),
         **(problems.read(_network_mode, entries["network_mode"].value, {}) if has_mode else {}),
-        **_names(entries, problems),
+        **_dns_fields(entries, problems),
     }
 
 
@@ -234,10 +249,13 @@ def _network_mode(node: Node) -> dict[str, str]:
     if kind == "service" and NAME.fullmatch(name):
         return {"network_mode": "none", "network_of": name}
     if kind == "container":
-        reason = f"is {written[:64]!r}, but that container may run on another node"
-        raise Conflict(node.place, reason, "Write service:NAME, with a service of this file")
+        reason = f"cannot use the network of {written[:64]!r}: that container may run on another node"
+        raise Conflict(node.place, reason, "Use service:NAME with a service of this file")
     if written not in (*NETWORK_MODES, "default"):
-        raise Wrong(node.place, f"is {written[:64]!r}; it must be one of {', '.join(NETWORK_MODES)}, service:NAME")
+        raise Wrong(
+            node.place,
+            f"invalid network mode {written[:64]!r}: expected one of {', '.join(NETWORK_MODES)}, service:NAME",
+        )
     return {"network_mode": "bridge" if written == "default" else written}
 
 
@@ -249,25 +267,25 @@ def _fixed_addresses(joined: Mapping[str, Entries], problems: Problems) -> Itera
 
 def _ipv4(written: str) -> str:
     if ":" in _address(written):
-        raise ValueError(f"is {written}, but private networks have IPv4 addresses only")
+        raise ValueError(f"invalid address {written}: private networks are IPv4 only")
     return written
 
 
 def is_special(network: Network | None) -> bool:
-    """Whether the file says something of the network that makes it another than a plain one."""
+    """Whether the network has non-default settings: it is internal, shared with other applications, or has a subnet."""
     return network is not None and network != Network(network.name)
 
 
 def _joined(entries: Entries, declared: Mapping[str, Network], problems: Problems) -> dict[str, Entries]:
-    """The networks that a service names, and what it says of each."""
+    """Return the networks listed in a service's ``networks`` key, each with the service's options for it."""
     if "networks" not in entries:
         return {}
     node = entries["networks"].value
     found: dict[str, Entries] = {}
-    for name, place, options in problems.read(lambda one: tuple(_named(one, problems)), node, ()):
+    for name, place, options in problems.read(lambda value: tuple(_named(value, problems)), node, ()):
         if name not in declared and name != DEFAULT_NETWORK:
-            hint = f"Add {name[:64]!r} under networks at the top of the file"
-            problems.add(place, f"refers to the network {name[:64]!r}, which the file does not declare", hint)
+            hint = f"Declare {name[:64]!r} in the top-level networks section"
+            problems.add(place, f"refers to undeclared network {name[:64]!r}", hint)
         found[name] = {} if options is None else _options(options, problems)
     return found
 
@@ -292,19 +310,19 @@ def _options(node: Node, problems: Problems) -> Entries:
 def _aliases(options: Entries, problems: Problems) -> tuple[str, ...]:
     if "aliases" not in options:
         return ()
-    return problems.read(lambda one: texts(one, problems, parsed(_alias)), options["aliases"].value, ())
+    return problems.read(lambda node: texts(node, problems, parsed(_alias)), options["aliases"].value, ())
 
 
 def _priority(written: str) -> int:
     return integer(written, -COUNT_MAX, COUNT_MAX)
 
 
-def _own_names(entries: Entries, problems: Problems) -> Iterator[str]:
-    """As in Docker, others find a container by its name and by what it calls itself, too."""
+def _container_names(entries: Entries, problems: Problems) -> Iterator[str]:
+    """Yield the service's ``container_name`` and ``hostname``, which other containers can resolve, as in Docker."""
     for key in ("container_name", "hostname"):
         if key in entries:
             name = problems.read(parsed(_host_name), entries[key].value, "")
-            if name and not _HOSTS_OWN.fullmatch(name):
+            if name and not _RESERVED_HOST_NAME.fullmatch(name):
                 yield name
 
 
@@ -315,14 +333,14 @@ def _links(entries: Entries, services: Collection[str], problems: Problems) -> t
     def link(written: str) -> tuple[str, str]:
         service, _, alias = written.partition(":")
         if service not in services:
-            raise ValueError(f"refers to the service {service[:64]!r}, which the file does not have")
+            raise ValueError(f"links to undefined service {service[:64]!r}")
         return _alias(alias or service), service
 
     return problems.read(lambda node: texts(node, problems, parsed(link)), entries["links"].value, ())
 
 
-def _names(entries: Entries, problems: Problems) -> dict[str, Any]:
-    """What the container itself knows of names."""
+def _dns_fields(entries: Entries, problems: Problems) -> dict[str, Any]:
+    """Parse a service's host name, domain name, DNS and ``extra_hosts`` keys into keyword arguments for ``Service``."""
     found: dict[str, Any] = {}
     for key in ("hostname", "domainname"):
         if key in entries:
@@ -334,16 +352,16 @@ def _names(entries: Entries, problems: Problems) -> dict[str, Any]:
         ("extra_hosts", "extra_hosts", parsed(_extra_host)),
     ):
         if key in entries:
-            found[field] = _all(_listed(key, entries[key].value), read, problems)
+            found[field] = _read_list(_listed(key, entries[key].value), read, problems)
     return found
 
 
-def _all(node: Node, read: Callable[[Node], str], problems: Problems) -> tuple[str, ...]:
-    return problems.read(lambda one: texts(one, problems, read), node, ())
+def _read_list(node: Node, read: Callable[[Node], str], problems: Problems) -> tuple[str, ...]:
+    return problems.read(lambda value: texts(value, problems, read), node, ())
 
 
 def _listed(key: str, node: Node) -> Node:
-    """The list that a shorter form stands for."""
+    """Convert a single ``dns`` or ``dns_search`` value, or an ``extra_hosts`` mapping, to the equivalent list."""
     if isinstance(node, Text) and not node.null and key in ("dns", "dns_search"):
         return Items(node.place, (node,))
     if isinstance(node, Table) and key == "extra_hosts":
@@ -352,8 +370,8 @@ def _listed(key: str, node: Node) -> Node:
 
 
 def extra_hosts(node: Node, problems: Problems) -> tuple[str, ...]:
-    """Each as ``name:address``."""
-    return _all(_listed("extra_hosts", node), parsed(_extra_host), problems)
+    """Parse an ``extra_hosts`` list or mapping into ``name:address`` strings."""
+    return _read_list(_listed("extra_hosts", node), parsed(_extra_host), problems)
 
 
 def _host_items(hosts: Table) -> Iterator[Node]:
@@ -366,10 +384,10 @@ def _host_items(hosts: Table) -> Iterator[Node]:
 
 
 def _extra_host(written: str) -> str:
-    """``name:address``, as engines take it, of ``name=address`` or ``name:address``."""
+    """Convert ``name=address`` or ``name:address`` to the ``name:address`` form that engines expect."""
     name, sign, address = written.partition("=" if "=" in written else ":")
     if not sign:
-        raise ValueError(f"is {written[:64]!r}; it must be NAME=ADDRESS")
+        raise ValueError(f"invalid extra host {written[:64]!r}: expected NAME=ADDRESS")
     if address != "host-gateway":
         address = _address(address.removeprefix("[").removesuffix("]"))
     return f"{_host_name(name)}:{address}"
@@ -379,52 +397,54 @@ def _address(written: str) -> str:
     try:
         return str(ipaddress.ip_address(written))
     except ValueError as error:
-        raise ValueError(f"has {written[:64]!r} where an address should stand, such as 10.0.0.1") from error
+        raise ValueError(f"invalid IP address {written[:64]!r}: expected an address such as 10.0.0.1") from error
 
 
 def _host_name(written: str) -> str:
     if not HOST_NAME.fullmatch(written):
-        raise ValueError(f"has {written[:64]!r} where there should be {HOST_NAME_RULE}")
+        raise ValueError(f"invalid name {written[:64]!r}: expected {HOST_NAME_RULE}")
     return written
 
 
 def _alias(written: str) -> str:
-    if _HOSTS_OWN.fullmatch(_host_name(written)):
-        raise ValueError(f"has {written!r}, which means a host and cannot be the name of a service")
+    if _RESERVED_HOST_NAME.fullmatch(_host_name(written)):
+        raise ValueError(f"invalid alias {written!r}: this name is reserved for a host")
     return written
 
 
 def _own_host_name(written: str) -> str:
     if len(_host_name(written)) > _HOST_NAME_CHARACTERS_MAX:
-        raise ValueError(f"is {len(written)} characters long; Linux takes at most {_HOST_NAME_CHARACTERS_MAX}")
+        raise ValueError(
+            f"the name is too long: {len(written)} characters, and Linux allows {_HOST_NAME_CHARACTERS_MAX}"
+        )
     return written
 
 
 def _search_domain(written: str) -> str:
-    # A dot alone is the engines' word for "none".
+    # To engines, a single dot means "no search domain".
     return written if written == "." else _host_name(written)
 
 
 def _option(written: str) -> str:
     if not written or len(written.split()) != 1:
-        raise ValueError(f"is {written[:64]!r}; it must be one option, such as ndots:2")
+        raise ValueError(f"invalid DNS option {written[:64]!r}: expected a single option such as ndots:2")
     return written
 
 
 def check_network(service: Service, entries: Entries, deploy: Entries, problems: Problems) -> None:
-    """Note what only a private network can give, where the service is in none."""
+    """Report settings such as ingress ports or links on a service that is not attached to a private network itself."""
     if service.runtime is RuntimeName.DOCKER and service.network_mode == "bridge":
         return
     if service.network_of:
-        reason = f"does not go with network_mode: service:{service.network_of}"
-        for key in _OF_THE_OWNER:
+        reason = f"cannot be combined with network_mode: service:{service.network_of}"
+        for key in _INHERITED_KEYS:
             if key in entries:
-                problems.add_conflict(entries[key].place, reason, f"Move it to {service.network_of}")
+                problems.add_conflict(entries[key].place, reason, f"Move this key to service {service.network_of}")
         return
-    reason = "needs a private network, and this service is in none"
-    hint = f"It runs on {service.runtime} with network_mode: {service.network_mode}"
+    reason = "requires a private network, but this service is not attached to one"
+    hint = f"The service uses runtime {service.runtime} with network_mode: {service.network_mode}"
     if service.ingress:
-        problems.add(entries["ports"].place, f"has mode: ingress, which {reason}", hint)
+        problems.add(entries["ports"].place, f"mode: ingress {reason}", hint)
     if service.endpoint_mode is EndpointMode.DNSRR:
         problems.add(deploy["endpoint_mode"].place, reason, hint)
     if service.links and service.network_mode != "bridge":
@@ -434,21 +454,26 @@ def check_network(service: Service, entries: Entries, deploy: Entries, problems:
 def with_ingress_networks(
     services: Sequence[Service], declared: Mapping[str, Network], tree: Table, warn: Tell
 ) -> tuple[tuple[Service, ...], dict[str, Network]]:
-    """Give each service that has ingress ports and only shared networks a network of its own.
+    """Add a dedicated network to each service that has ingress ports but is only in shared networks.
 
-    Ingress leads through a network of the application, since not all its members have a part in a shared one. The new
-    network is internal, so that it gives the service no further way out.
+    Ingress traffic must use one of the application's own networks, because not all of its nodes take part in a shared
+    one. The new network is internal, so it gives the service no additional outbound access.
     """
     networks, found = dict(declared), []
     for service in services:
         joined = [declared.get(name, Network(name)) for name in service.networks] if service.ingress else []
         if joined and all(network.internal for network in joined):
             ports = under(tree, "services", service.name, "ports") or tree
-            reason = f"opens ingress ports, although all networks of {service.name} are internal; Compose opens none"
+            reason = (
+                f"the ingress ports are opened although all networks of {service.name} are internal; Compose "
+                "would not open them"
+            )
             warn(ports.place, reason)
         if joined and all(network.external_name for network in joined):
             stem = f"ingress-{service.name}"[:_STEM_CHARACTERS_MAX]
-            name = next(one for one in chain([stem], (f"{stem}-{n}" for n in count(2))) if one not in networks)
+            name = next(
+                candidate for candidate in chain([stem], (f"{stem}-{n}" for n in count(2))) if candidate not in networks
+            )
             networks[name] = Network(name, internal=True)
             found.append(replace(service, networks=tuple(sorted((*service.networks, name)))))
         else:
@@ -457,7 +482,7 @@ def with_ingress_networks(
 
 
 def check_together(spec: Spec, tree: Table, problems: Problems) -> None:
-    """Note what does not fit together among networks and services, each at its key."""
+    """Record the conflicts between the spec's networks and services, each at the position of its Compose key."""
     for fault in network_faults(spec):
         node: Node = tree
         place = tree.place

@@ -1,4 +1,4 @@
-"""Nodes of the tree as values of the shape that a key asks for. Each reader returns the value or raises ``Wrong``."""
+"""Read YAML nodes as strings, lists, mappings and paths. Each reader returns the value or raises ``Wrong``."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from gary.compose import values
-from gary.compose.errors import Place, Problems, Wrong
+from gary.compose.errors import ErrorKind, Place, Problems, Wrong
 from gary.compose.tree import Items, Node, Table, Text
 from gary.spec.limits import SIZE_BYTES_MAX
 from gary.text_files import TextFileError, read_text
@@ -17,18 +17,18 @@ T = TypeVar("T")
 
 
 def text(node: Node) -> str:
-    """Any scalar, as it is written."""
+    """Return a YAML scalar as a string, exactly as written. Raises ``Wrong`` for null, a list or a mapping."""
     if not isinstance(node, Text):
-        raise Wrong(node.place, f"is {_shape(node)}; it must be a single value")
+        raise Wrong(node.place, f"expected a single value, got {_shape(node)}")
     if node.null:
-        raise Wrong(node.place, "has no value")
+        raise Wrong(node.place, "the value is missing")
     if "\0" in node.text:
-        raise Wrong(node.place, "contains a NUL character")
+        raise Wrong(node.place, "the value contains a NUL character")
     return node.text
 
 
 def parsed(parse: Callable[[str], T]) -> Callable[[Node], T]:
-    """A scalar that ``parse`` understands; its ``ValueError`` becomes the reason."""
+    """Return a reader that passes a YAML scalar to ``parse``, and reports a ``ValueError`` at the scalar's position."""
 
     def read(node: Node) -> T:
         written = text(node)
@@ -41,51 +41,53 @@ def parsed(parse: Callable[[str], T]) -> Callable[[Node], T]:
 
 
 def one_of(*words: str) -> Callable[[Node], str]:
-    """One of some words."""
+    """Return a reader that accepts only the given strings."""
 
     def parse(written: str) -> str:
         if written not in words:
-            raise ValueError(f"is {written[:64]!r}; it must be one of {', '.join(words)}")
+            raise ValueError(f"invalid value {written[:64]!r}: expected one of {', '.join(words)}")
         return written
 
     return parsed(parse)
 
 
 def absolute_path(node: Node) -> str:
-    """A path inside of a container."""
+    """Read a path inside a container. Raises ``Wrong`` unless it is absolute."""
     path = text(node)
     if not path.startswith("/"):
-        raise Wrong(node.place, f"is {path[:64]!r}; it must be an absolute path")
+        raise Wrong(node.place, f"invalid path {path[:64]!r}: expected an absolute path")
     return path
 
 
 def host_path(path: str, directory: Path, place: Place) -> str:
-    """A path of the host that is relative to ``directory``, or to the caller's home (``~/``), as an absolute one."""
+    """Make a host path absolute. A relative path starts at ``directory``, and ``~/`` at the current user's home."""
     if path.startswith("~"):
-        # Only the whole text is looked at: "./~name" is a file of that name.
+        # Only a leading ~ is expanded: "./~name" is an ordinary file name.
         expanded = os.path.expanduser(path) if path == "~" or path.startswith("~/") else path  # noqa: PTH111
         if expanded.startswith("~"):
-            raise Wrong(place, f"is {path[:64]!r}; of homes only one's own can be named, as ~/")
+            raise Wrong(
+                place, f"cannot expand {path[:64]!r}: only ~/ is supported, for the current user's home directory"
+            )
         path = expanded
     return os.path.normpath(directory / place.directory / path)
 
 
 def table(node: Node) -> Table:
-    """A mapping."""
+    """Return ``node`` if it is a YAML mapping, and raise ``Wrong`` otherwise."""
     if isinstance(node, Table):
         return node
-    raise Wrong(node.place, f"{_is(node)}; it must be a mapping")
+    raise Wrong(node.place, f"expected a mapping, got {_shape(node)}")
 
 
 def items(node: Node) -> tuple[Node, ...]:
-    """A list."""
+    """Return the items of a YAML list. Raises ``Wrong`` if ``node`` is not a list."""
     if isinstance(node, Items):
         return node.items
-    raise Wrong(node.place, f"{_is(node)}; it must be a list")
+    raise Wrong(node.place, f"expected a list, got {_shape(node)}")
 
 
 def texts(node: Node, problems: Problems, read: Callable[[Node], T]) -> tuple[T, ...]:
-    """A list, each item read by ``read``; items that are wrong are noted and left out."""
+    """Parse each item of a YAML list with ``read``. Invalid items are recorded in ``problems`` and skipped."""
     found = []
     for item in items(node):
         try:
@@ -96,7 +98,7 @@ def texts(node: Node, problems: Problems, read: Callable[[Node], T]) -> tuple[T,
 
 
 def pairs(node: Node, problems: Problems) -> list[tuple[str, str | None, Place]]:
-    """The names and values of a mapping, or of a list of ``NAME=VALUE``. None: no value is given."""
+    """Read a mapping or a ``NAME=VALUE`` list as (name, value, position) tuples. A missing value is None."""
     if isinstance(node, Table):
         found = []
         for name, entry in node.entries.items():
@@ -111,47 +113,43 @@ def pairs(node: Node, problems: Problems) -> list[tuple[str, str | None, Place]]
 
 
 def named_texts(node: Node, problems: Problems) -> tuple[tuple[str, str], ...]:
-    """As ``pairs``, sorted, each name once; without a value it has an empty one."""
+    """Read a mapping or a ``NAME=VALUE`` list as sorted pairs with unique names. A missing value becomes ""."""
     found = {}
     for name, value, place in pairs(node, problems):
         if not name:
-            problems.add(place, "has an entry without a name")
+            problems.add(place, "an entry has no name")
         found[name] = value or ""
     return tuple(sorted(found.items()))
 
 
 def one_or_more(node: Node) -> tuple[Node, ...]:
-    """A list, or what stands for a list of one."""
+    """Return the items of a YAML list, or treat any other value as a list of one item."""
     return node.items if isinstance(node, Items) else (node,)
 
 
 def arguments(node: Node) -> tuple[str, ...] | None:
-    """A command as a list or as a line. None: it has no value."""
+    """Read a command, written as a list or as a shell-style string, as its arguments. Return None for null."""
     if isinstance(node, Items):
         return tuple(text(item) for item in node.items)
     return None if is_null(node) else parsed(values.arguments)(node)
 
 
 def file_text(path: Path, place: Place, problems: Problems) -> str:
-    """What is in a file that is named at ``place``."""
+    """Return the contents of the text file at ``path``. Errors are reported at ``place``, which names the file."""
     try:
         found = read_text(path, SIZE_BYTES_MAX)
     except TextFileError as error:
-        raise Wrong(place, f"the file {path} {error}") from error
+        raise Wrong(place, f"the file {path} {error}", kind=ErrorKind.UNREADABLE_FILE) from error
     problems.count(place, values=1, characters=len(found))
     return found
 
 
 def is_null(node: Node) -> bool:
-    """Whether a key has no value."""
+    """Whether the YAML value is null, for example because nothing follows the key."""
     return isinstance(node, Text) and node.null
-
-
-def _is(node: Node) -> str:
-    return "has no value" if is_null(node) else f"is {_shape(node)}"
 
 
 def _shape(node: Node) -> str:
     if isinstance(node, Text):
-        return "a single value"
+        return "no value" if node.null else "a single value"
     return "a list" if isinstance(node, Items) else "a mapping"

@@ -1,4 +1,4 @@
-"""What a service must have, and may not have, for the runtime that it asks for."""
+"""Check that a service's keys suit its runtime: a container needs an image, and a plain process needs a command."""
 
 from __future__ import annotations
 
@@ -11,84 +11,84 @@ from gary.spec.model import RuntimeName, Service
 from gary.spec.settings import SETTINGS
 
 CONTAINER_ONLY: Final[Mapping[str, str]] = {
-    "volumes": "a process sees the host's own files",
-    "read_only": "a process sees the host's own files",
-    "cap_add": "a process has the rights of its user",
-    "cap_drop": "a process has the rights of its user",
-    "init": "the process runtime looks after child processes itself",
+    "volumes": "a process uses the host's file system directly",
+    "read_only": "a process uses the host's file system directly",
+    "cap_add": "a process has the privileges of its user",
+    "cap_drop": "a process has the privileges of its user",
+    "init": "the process runtime manages child processes itself",
     "shm_size": "a process uses the host's own /dev/shm",
-    "tmpfs": "a process sees the host's own files",
-    "devices": "a process sees the host's own files",
-    "privileged": "a process has the rights of its user",
-    "security_opt": "a process has the rights of its user",
+    "tmpfs": "a process uses the host's file system directly",
+    "devices": "a process uses the host's file system directly",
+    "privileged": "a process has the privileges of its user",
+    "security_opt": "a process has the privileges of its user",
     "group_add": "a process has the groups of its user",
-    "ulimits": "a process has the limits of the agent",
-    "sysctls": "a process has the settings of the host",
-    "pid": "a process is in the host's namespaces",
-    "ipc": "a process is in the host's namespaces",
-    "runtime": "a process needs no engine",
-    "logging": "the process runtime keeps logs itself",
+    "ulimits": "a process inherits the agent's limits",
+    "sysctls": "a process uses the host's kernel settings",
+    "pid": "a process runs in the host's namespaces",
+    "ipc": "a process runs in the host's namespaces",
+    "runtime": "a process does not run in a container engine",
+    "logging": "the process runtime stores logs itself",
     "tty": "a process has no terminal",
     "stdin_open": "a process has no standard input",
     "container_name": "a process has no container",
-    "networks": "a process is on the host's network",
-    "links": "a process is on the host's network",
-    "hostname": "a process has the names of the host",
-    "domainname": "a process has the names of the host",
-    "extra_hosts": "a process asks for names as the host does",
-    "dns": "a process asks for names as the host does",
-    "dns_search": "a process asks for names as the host does",
-    "dns_opt": "a process asks for names as the host does",
-    "mac_address": "a process is on the host's network",
-    **dict.fromkeys(("secrets", "configs"), "a process sees the host's own files"),
-    **dict.fromkeys(("volumes_from", "gpus", "device_cgroup_rules"), "a process sees the host's own files"),
-    **dict.fromkeys(("uts", "userns_mode", "cgroup"), "a process is in the host's namespaces"),
+    "networks": "a process uses the host's network",
+    "links": "a process uses the host's network",
+    "hostname": "a process uses the host's own host name and domain",
+    "domainname": "a process uses the host's own host name and domain",
+    "extra_hosts": "a process uses the host's DNS settings",
+    "dns": "a process uses the host's DNS settings",
+    "dns_search": "a process uses the host's DNS settings",
+    "dns_opt": "a process uses the host's DNS settings",
+    "mac_address": "a process uses the host's network",
+    **dict.fromkeys(("secrets", "configs"), "a process uses the host's file system directly"),
+    **dict.fromkeys(("volumes_from", "gpus", "device_cgroup_rules"), "a process uses the host's file system directly"),
+    **dict.fromkeys(("uts", "userns_mode", "cgroup"), "a process runs in the host's namespaces"),
     **dict.fromkeys(("post_start", "pre_stop"), "a process has no container"),
-    **{key.partition(".")[0]: "a process needs no engine" for key in SETTINGS},
+    **{key.partition(".")[0]: "a process does not run in a container engine" for key in SETTINGS},
 }
-"""Keys that only a container can honour, and what a process has instead."""
+"""The keys that only work for containers, each with the reason why a plain process cannot use it."""
 
 
 def check_runtime(service: Service, place: Place, entries: Mapping[str, Entry], problems: Problems) -> None:
-    """Note what does not fit ``service.runtime``: ``any`` must fit each runtime."""
+    """Record an error for each setting that ``service.runtime`` does not support. ``any`` must suit every runtime."""
     imageless = "image" not in entries and "build" not in entries
     if service.runtime is not RuntimeName.PROCESS and imageless:
-        # With x-gary, a wrong runtime may be the cause.
+        # If the service has x-gary, the real cause may be an invalid runtime value.
         add = problems.add_conflict if "x-gary" in entries else problems.add
-        hint = "Add image or build. x-gary: {runtime: process} runs a command on the host, without isolation"
-        add(place, "has no image to run", hint)
+        hint = "Add image or build. To run a command on the host without isolation, set x-gary: {runtime: process}"
+        add(place, "the service has no image", hint)
     if service.runtime is not RuntimeName.DOCKER:
         _check_process(service, place, entries, problems)
 
 
 def _check_process(service: Service, place: Place, entries: Mapping[str, Entry], problems: Problems) -> None:
     runtime = f"x-gary.runtime: {service.runtime}"
-    hint = "Use x-gary.runtime: docker, or remove it and do without its effect"
+    hint = "Use x-gary.runtime: docker, or remove the key if you do not need its effect"
     if not service.command and not service.entrypoint and "command" not in entries and "entrypoint" not in entries:
-        problems.add(place, f"has no command, which {runtime} needs", "Add command")
+        problems.add(place, f"the service has no command, which {runtime} requires", "Add command")
     for key, instead in CONTAINER_ONLY.items():
         if key in entries:
-            problems.add(entries[key].place, f"does not go with {runtime}: {instead}", hint)
+            problems.add(entries[key].place, f"cannot be used with {runtime}, because {instead}", hint)
     if "network_mode" in entries and service.network_mode != "host":
-        reason = f"does not go with {runtime}: a process is on the host's network"
+        reason = f"this network mode cannot be used with {runtime}, because a process uses the host's network"
         problems.add_conflict(
             entries["network_mode"].place,
             reason,
-            "Use x-gary.runtime: docker, or write host if the program may use that network",
+            "Use x-gary.runtime: docker, or set network_mode: host if the program may use the host's network",
         )
     if service.device_requests and not {"gpus", "devices"} & entries.keys():
-        problems.add(entries["deploy"].place, f"reserves devices, which does not go with {runtime}", hint)
+        problems.add(entries["deploy"].place, f"cannot reserve devices with {runtime}", hint)
     _check_process_limits(service, entries, runtime, problems)
     if any(port.host != port.container for port in service.ports):
-        reason = f"do not go with {runtime}: a process opens its ports on the host itself"
-        problems.add(entries["ports"].place, reason, "Give the same number for host and container, such as 8080:8080")
+        reason = f"cannot map ports with {runtime}, because a process listens directly on the host's ports"
+        problems.add(entries["ports"].place, reason, "Use the same host port and container port, such as 8080:8080")
     if any(port.protocol not in ("tcp", "udp") for port in service.ports):
-        problems.add(entries["ports"].place, f"do not go with {runtime}: only tcp and udp ports do", hint)
+        problems.add(entries["ports"].place, f"only tcp and udp ports can be published with {runtime}", hint)
     for name, _ in service.environment:
         if not (name.isascii() and name.isidentifier()):
             source = entries["environment" if "environment" in entries else "env_file"]
             problems.add(
-                source.place, f"has the variable {name[:64]!r}; with {runtime} names are letters, digits and _"
+                source.place, f"invalid variable name {name[:64]!r}: {runtime} allows only letters, digits and _"
             )
 
 
@@ -96,8 +96,8 @@ def _check_process_limits(service: Service, entries: Mapping[str, Entry], runtim
     limits = service.resources
     if not (limits.limit_cpus or limits.limit_memory_bytes or limits.limit_pids):
         return
-    reason = f"does not go with {runtime}: only a container can be limited"
-    hint = "Use deploy.resources.reservations, which limit nothing, or x-gary.runtime: docker"
+    reason = f"cannot set resource limits with {runtime}, because only containers can be limited"
+    hint = "Use x-gary.runtime: docker, or use deploy.resources.reservations, which are not enforced as limits"
     for key in ("cpus", "mem_limit", "pids_limit"):
         if key in entries:
             problems.add(entries[key].place, reason, hint)

@@ -1,4 +1,4 @@
-"""One service of a Compose file as a ``Service``. What is wrong is noted, and the service counts only if nothing is."""
+"""Parse one service of a Compose file into a ``Service``. The result is valid only if no errors were recorded."""
 
 from __future__ import annotations
 
@@ -64,9 +64,10 @@ Reader = Callable[[Node], Any]
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What a service is read in: the file's directory, the environment, the volumes that the file declares, the
-    sources of mounts that it says are the same on every node, and its names of services and networks.
-    ``services``: all of them, as they are written.
+    """The parts of a Compose file that are needed to parse one of its services.
+
+    These are the file's directory, its variables, its declared volumes, networks and secrets, and the mount sources in
+    ``x-gary.same_everywhere``. ``services`` holds the unparsed YAML of all services.
     """
 
     directory: Path
@@ -81,7 +82,7 @@ class Surroundings:
 
 
 def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
-    """The service ``name`` that stands at ``entry``."""
+    """Parse the YAML at ``entry`` into the service ``name``, and record any errors in ``around.problems``."""
     problems = around.problems
     if not isinstance(entry.value, Table):
         problems.read(table, entry.value, None)
@@ -97,7 +98,7 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
     service = Service(
         name=name,
         **_simple(entries, _SIMPLE, problems),
-        **_simple(gary, _OWN, problems),
+        **_simple(gary, _X_GARY_FIELDS, problems),
         environment=_environment(entries, around),
         labels=_labels(entries, around),
         settings=read_settings(entries, problems),
@@ -108,7 +109,7 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
         **_connections(name, entries, around),
         entries=_list(gary, "entries", parsed(values.constraint), problems),
         expose=_expose(entries, problems),
-        mounts=tuple(replace(one, beside="") if _is_everywhere(one, around) else one for one in mounts),
+        mounts=tuple(replace(mount, beside="") if _is_same_everywhere(mount, around) else mount for mount in mounts),
         files=read_files(entries, around.declarations, mounts, problems),
         cap_add=_list(entries, "cap_add", parsed(values.capability), problems),
         cap_drop=_list(entries, "cap_drop", parsed(values.capability), problems),
@@ -117,9 +118,11 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
         resources=_resources(entries, resources, reservations, problems),
         device_requests=device_requests(entries, reservations, problems),
         **_placement(entries, deploy, around),
-        same_everywhere=tuple(sorted({source_of(mount) for mount in mounts if _is_everywhere(mount, around)})),
+        same_everywhere=tuple(sorted({source_of(mount) for mount in mounts if _is_same_everywhere(mount, around)})),
     )
-    service = replace(_on_network(service, entries, around), partition=_partition(gary, service, problems))
+    service = replace(
+        _with_ports_for_network_mode(service, entries, around), partition=_partition(gary, service, problems)
+    )
     if service.is_job and service.restart.condition is RestartCondition.ANY:  # as in Swarm
         service = replace(service, restart=replace(service.restart, condition=RestartCondition.ON_FAILURE))
     _check_mac_address(service, entries, problems)
@@ -129,7 +132,9 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
 
 
 def _connections(name: str, entries: Entries, around: Surroundings) -> dict[str, Any]:
-    """A host name with a template differs from container to container, so it is no name of the service."""
+    """Parse a service's network settings. A templated ``hostname`` differs per container, so it does not become an
+    alias.
+    """
     node = entries["hostname"].value if "hostname" in entries else None
     if not isinstance(node, Text) or "{{" not in node.text:
         return connections(name, entries, around.names, around.problems)
@@ -144,23 +149,27 @@ def _check_mac_address(service: Service, entries: Entries, problems: Problems) -
     place = entries["mac_address"].place
     if service.network_mode != "bridge":
         problems.add(
-            place, "does not go with this network_mode: the container has no interface of its own", "Remove it"
+            place,
+            ("cannot set a MAC address with this network_mode: the container has no network interface of its own"),
+            "Remove mac_address",
         )
     elif service.replicas > 1 and service.replicas_per_node_max != 1:
         problems.add_conflict(
-            place, "would be that of several replicas on one node", "Set deploy.placement.max_replicas_per_node: 1"
+            place,
+            "several replicas on one node would get the same MAC address",
+            "Set deploy.placement.max_replicas_per_node: 1",
         )
 
 
 def _hook(node: Node, around: Surroundings) -> Hook:
     entries = keys.honoured(table(node), keys.HOOK, around.problems)
     if "command" not in entries or not arguments(entries["command"].value):
-        raise Wrong(node.place, "has no command")
+        raise Wrong(node.place, "the hook has no command")
     readers = {**_SIMPLE, "privileged": ("privileged", parsed(values.flag))}
     return Hook(**_simple(entries, readers, around.problems), environment=_environment(entries, around))
 
 
-def _is_everywhere(mount: Mount, around: Surroundings) -> bool:
+def _is_same_everywhere(mount: Mount, around: Surroundings) -> bool:
     return is_on_network(mount) or any(
         PurePath(source_of(mount)).is_relative_to(source) for source in around.same_everywhere
     )
@@ -168,7 +177,7 @@ def _is_everywhere(mount: Mount, around: Surroundings) -> bool:
 
 def _runtime(written: str) -> RuntimeName:
     if written not in list(RuntimeName):
-        raise ValueError(f"is {written[:64]!r}; it must be one of {', '.join(RuntimeName)}")
+        raise ValueError(f"invalid runtime {written[:64]!r}: expected one of {', '.join(RuntimeName)}")
     return RuntimeName(written)
 
 
@@ -184,12 +193,12 @@ _SIMPLE: Final[Mapping[str, tuple[str, Reader]]] = {
     "read_only": ("read_only", parsed(values.flag)),
     "shm_size": ("shm_size_bytes", parsed(values.shm_size_bytes)),
 }
-"""Keys that stand for one field: the field and its reader."""
-_OWN: Final[Mapping[str, tuple[str, Reader]]] = {
+"""Maps each Compose key that sets a single ``Service`` field to that field and its parser."""
+_X_GARY_FIELDS: Final[Mapping[str, tuple[str, Reader]]] = {
     "runtime": ("runtime", parsed(_runtime)),
     "share_data": ("share_data", parsed(values.flag)),
 }
-"""Those of ``x-gary``."""
+"""Like ``_SIMPLE``, for the keys under a service's ``x-gary``."""
 
 
 def _simple(entries: Entries, readers: Mapping[str, tuple[str, Reader]], problems: Problems) -> dict[str, Any]:
@@ -199,7 +208,7 @@ def _simple(entries: Entries, readers: Mapping[str, tuple[str, Reader]], problem
             try:
                 found[field] = reader(entries[key].value)
             except Wrong as wrong:
-                problems.add(wrong.place, wrong.reason, wrong.hint)
+                problems.note(wrong)
     return found
 
 
@@ -224,21 +233,23 @@ def _environment(entries: Entries, around: Surroundings) -> tuple[tuple[str, str
     written: dict[str, str | None] = {}
     for name, value, place in pairs(entries["environment"].value, around.problems) if "environment" in entries else ():
         if not name or "=" in name:
-            around.problems.add(place, "has a variable without a name" if not name else "has a name with '=' in it")
+            around.problems.add(place, "a variable has no name" if not name else "a variable name contains '='")
         else:
             written[name] = around.lookup(name) if value is None else value
             around.problems.count(place, characters=len(written[name] or ""))
         if value and templates.TEMPLATE.search(value):
-            around.warn(place, "has a template of Swarm, which stays as it is: Gary fills in those of hostname only")
+            around.warn(
+                place, "the Swarm template in this variable is not expanded: Gary expands templates only in hostname"
+            )
     read: dict[str, str] = {}
 
     def lookup(name: str) -> str | None:
-        return next((one for one in (around.lookup(name), written.get(name)) if one is not None), None)
+        return next((found for found in (around.lookup(name), written.get(name)) if found is not None), None)
 
     if "env_file" in entries:
         node, inside = entries["env_file"].value, replace(around, lookup=lookup)
         for item in one_or_more(node):
-            read.update(around.problems.read(lambda one: _env_file(one, inside, read), item, {}))
+            read.update(around.problems.read(lambda file: _env_file(file, inside, read), item, {}))
     return tuple(sorted((name, value) for name, value in {**read, **written}.items() if value is not None))
 
 
@@ -247,7 +258,7 @@ def _env_file(node: Node, around: Surroundings, earlier: Mapping[str, str]) -> d
     if isinstance(node, Table):
         entries = keys.honoured(node, keys.ENV_FILE, around.problems)
         if "path" not in entries:
-            raise Wrong(node.place, "has no path")
+            raise Wrong(node.place, "missing required key path")
         if "required" in entries:
             required = parsed(values.flag)(entries["required"].value)
         is_raw = "format" in entries and one_of("raw")(entries["format"].value) == "raw"
@@ -264,7 +275,7 @@ def _env_file(node: Node, around: Surroundings, earlier: Mapping[str, str]) -> d
 
 
 def _raw_variables(written: str, lookup: Lookup) -> dict[str, str]:
-    """As ``docker run --env-file`` reads them: all behind the first ``=`` is the value."""
+    """Parse an env file like ``docker run --env-file``: everything after the first ``=`` is the literal value."""
     lines = (line.lstrip().removesuffix("\r").partition("=") for line in written.split("\n"))
     found = {name: value if sign else lookup(name) for name, sign, value in lines if name and name[0] != "#"}
     return {name: value for name, value in found.items() if value is not None}
@@ -274,16 +285,18 @@ def _labels(entries: Entries, around: Surroundings) -> tuple[tuple[str, str], ..
     problems = around.problems
     written: list[tuple[str, str | None, Place]] = []
     for item in one_or_more(entries["label_file"].value) if "label_file" in entries else ():
-        read: dict[str, str] = problems.read(lambda one: _env_file(one, around, {}), item, {})
+        read: dict[str, str] = problems.read(lambda file: _env_file(file, around, {}), item, {})
         written += [(name, value, item.place) for name, value in read.items()]
     if "labels" in entries:
         written += pairs(entries["labels"].value, problems)
     found = {}
     for name, value, place in written:
         if not name:
-            problems.add(place, "has a label without a name")
+            problems.add(place, "a label has no name")
         elif name.startswith("gary."):
-            problems.add(place, f"sets {name[:64]!r}; labels that begin with gary. are Gary's own", "Rename it")
+            problems.add(
+                place, f"invalid label {name[:64]!r}: labels that begin with gary. are reserved", "Rename the label"
+            )
         else:
             found[name] = value or ""
     return tuple(sorted(found.items()))
@@ -293,20 +306,20 @@ def _labels(entries: Entries, around: Surroundings) -> tuple[tuple[str, str], ..
 
 
 def _ports(entries: Entries, problems: Problems) -> dict[str, Any]:
-    """Those of the replicas' own nodes, and those at which every node answers."""
+    """Parse a service's ``ports`` into host-mode ports (on each replica's node) and ingress ports (on every node)."""
     found: dict[str, list[Port]] = {"ports": [], "ingress": []}
     taken: set[tuple[int, str, str]] = set()
     seen: set[tuple[bool, Port]] = set()
     node = entries["ports"].value if "ports" in entries else None
     for item in problems.read(items, node, ()) if node is not None else ():
-        for port in problems.read(lambda one: _port(one, problems), item, ()):
+        for port in problems.read(lambda value: _port(value, problems), item, ()):
             problems.count(item.place, values=1)
             is_ingress = _is_ingress(item)
             if port.host is not None and (is_ingress, port) in seen:
                 continue
             seen.add((is_ingress, port))
             if port.host is not None and (port.host, port.protocol, port.host_ip) in taken:
-                problems.add(item.place, f"publishes the host's port {port.host}/{port.protocol} a second time")
+                problems.add(item.place, f"host port {port.host}/{port.protocol} is published twice")
                 break  # One error is enough for a range.
             if port.host is not None:
                 taken.add((port.host, port.protocol, port.host_ip))
@@ -324,15 +337,19 @@ def _port(node: Node, problems: Problems) -> tuple[Port, ...]:
         return parsed(values.ports)(node)
     entries = keys.honoured(node, keys.PORT, problems)
     if "target" not in entries:
-        raise Wrong(node.place, "has no target, the port of the container")
+        raise Wrong(node.place, "missing required key target (the container port)")
     if "mode" in entries:
         one_of("host", "ingress")(entries["mode"].value)
     if _is_ingress(node):
         if "published" not in entries:
-            raise Wrong(node.place, "has no published port, at which every node could answer", "Add published")
+            raise Wrong(node.place, "a port with mode: ingress needs a published port", "Add published")
         if "host_ip" in entries:
-            hint = "Use mode: host. Without host_ip the port is open on all addresses"
-            raise Wrong(entries["host_ip"].place, "does not go with mode: ingress: every node answers", hint)
+            hint = "Use mode: host. Without host_ip, the port is open on all addresses"
+            raise Wrong(
+                entries["host_ip"].place,
+                "host_ip cannot be combined with mode: ingress, which opens the port on every node",
+                hint,
+            )
     parts = {key: text(entries[key].value) for key in ("target", "published", "host_ip", "protocol") if key in entries}
     try:
         ports = values.published(
@@ -341,7 +358,11 @@ def _port(node: Node, problems: Problems) -> tuple[Port, ...]:
     except ValueError as error:
         raise Wrong(node.place, str(error)) from error
     if _is_ingress(node) and ports[0].host is None:
-        raise Wrong(node.place, "leaves the port open at which every node answers", "Publish one port")
+        raise Wrong(
+            node.place,
+            "a port with mode: ingress needs a fixed published port",
+            "Set published to a single port number",
+        )
     return ports
 
 
@@ -361,7 +382,7 @@ def _expose(entries: Entries, problems: Problems) -> tuple[Port, ...]:
 def _mounts(entries: Entries, around: Surroundings) -> tuple[Mount, ...]:
     def mounted(node: Node, problems: Problems = around.problems) -> Mount:
         mount = read_mount(node, around.directory, around.volumes, problems)
-        # Each mount has its own copy of what the volume declares.
+        # Each mount copies the volume's options and labels, so they count towards the size limit again.
         copied = (*mount.options, *mount.labels, (mount.source, mount.target))
         around.problems.count(node.place, values=len(copied), characters=sum(len(a) + len(b) for a, b in copied))
         return mount
@@ -373,17 +394,21 @@ def _mounts(entries: Entries, around: Surroundings) -> tuple[Mount, ...]:
         node = entries["tmpfs"].value
         written += [(item, read_tmpfs) for item in one_or_more(node)]
 
-    def of_another(node: Node) -> Mount | None:
-        told_there = Problems()
+    def read_borrowed(node: Node) -> Mount | None:
+        ignored_problems = Problems()
         around.problems.count(node.place, values=1)
-        return told_there.read(lambda one: mounted(one, told_there), node, None)
+        return ignored_problems.read(lambda value: mounted(value, ignored_problems), node, None)
 
-    borrow = partial(borrowed_mounts, services=around.services, read=of_another)
-    found = {one.target: one for some in _list(entries, "volumes_from", borrow, around.problems) for one in some}
+    borrow = partial(borrowed_mounts, services=around.services, read=read_borrowed)
+    found = {
+        mount.target: mount
+        for borrowed in _list(entries, "volumes_from", borrow, around.problems)
+        for mount in borrowed
+    }
     for item, read in written:
         mount = around.problems.read(read, item, None)
         if mount is not None:
-            found[mount.target] = mount  # As in Compose, the last one counts.
+            found[mount.target] = mount  # As in Compose, the last mount for a target wins.
     return tuple(found.values())
 
 
@@ -393,19 +418,26 @@ def _partition(gary: Entries, service: Service, problems: Problems) -> Partition
     return Partition.HOLD if sources(service) else Partition.HEAL
 
 
-def _on_network(service: Service, entries: Entries, around: Surroundings) -> Service:
-    """On the host's network a port is the host's own, and on none there is no port to publish."""
+def _with_ports_for_network_mode(service: Service, entries: Entries, around: Surroundings) -> Service:
+    """Adjust the published ports to ``network_mode``: ``host`` has no port mapping, and ``none`` allows no ports."""
     if service.network_mode == "bridge" or service.network_of or not service.ports:
         return service
     place = entries["ports"].place
     if service.network_mode == "none":
-        around.problems.add(place, "cannot be published with network_mode: none", "Remove ports, or use bridge")
+        around.problems.add(
+            place, "cannot publish ports with network_mode: none", "Remove ports, or use network_mode: bridge"
+        )
         return service
     if any(port.host not in (None, port.container) or port.host_range for port in service.ports):
-        around.warn(place, "are not mapped with network_mode: host: the node answers at the container's own ports")
+        around.warn(
+            place, "port mappings are ignored with network_mode: host; the service listens on its container ports"
+        )
     if any(port.host_ip not in ("", "0.0.0.0") for port in service.ports):
-        reason = "cannot be kept to one address with network_mode: host"
-        hint = "Use network_mode: bridge. Without the address, the port is open wherever the program listens"
+        reason = "cannot restrict a port to one address with network_mode: host"
+        hint = (
+            "Use network_mode: bridge. Without the address, the port is open on every address that the program "
+            "listens on"
+        )
         around.problems.add(place, reason, hint)
     return replace(service, ports=tuple(Port(port.container, port.protocol, port.container) for port in service.ports))
 
@@ -440,9 +472,15 @@ def _test(node: Node) -> tuple[str, ...]:
         return ("CMD-SHELL", text(node))
     test = tuple(text(item) for item in node.items)
     if test and test[0] not in ("CMD", "CMD-SHELL", "NONE"):
-        raise Wrong(node.place, f"begins with {test[0][:64]!r}; it must begin with CMD, CMD-SHELL or NONE")
+        raise Wrong(
+            node.place, f"invalid health check type {test[0][:64]!r}: the list must begin with CMD, CMD-SHELL or NONE"
+        )
     if test and test[0] != "NONE" and len(test) < 2:
-        raise Wrong(node.place, f"has {len(test) - 1} words after {test[0]}", "CMD takes some, CMD-SHELL one line")
+        raise Wrong(
+            node.place,
+            f"the health check has no command after {test[0]}",
+            "CMD takes a program and its arguments, and CMD-SHELL takes one command line",
+        )
     return test
 
 
@@ -468,18 +506,23 @@ def _restart(entries: Entries, deploy: Entries, around: Surroundings) -> Restart
         policy = RestartPolicy(**_simple(own, readers, problems))
     if "restart" not in entries:
         return policy
-    restart = problems.read(parsed(_restart_word), entries["restart"].value, policy)
+    restart = problems.read(parsed(_parse_restart), entries["restart"].value, policy)
     if "restart_policy" not in deploy:
         return restart
     if (restart.condition, restart.attempts_max or policy.attempts_max) != (policy.condition, policy.attempts_max):
-        around.warn(entries["restart"].place, "differs from deploy.restart_policy, which counts")
+        around.warn(
+            entries["restart"].place,
+            "restart is ignored: it differs from deploy.restart_policy, which takes precedence",
+        )
     return policy
 
 
-def _restart_word(written: str) -> RestartPolicy:
+def _parse_restart(written: str) -> RestartPolicy:
     word, colon, count = written.partition(":")
     if word not in _RESTART or (colon and word != "on-failure"):
-        raise ValueError(f"is {written[:64]!r}; it must be no, always, on-failure, on-failure:N or unless-stopped")
+        raise ValueError(
+            f"invalid restart policy {written[:64]!r}: expected no, always, on-failure, on-failure:N or unless-stopped"
+        )
     return RestartPolicy(_RESTART[word], attempts_max=values.integer(count, 0, COUNT_MAX) if colon else 0)
 
 
@@ -492,18 +535,28 @@ def _resources(entries: Entries, own: Entries, reservations: Entries, problems: 
     short = _simple(entries, {key: (field, read) for key, (field, read, _) in _SHORT_RESOURCES.items()}, problems)
     for key, (field, _, name) in _SHORT_RESOURCES.items():
         if field in short and field in detailed and short[field] != detailed[field]:
-            problems.add(entries[key].place, f"differs from deploy.resources.{name}", "Remove one of the two")
+            problems.add(
+                entries[key].place, f"conflicts with the value of deploy.resources.{name}", "Remove one of the two"
+            )
     found = Resources(**{**short, **detailed})
     if found.limit_cpus and found.reserve_cpus > found.limit_cpus:
-        problems.add(reservations["cpus"].place, "is more than the limit", "Raise the limit or lower the reservation")
+        problems.add(
+            reservations["cpus"].place,
+            "the CPU reservation is higher than the limit",
+            "Raise the limit or lower the reservation",
+        )
     if found.limit_memory_bytes and found.reserve_memory_bytes > found.limit_memory_bytes:
         reservation = reservations["memory"] if "memory" in reservations else entries["mem_reservation"]
-        problems.add(reservation.place, "is more than the limit", "Raise the limit or lower the reservation")
+        problems.add(
+            reservation.place,
+            "the memory reservation is higher than the limit",
+            "Raise the limit or lower the reservation",
+        )
     return found
 
 
 def _pids(written: str) -> int:
-    # Compose and engines take -1 for "no limit".
+    # Compose and engines accept -1 for "no limit".
     return max(0, values.integer(written, -1, COUNT_MAX))
 
 
@@ -513,17 +566,21 @@ _SHORT_RESOURCES: Final[Mapping[str, tuple[str, Reader, str]]] = {
     "pids_limit": ("limit_pids", parsed(_pids), "limits.pids"),
     "mem_reservation": ("reserve_memory_bytes", parsed(values.size_bytes), "reservations.memory"),
 }
-"""Keys of a service that say the same as one under ``deploy.resources``: the field, its reader and that key."""
+"""Service keys that are shorthands for a key under ``deploy.resources``: the field, its parser, and that key."""
 
 
 def _constraints(placement: Entries, around: Surroundings) -> tuple[Constraint, ...]:
     def read(node: Node) -> Constraint | None:
         if values.is_about_role(text(node)):
-            around.warn(node.place, "is met by every node, as all constraints on node.role are: Gary's nodes are equal")
+            around.warn(
+                node.place, "node.role constraints are ignored: Gary has no managers or workers, so every node matches"
+            )
             return None
         return parsed(values.constraint)(node)
 
-    return tuple(one for one in _list(placement, "constraints", read, around.problems) if one is not None)
+    return tuple(
+        constraint for constraint in _list(placement, "constraints", read, around.problems) if constraint is not None
+    )
 
 
 def _placement(entries: Entries, deploy: Entries, around: Surroundings) -> dict[str, Any]:
@@ -542,13 +599,17 @@ def _placement(entries: Entries, deploy: Entries, around: Surroundings) -> dict[
     }
     scale = _simple(entries, {"scale": ("replicas", count)}, problems)
     if scale and found.setdefault("replicas", scale["replicas"]) != scale["replicas"]:
-        problems.add(entries["scale"].place, "differs from deploy.replicas", "Remove one of the two")
+        problems.add(
+            entries["scale"].place, "scale conflicts with the value of deploy.replicas", "Remove one of the two"
+        )
     if found.get("mode") is Mode.GLOBAL:
         for section, key in ((deploy, "replicas"), (entries, "scale")):
             if key in section:
-                problems.add(section[key].place, "does not go with mode: global", "Remove one of the two")
+                problems.add(
+                    section[key].place, "a replica count cannot be combined with mode: global", "Remove one of the two"
+                )
         if found.pop("replicas_per_node_max", 0):
-            around.warn(own["max_replicas_per_node"].place, "has no effect with mode: global")
+            around.warn(own["max_replicas_per_node"].place, "max_replicas_per_node is ignored with mode: global")
     return found
 
 
@@ -566,12 +627,15 @@ def _mode(deploy: Entries, problems: Problems) -> dict[str, Any]:
 def _spread(node: Node, problems: Problems) -> str:
     entries = keys.honoured(table(node), keys.PREFERENCE, problems)
     if "spread" not in entries:
-        raise Wrong(node.place, "has no spread", "Write it as spread: node.labels.zone")
+        raise Wrong(node.place, "missing required key spread", "For example, spread: node.labels.zone")
     return parsed(values.attribute)(entries["spread"].value)
 
 
 def _update(deploy: Entries, field: str, scope: str, actions: Iterable[str], problems: Problems) -> dict[str, Any]:
-    """``field``: ``update`` or ``rollback``. ``actions``: what may follow if it fails."""
+    """Parse ``deploy.update_config`` or ``deploy.rollback_config`` into keyword arguments for ``Service``.
+
+    ``field`` is ``update`` or ``rollback``. ``actions`` lists the allowed values of ``failure_action``.
+    """
     own = _section(deploy, f"{field}_config", scope, problems)
     readers: dict[str, tuple[str, Reader]] = {
         "order": ("order", lambda node: Order(one_of(*Order)(node))),

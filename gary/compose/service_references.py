@@ -1,4 +1,4 @@
-"""What a service takes from another one of its file: the network by ``container:NAME``, mounts by ``volumes_from``."""
+"""Resolve references to other services of the same file: ``network_mode: container:NAME`` and ``volumes_from``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ Entries = Mapping[str, Entry]
 
 
 def with_network_of_service(entries: Entries, services: Entries) -> Entries:
-    """``entries``, with ``network_mode: service:`` in place of a container that one of ``services`` names."""
+    """Rewrite ``network_mode: container:NAME`` to ``service:SERVICE`` if one of ``services`` has that
+    ``container_name``.
+    """
     mode = entries.get("network_mode")
     if mode is None or not isinstance(mode.value, Text):
         return entries
@@ -26,11 +28,14 @@ def with_network_of_service(entries: Entries, services: Entries) -> Entries:
 
 
 def borrowed_mounts(node: Node, services: Entries, read: Callable[[Node], Mount | None]) -> tuple[Mount, ...]:
-    """What one item of ``volumes_from`` stands for. ``read``: reads an item of ``volumes``. Raises ``Wrong``."""
+    """Return the mounts that one ``volumes_from`` item refers to.
+
+    ``read`` parses a ``volumes`` item. Raises ``Wrong``.
+    """
     found = tuple(_borrowed(node, services, read, set()))
     if not found or not all(map(source_of, found)):
-        reason = "names a service whose volumes have no names, and those belong to one container"
-        raise Conflict(node.place, reason, "Mount named volumes there")
+        reason = "cannot use volumes_from: the service has no volumes, or has anonymous ones, which cannot be shared"
+        raise Conflict(node.place, reason, "Mount named volumes in that service")
     return found
 
 
@@ -40,15 +45,19 @@ def _borrowed(node: Node, services: Entries, read: Callable[[Node], Mount | None
     if written.startswith("container:"):
         name = _service_of(name, services)
     if name not in services:
-        reason = f"is {written[:64]!r}, which is no service of this file and may run on another node"
+        reason = (
+            f"cannot use the volumes of {written[:64]!r}: it is not a service of this file and may run on another node"
+        )
         raise Wrong(node.place, reason, "Declare its volumes with external: true, and mount them on that node")
     if mode not in ("", "ro", "rw"):
-        raise Wrong(node.place, f"has the mode {mode[:64]!r}; it must be ro or rw")
+        raise Wrong(node.place, f"invalid volumes_from mode {mode[:64]!r}: expected ro or rw")
     if name in seen:
         return
     seen.add(name)
-    further = [one for item in _items(services[name], "volumes_from") for one in _borrowed(item, services, read, seen)]
-    for mount in (*further, *map(read, _items(services[name], "volumes"))):
+    inherited = [
+        mount for item in _items(services[name], "volumes_from") for mount in _borrowed(item, services, read, seen)
+    ]
+    for mount in (*inherited, *map(read, _items(services[name], "volumes"))):
         if mount is not None and mount.type is not MountType.TMPFS:
             yield replace(mount, read_only=mount.read_only or mode == "ro")
 

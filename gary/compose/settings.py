@@ -1,4 +1,4 @@
-"""The keys of ``gary.spec.settings`` as Compose files write them."""
+"""Parse the engine pass-through keys listed in ``gary.spec.settings``, such as ``cpu_shares`` and ``blkio_config``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gary.spec.settings import SETTINGS, Kind, Setting
 
 
 def read_settings(entries: Mapping[str, Entry], problems: Problems) -> tuple[tuple[str, SettingValue], ...]:
-    """``Service.settings`` of a service's entries."""
+    """Parse a service's engine pass-through keys into the sorted pairs of ``Service.settings``."""
     blkio = table_of(entries["blkio_config"].value, keys.BLKIO, problems) if "blkio_config" in entries else {}
     written = {**entries, **{f"blkio_config.{key}": entry for key, entry in blkio.items()}}
     found = (
@@ -34,7 +34,7 @@ def _value(setting: Setting, problems: Problems, node: Node) -> SettingValue:
         case Kind.MAP:
             return named_texts(node, problems)
         case Kind.WEIGHTS | Kind.RATES:
-            return texts(node, problems, partial(_of_device, setting))
+            return texts(node, problems, partial(_device_entry, setting))
     return parsed(partial(_number, setting))(node)
 
 
@@ -47,8 +47,8 @@ def _number(setting: Setting, written: str) -> int:
     return values.integer(written, setting.low, setting.high)
 
 
-def _of_device(setting: Setting, node: Node) -> tuple[str, int]:
+def _device_entry(setting: Setting, node: Node) -> tuple[str, int]:
     key, entries = "rate" if setting.kind is Kind.RATES else "weight", table(node).entries
     if entries.keys() != {"path", key}:
-        raise Wrong(node.place, f"must have path and {key}, and nothing else")
+        raise Wrong(node.place, f"invalid device entry: expected exactly the keys path and {key}")
     return absolute_path(entries["path"].value), parsed(partial(_number, setting))(entries[key].value)

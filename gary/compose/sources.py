@@ -1,4 +1,4 @@
-"""Which files make an application, their text, and the variables that they are read with."""
+"""Find and read an application's Compose files and ``.env`` files."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from pathlib import Path
 from typing import Final
 
 from gary.compose.dotenv import read_dotenv
-from gary.compose.errors import Place, Problems, Wrong
+from gary.compose.errors import ErrorKind, Place, Problems, Wrong
 from gary.compose.interpolation import Lookup
 from gary.spec.limits import SIZE_BYTES_MAX
 from gary.text_files import TextFileError, decoded, read_text
 
-# Both in the order in which Compose prefers them.
+# Both lists are in Compose's order of preference.
 DEFAULT_FILES: Final = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 _OVERRIDES: Final = tuple(f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml"))
 
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A Compose file. ``data``: its contents, if they have been read already; those of a pipe have no ``path``."""
+    """A Compose file to parse. ``data`` is its contents, if already read. Input from a pipe has no ``path``."""
 
     path: Path | None
     data: str | bytes | None = None
@@ -31,7 +31,10 @@ class Source:
         return "<input>" if self.path is None else str(self.path)
 
     def text(self, named_at: Place | None = None) -> str:
-        """Raises ``Wrong``; for a file that cannot be read at ``named_at``, if another file names it."""
+        """Return the file's decoded contents. Raises ``Wrong``.
+
+        If another file refers to this one at ``named_at``, a read error is reported at that position.
+        """
         data = self.data.encode(errors="surrogatepass") if isinstance(self.data, str) else self.data
         try:
             if data is None:
@@ -39,34 +42,37 @@ class Source:
             return decoded(data, SIZE_BYTES_MAX)
         except TextFileError as error:
             if named_at and not error.line:
-                raise Wrong(named_at, f"the file {self.shown} {error.reason}") from error
-            raise Wrong(Place(self.shown, error.line, error.column, ""), error.reason, error.hint) from error
+                raise Wrong(
+                    named_at, f"the file {self.shown} {error.reason}", kind=ErrorKind.UNREADABLE_FILE
+                ) from error
+            place = Place(self.shown, error.line, error.column, "")
+            raise Wrong(place, f"the file {error.reason}", error.hint) from error
 
 
 def default_files(directory: Path, lookup: Lookup) -> list[Path]:
-    """The files that ``docker compose`` takes in ``directory`` when none is named; there may be none."""
+    """Return the files that ``docker compose`` would use in ``directory`` without ``-f``. The list may be empty."""
     if listed := lookup("COMPOSE_FILE"):
         return [directory / name for name in listed.split(lookup("COMPOSE_PATH_SEPARATOR") or ":") if name]
-    for one in (directory, *directory.absolute().parents):
-        if found := _first(one, DEFAULT_FILES):
-            return found + _first(one, _OVERRIDES)
+    for candidate in (directory, *directory.absolute().parents):
+        if found := _first(candidate, DEFAULT_FILES):
+            return found + _first(candidate, _OVERRIDES)
     return []
 
 
 def default_env_files(directory: Path) -> list[Path]:
-    """``.env``, if ``directory`` has one."""
+    """Return the path of the ``.env`` file in ``directory`` as a list, which is empty if there is none."""
     return _first(directory, (".env",))
 
 
 def _first(directory: Path, names: Sequence[str]) -> list[Path]:
-    # Unlike Path.is_file it does not raise for a directory that is closed to us, or whose name is too long.
+    # Unlike Path.is_file, os.path.isfile does not raise if permission is denied or the name is too long.
     return [directory / name for name in names if os.path.isfile(directory / name)][:1]  # noqa: PTH113
 
 
 def variables(outer: Lookup, files: Sequence[Path], problems: Problems, named_at: Place | None = None) -> Lookup:
-    """``outer``, and where that is silent the variables in ``files``, of which the last one wins.
+    """Return a variable lookup that tries ``outer`` first and then the env ``files``, of which the last one wins.
 
-    Raises ``ComposeErrors`` if a file is wrong: each use of a variable that it fails to set would be an error, too.
+    Raises ``ComposeErrors`` at once if a file is invalid, because each use of a variable from it would fail too.
     """
     errors_before = len(problems.errors)
     own: dict[str, str] = {}

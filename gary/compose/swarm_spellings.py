@@ -1,6 +1,6 @@
-"""Rewrites the ``deploy`` section from the other spellings that Swarm accepts to the ones that Gary's readers expect.
+"""Normalize the alternative spellings that Swarm accepts in the ``deploy`` section to those that Gary's parsers expect.
 
-The rules are those of ``cli/compose`` in docker/cli and of SwarmKit. Anything else passes through, to be judged later.
+The rules follow ``cli/compose`` in docker/cli, and SwarmKit. All other values pass through and are validated later.
 """
 
 from __future__ import annotations
@@ -17,11 +17,13 @@ from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.spec.limits import COUNT_MAX, REPLICAS_MAX
 
 Rewrite = Callable[[Node], Node | None]
-"""None: the value means the same as leaving it out."""
+"""A function that normalizes one YAML value. It returns None if the value is equivalent to omitting the key."""
 
 
 def plain_deploy(deploy: Node, warn: Tell) -> Node:
-    """``deploy`` with the same meaning. ``warn`` hears of values that Swarm accepts and ignores."""
+    """Return the ``deploy`` section with Swarm's spellings normalized. ``warn`` is called for values that Swarm
+    ignores.
+    """
     rules: Mapping[str, Rewrite] = {**_RULES, "placement.preferences[]": partial(_preference, warn=warn)}
     return _rewritten(deploy, "", rules) or deploy
 
@@ -34,14 +36,17 @@ def _rewritten(node: Node, path: str, rules: Mapping[str, Rewrite]) -> Node | No
         return replace(node, items=tuple(item for item in items if item))
     if isinstance(node, Table):
         found = {
-            key: _rewritten(one.value, f"{path}.{key}".removeprefix("."), rules) for key, one in node.entries.items()
+            key: _rewritten(child.value, f"{path}.{key}".removeprefix("."), rules)
+            for key, child in node.entries.items()
         }
-        return replace(node, entries={key: Entry(node.entries[key].place, one) for key, one in found.items() if one})
+        return replace(
+            node, entries={key: Entry(node.entries[key].place, child) for key, child in found.items() if child}
+        )
     return node
 
 
-def _word(rewrite: Callable[[str], str] = str) -> Rewrite:
-    """An empty text, which an unset variable leaves, means the default."""
+def _string(rewrite: Callable[[str], str] = str) -> Rewrite:
+    """Return a rule that applies ``rewrite`` to a string. An empty string, as left by an unset variable, is dropped."""
 
     def rule(node: Node) -> Node | None:
         if not isinstance(node, Text) or node.null:
@@ -52,7 +57,10 @@ def _word(rewrite: Callable[[str], str] = str) -> Rewrite:
 
 
 def _count(*, unlimited_above: int | None = None, unlimited_below: int | None = None) -> Rewrite:
-    """A whole number in any form of YAML. One beyond a bound can never be reached, and becomes that bound."""
+    """Return a rule that rewrites an integer in any YAML notation as a decimal, clamped to the given bounds.
+
+    Values beyond a bound can never be reached in practice, so clamping does not change their meaning.
+    """
 
     def rule(node: Node) -> Node:
         if not isinstance(node, Text):
@@ -78,7 +86,13 @@ def _preference(node: Node, warn: Tell) -> Node | None:
         try:
             values.attribute(spread.text)
         except ValueError:
-            warn(spread.place, f"has no effect, as in Swarm: {spread.text[:64]!r} is not a label like node.labels.zone")
+            warn(
+                spread.place,
+                (
+                    f"this preference is ignored, as in Swarm: {spread.text[:64]!r} is not a label such as "
+                    "node.labels.zone"
+                ),
+            )
             return None
     return node if node.entries else None
 
@@ -88,20 +102,20 @@ def _unless_empty_list(node: Node) -> Node | None:
 
 
 _RULES: Final[Mapping[str, Rewrite]] = {
-    "mode": _word(),
-    "endpoint_mode": _word(str.lower),
+    "mode": _string(),
+    "endpoint_mode": _string(str.lower),
     "replicas": _count(),
-    "labels[]": _word(),
+    "labels[]": _string(),
     "placement.max_replicas_per_node": _count(unlimited_above=REPLICAS_MAX),
-    "resources.limits.cpus": _word(),
+    "resources.limits.cpus": _string(),
     "resources.limits.pids": _count(unlimited_above=COUNT_MAX, unlimited_below=-1),
-    "resources.reservations.cpus": _word(),
+    "resources.reservations.cpus": _string(),
     "resources.reservations.generic_resources": _unless_empty_list,
-    "restart_policy.condition": _word(),
+    "restart_policy.condition": _string(),
     "restart_policy.max_attempts": _count(unlimited_above=COUNT_MAX),
-    "update_config.failure_action": _word(),
+    "update_config.failure_action": _string(),
     "update_config.parallelism": _count(unlimited_above=REPLICAS_MAX),
     # Swarm never rolls back a rollback: it pauses.
-    "rollback_config.failure_action": _word(lambda action: "pause" if action == "rollback" else action),
+    "rollback_config.failure_action": _string(lambda action: "pause" if action == "rollback" else action),
     "rollback_config.parallelism": _count(unlimited_above=REPLICAS_MAX),
 }

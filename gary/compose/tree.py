@@ -1,8 +1,9 @@
-"""A YAML text as a tree in which every value knows its place.
+"""Parse YAML into a tree in which every value has its file position.
 
-PyYAML's events are read one by one, so that nothing in the text decides how deep Python recurses or how much memory an
-alias takes. Merge keys (``<<``) and aliases are resolved, duplicate keys are errors, variables in values are replaced.
-No scalar gets a type here: who reads a value knows what it must be, so ``no`` can be a text and ``22:22`` is no number.
+PyYAML's events are read one by one, so that the input cannot control Python's recursion depth or the memory that
+aliases use. Merge keys (``<<``) and aliases are resolved, duplicate keys are errors, and variables in values are
+interpolated. Scalars stay strings, and each key's parser decides their type. So ``no`` can be a string, and ``22:22``
+is not a number.
 """
 
 from __future__ import annotations
@@ -14,17 +15,17 @@ from typing import Any, Final, TypeAlias
 
 import yaml
 
-from gary.compose.errors import Place, Problems, Tell, Wrong
+from gary.compose.errors import ErrorKind, Place, Problems, Tell, Wrong
 from gary.compose.interpolation import InterpolationError, Lookup, interpolate
 
-NOT_YAML: Final = "is not YAML"
+NOT_YAML: Final = "invalid YAML"
 
 _DOCUMENTS_MAX: Final = 256
 _DEPTH_MAX: Final = 48
 _TAGS: Final = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "int", "float", "bool", "null", "map", "seq"))
 _RESET: Final = "!reset"
 _MERGE_TAGS: Final = (_RESET, "!override")
-_TAG_HINT: Final = "Put a text that begins with ! in quotes; leave a tag out"
+_TAG_HINT: Final = "Quote a string that begins with !, or remove the tag"
 _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _PWD: Final = re.compile(r"\$\{?PWD\b")
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -32,10 +33,11 @@ _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 @dataclass(frozen=True, slots=True)
 class Text:
-    """A scalar as it is written. ``null``: nothing stands there, or ``null`` unquoted.
+    """A YAML scalar, exactly as written.
 
-    ``is_bare``: it has neither quotes nor variables, so YAML may take it for a number.
-    ``is_from_pwd``: it begins with the variable ``PWD``, which is set.
+    - ``null``: the value is empty or an unquoted ``null``.
+    - ``is_bare``: the value has no quotes and no variables, so YAML could read it as a number.
+    - ``is_from_pwd``: the value begins with the variable ``PWD``, and that variable is set.
     """
 
     place: Place
@@ -47,7 +49,7 @@ class Text:
 
 @dataclass(frozen=True, slots=True)
 class Items:
-    """A sequence."""
+    """A YAML list and its position in the file."""
 
     place: Place
     items: tuple[Node, ...]
@@ -55,7 +57,7 @@ class Items:
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A key's own place and its value."""
+    """One entry of a YAML mapping: the position of the key, and the value."""
 
     place: Place
     value: Node
@@ -63,9 +65,9 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A mapping, in the order of the file.
+    """A YAML mapping, with its entries in file order.
 
-    ``clears``: the keys with ``!override`` or ``!reset``. The latter are not among the entries.
+    ``clears`` holds the keys tagged ``!override`` or ``!reset``. Keys tagged ``!reset`` are not in ``entries``.
     """
 
     place: Place
@@ -77,7 +79,7 @@ Node: TypeAlias = Text | Items | Table
 
 
 def under(node: Node, *keys: str) -> Node | None:
-    """The value that ``keys`` lead to, if there is one."""
+    """Follow ``keys`` through nested YAML mappings and return the value there, or None if the path does not exist."""
     for key in keys:
         if not isinstance(node, Table) or key not in node.entries:
             return None
@@ -86,13 +88,13 @@ def under(node: Node, *keys: str) -> Node | None:
 
 
 def entries_under(node: Node, key: str) -> dict[str, Entry]:
-    """Those of the mapping at ``key``; none if anything else is there."""
+    """Return the entries of the YAML mapping at ``key``, or an empty dict if the value is missing or not a mapping."""
     found = under(node, key)
     return found.entries if isinstance(found, Table) else {}
 
 
 def extent(node: Node) -> tuple[int, int]:
-    """How many values ``node`` has, itself included, and how many characters."""
+    """Return the size of a YAML subtree: its number of values, including ``node``, and its number of characters."""
     if isinstance(node, Text):
         return 1, len(node.text)
     names, children = ((), node.items) if isinstance(node, Items) else (node.entries, _values_of(node))
@@ -105,13 +107,16 @@ def _values_of(table: Table) -> tuple[Node, ...]:
 
 
 def with_value(table: Table, key: str, value: Node) -> Table:
-    """``table`` with another value at a key that it has."""
+    """Return a copy of the mapping ``table`` in which the existing ``key`` has the new ``value``."""
     return replace(table, entries=table.entries | {key: Entry(table.entries[key].place, value)})
 
 
 @dataclass(slots=True)
 class _Raw:
-    """A node as written, before aliases, merges and variables. ``value``: text, list of nodes, or list of pairs."""
+    """A YAML node before aliases, merge keys and variables are resolved.
+
+    ``value`` is a string, a list of nodes, or a list of key-value pairs.
+    """
 
     line: int
     column: int
@@ -123,60 +128,67 @@ class _Raw:
 
 
 def parse(text: str, top: Place, lookup: Lookup, problems: Problems, warn: Tell, only: str = "") -> list[Node]:
-    """The tree of each document in ``text``. ``top``: its file. ``only``: the one key at the top that is wanted.
+    """Parse the YAML ``text`` and return one tree per document.
 
-    Raises ``Wrong`` if it is no YAML or out of bounds; smaller faults go to ``problems``.
+    ``top`` identifies the file. If ``only`` is set, all other top-level keys are skipped. Raises ``Wrong`` for invalid
+    YAML or an exceeded limit. Other errors are recorded in ``problems``.
     """
     try:
         documents = _Composer(top.file, yaml.parse(text, Loader=_LOADER)).documents()
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
-        # libyaml puts what is missing at the end onto the line after the last.
+        # libyaml reports an unexpected end of file on the line after the last one.
         last = max(1, len(text.splitlines()))
         place = replace(top, line=min(mark.line + 1, last), column=mark.column + 1) if mark else top
-        words = " ".join(part for part in (error.context, error.problem) if part)
-        raise Wrong(place, f"{NOT_YAML}: {words}") from error
+        cause = " ".join(part for part in (error.context, error.problem) if part)
+        raise Wrong(place, f"{NOT_YAML}: {cause}", kind=ErrorKind.SYNTAX) from error
     except yaml.reader.ReaderError as error:
         before = text[: error.position]
         place = replace(top, line=before.count("\n") + 1, column=len(before) - before.rfind("\n"))
-        raise Wrong(place, f"{NOT_YAML}: the character {error.character!r} is not allowed there") from error
+        raise Wrong(
+            place, f"{NOT_YAML}: the character {error.character!r} is not allowed", kind=ErrorKind.SYNTAX
+        ) from error
     except (yaml.YAMLError, ValueError) as error:
-        raise Wrong(top, f"{NOT_YAML}: {error}") from error
+        raise Wrong(top, f"{NOT_YAML}: {error}", kind=ErrorKind.SYNTAX) from error
     resolver = _Resolver(top, lookup, problems, warn, only)
     return [resolver.resolve(raw, "", 0) for raw in documents]
 
 
 @dataclass(slots=True)
 class _Composer:
-    """Events to raw nodes; refuses what is too deep or refers to itself."""
+    """Builder of raw YAML nodes from parser events. It rejects excessive nesting and recursive aliases."""
 
     file: str
     events: Iterator[Any]
     anchors: dict[str, _Raw] = field(default_factory=dict)
     is_content: bool = False
-    """The next node is the value of ``content``. A password there may begin like a tag or an alias."""
+    """Whether the next node is the value of ``content``. Errors must not quote it: a password may look like a tag or
+    alias.
+    """
 
     def documents(self) -> list[_Raw]:
         found: list[_Raw] = []
         for event in self.events:
             if isinstance(event, yaml.NodeEvent):
                 if len(found) == _DOCUMENTS_MAX:
-                    raise self._wrong(event, f"is one document too many; at most {_DOCUMENTS_MAX} are read")
+                    raise self._wrong(event, f"too many YAML documents: the limit is {_DOCUMENTS_MAX}")
                 found.append(self._node(event, 0))
         return found
 
     def _node(self, event: Any, depth: int) -> _Raw:
         if depth > _DEPTH_MAX:
-            raise self._wrong(event, f"is nested more than {_DEPTH_MAX} deep")
+            raise self._wrong(event, f"the YAML is nested more than {_DEPTH_MAX} levels deep")
         if isinstance(event, yaml.AliasEvent):
             target = self.anchors.get(event.anchor or "")
             if target is None:
-                raise self._wrong(event, f"there is no anchor &{self._shown(event.anchor)} before this alias")
+                raise self._wrong(
+                    event, f"undefined YAML alias: no anchor &{self._shown(event.anchor)} comes before it"
+                )
             if not target.complete:
-                raise self._wrong(event, f"the alias *{event.anchor} stands inside of what it refers to")
+                raise self._wrong(event, f"recursive YAML alias: *{event.anchor} is used inside its own anchor")
             return target
         if event.tag not in (None, "!", *_MERGE_TAGS) and event.tag not in _TAGS:
-            reason = f"has the tag {self._shown(event.tag)}, which means nothing here"
+            reason = f"unsupported YAML tag {self._shown(event.tag)}"
             raise self._wrong(event, reason, "Put the value in quotes" if self.is_content else _TAG_HINT)
         self.is_content = isinstance(event, yaml.ScalarEvent) and event.value == "content"
         raw = _Raw(event.start_mark.line + 1, event.start_mark.column + 1, "", complete=False, tag=event.tag)
@@ -209,7 +221,9 @@ class _Composer:
 
 @dataclass(slots=True)
 class _Resolver:
-    """Raw nodes to the tree: aliases and merges spread out, variables replaced, each node with its path."""
+    """Converter from raw YAML nodes to the final tree. It expands aliases, merge keys and variables, and adds key
+    paths.
+    """
 
     top: Place
     lookup: Lookup
@@ -221,7 +235,7 @@ class _Resolver:
         place = self._place(raw, key)
         self.problems.count(place, values=1)
         if depth > _DEPTH_MAX:
-            raise Wrong(place, f"is too large: its aliases nest more than {_DEPTH_MAX} deep")
+            raise Wrong(place, f"YAML aliases are nested more than {_DEPTH_MAX} levels deep")
         if isinstance(raw.value, str):
             return self._text(raw, raw.value, place)
         if raw.mapping:
@@ -240,10 +254,10 @@ class _Resolver:
         is_quotable = not (place.key.startswith(("secrets.", "configs.")) and place.key.endswith(".content"))
         try:
             value = interpolate(
-                text, self.lookup, lambda name: self.warn(place, _unset(name, text, is_quotable=is_quotable))
+                text, self.lookup, lambda name: self.warn(place, _unset_warning(name, text, is_quotable=is_quotable))
             )
         except InterpolationError as error:
-            self.problems.add(place, error.reason if is_quotable else error.without_text, spoils=True)
+            self.problems.add(place, error.reason if is_quotable else error.without_text, kind=error.kind, spoils=True)
             value = ""
         self.problems.count(place, characters=max(len(text), len(value)))
         is_from_pwd = bool(_PWD.match(text) and self.lookup("PWD"))
@@ -257,13 +271,19 @@ class _Resolver:
         for name_raw, value_raw in pairs:
             place = self._place(name_raw, key)
             if not isinstance(name_raw.value, str) or (name_raw.plain and name_raw.value in _NULLS):
-                self.problems.add(place, "a key must be a text")
+                self.problems.add(place, "invalid mapping key: expected a string")
                 continue
             name = name_raw.value
             self.problems.count(place, values=value_raw.tag == _RESET, characters=len(name))
             if name == "<<" and name_raw.plain:
                 if sources:
-                    self.warn(place, "has a second <<, which Compose refuses; the first wins. Write <<: [*one, *other]")
+                    self.warn(
+                        place,
+                        (
+                            "duplicate merge key <<, which Compose rejects; the first one wins. Use <<: [*first, "
+                            "*second]"
+                        ),
+                    )
                 sources += self._merged(value_raw, key, depth)
                 continue
             if self.only and not key and name != self.only:
@@ -271,7 +291,7 @@ class _Resolver:
             path = f"{key}.{name[:128]}" if key else name[:128]
             place = replace(place, key=path)
             if name in own:
-                self.problems.add(place, f"is given twice; the first time on line {own[name].place.line}")
+                self.problems.add(place, f"duplicate key, first defined on line {own[name].place.line}")
                 continue
             if value_raw.tag in _MERGE_TAGS:
                 clears.add(name)
@@ -288,14 +308,16 @@ class _Resolver:
         for source in sources:
             if not source.mapping:
                 place = self._place(source, f"{key}.<<" if key else "<<")
-                self.problems.add(place, "can only merge mappings, such as an alias of one")
+                self.problems.add(place, "the merge key << needs a mapping, or an alias of a mapping")
                 continue
             node = self.resolve(source, key, depth + 1)
             assert isinstance(node, Table)
             yield node
 
 
-def _unset(name: str, text: str, *, is_quotable: bool) -> str:
-    if not is_quotable and "${" + name + "}" not in text:  # It may be the rest of a password.
-        return "has a $ before a word that is no variable here; both are replaced by nothing. Write $$ to keep them"
-    return f"the variable {name} is not set; it is replaced by nothing"
+def _unset_warning(name: str, text: str, *, is_quotable: bool) -> str:
+    if not is_quotable and "${" + name + "}" not in text:  # The name may be part of a password, so do not show it.
+        return (
+            "the value contains $ followed by the name of an unset variable, which is removed. Write $$ for a literal $"
+        )
+    return f"the variable {name} is not set; using an empty string"

@@ -1,6 +1,6 @@
-"""Single values of a Compose file: numbers, durations, sizes, ports, volumes, images, constraints. Text in, value out.
+"""Parse scalar Compose values from strings: numbers, durations, sizes, ports, images and constraints.
 
-Each function raises ``ValueError`` with a sentence that can stand after the key's path.
+Each parser raises ``ValueError`` with a message that is shown after the key's path.
 """
 
 from __future__ import annotations
@@ -52,16 +52,19 @@ _CONSTRAINT: Final = re.compile(r"\s*(\S+?)\s*(==|!=)\s*(.*?)\s*", re.DOTALL)
 
 
 def flag(text: str) -> bool:
-    """``true`` or ``false``, or the other words that Compose takes for them."""
+    """Parse a boolean: ``true``, ``false``, or the synonyms that Compose accepts, such as ``yes`` and ``off``."""
     if text.lower() in _TRUE:
         return True
     if text.lower() in _FALSE:
         return False
-    raise ValueError(f"is {_shown(text)}; it must be true or false")
+    raise ValueError(f"invalid boolean {_shown(text)}: expected true or false")
 
 
 def number(text: str) -> Fraction | None:
-    """A number as YAML or Go writes it: ``0.5``, ``5e-1``, ``1/2``, ``1_000``, ``0x10``. None: it is not one."""
+    """Parse a number in YAML or Go notation (``0.5``, ``5e-1``, ``1/2``, ``1_000``, ``0x10``).
+
+    Return None if invalid.
+    """
     if len(text) > 64 or text.startswith("_"):
         return None
     digits = text.lower().replace("_", "")
@@ -73,178 +76,185 @@ def number(text: str) -> Fraction | None:
 
 
 def integer(text: str, low: int, high: int) -> int:
-    """A whole number from ``low`` to ``high``."""
+    """Parse a decimal integer from ``low`` to ``high``, inclusive."""
     if not _INTEGER.fullmatch(text):
-        raise ValueError(f"is {_shown(text)}; it must be a whole number")
+        raise ValueError(f"invalid value {_shown(text)}: expected a whole number")
     value = int(text)
     if not low <= value <= high:
-        raise ValueError(f"is {value}; it must be from {low} to {high}")
+        raise ValueError(f"invalid value {value}: must be between {low} and {high}")
     return value
 
 
 def cpus(text: str) -> float:
-    """A number of CPUs, such as ``0.5``. 0 is no limit."""
+    """Parse a number of CPUs, such as ``0.5``. 0 means no limit."""
     value = number(text)
     if value is None or value < 0 or 0 < value < Fraction(1, 10**9):
-        raise ValueError(f"is {_shown(text)}; it must be a number of CPUs, such as 0.5")
+        raise ValueError(f"invalid value {_shown(text)}: expected a number of CPUs, such as 0.5")
     if value > CPUS_MAX:
-        raise ValueError(f"is {text}; at most {CPUS_MAX:g} CPUs are taken")
+        raise ValueError(f"invalid value {text}: the maximum is {CPUS_MAX:g} CPUs")
     return round(float(value), 9)
 
 
 def duration_s(text: str) -> float:
-    """Seconds of a duration as Go writes it: ``1m30s``, ``500ms``, ``1.5h``. ``0`` needs no unit."""
+    """Parse a Go-style duration (``1m30s``, ``500ms``, ``1.5h``) into seconds. ``0`` needs no unit."""
     if re.fullmatch(r"[+-]?0|-0+(?:\.0*)?(?:h|m?s|m)", text):
         return 0.0
     rest, total = text.removeprefix("+") or text, 0.0
     while rest:
         part = _DURATION.match(rest)
         if part is None or len(text) > 64:
-            raise ValueError(f"is {_shown(text)}; it must be a duration with its unit, such as 10s or 1m30s")
+            raise ValueError(f"invalid duration {_shown(text)}: expected a number with a unit, such as 10s or 1m30s")
         total += float(part[1]) * _UNITS_S[part[2]]
         rest = rest[part.end() :]
     if not text:
-        raise ValueError("is empty; it must be a duration with its unit, such as 10s")
+        raise ValueError("the duration is empty: expected a number with a unit, such as 10s")
     if total > SECONDS_MAX:
-        raise ValueError(f"is {text}; at most {SECONDS_MAX / 86_400:g} days are taken")
-    # Parts of a nanosecond come from binary fractions only, and would make equal durations different.
+        raise ValueError(f"invalid duration {text}: the maximum is {SECONDS_MAX / 86_400:g} days")
+    # Round to nanoseconds, so that floating-point error does not make equal durations differ.
     return round(total, 9)
 
 
 def size_bytes(text: str) -> int:
-    """Bytes of a size: ``512m``, ``1.5g``, ``1024``. Units are powers of 1024."""
+    """Parse a size (``512m``, ``1.5g``, ``1024``) into bytes. Units are powers of 1024."""
     match = _SIZE.fullmatch(text.strip())
     amount = number(match[1]) if match and "/" not in text else None
     if match is None or amount is None or amount < 0:
-        raise ValueError(f"is {_shown(text)}; it must be a size, such as 512m or 1.5g")
+        raise ValueError(f"invalid size {_shown(text)}: expected a size such as 512m or 1.5g")
     value = int(amount * 1024 ** " kmgtp".index(match[2].lower() or " "))
     if value > BYTES_MAX:
-        raise ValueError(f"is {text}, which is more than any machine has")
+        raise ValueError(f"invalid size {text}: the value is too large")
     return value
 
 
 def shm_size_bytes(text: str) -> int:
-    """As ``size_bytes``, but with Compose's units alone: it takes ``64m``, ``64mb`` and ``64MiB``, not ``64Mi``."""
+    """Parse a size into bytes, accepting only Compose's units: ``64m``, ``64mb`` and ``64MiB``, but not ``64Mi``."""
     if not _COMPOSE_SIZE.fullmatch(text):
-        raise ValueError(f"is {_shown(text)}; it must be a size, such as 64m or 1gb")
+        raise ValueError(f"invalid size {_shown(text)}: expected a size such as 64m or 1gb")
     return size_bytes(text)
 
 
 def arguments(text: str) -> tuple[str, ...]:
-    """A command line split as a shell would split it; nothing is expanded."""
+    """Split a command line into arguments as a shell would, without expanding anything."""
     try:
         return tuple(shlex.split(text, posix=True))
     except ValueError as error:
-        raise ValueError(f"cannot be split into arguments: {str(error).lower()}") from error
+        raise ValueError(f"cannot split the command into arguments: {str(error).lower()}") from error
 
 
 def image(text: str) -> str:
-    """The reference of an image: ``[host[:port]/]path[:tag][@digest]``."""
+    """Validate and return an image reference: ``[host[:port]/]path[:tag][@digest]``."""
     if len(text) > 512 or not _IMAGE.fullmatch(text):
-        raise ValueError(f"is {_shown(text)}, which is no name of an image, such as nginx:1.27")
+        raise ValueError(f"invalid image reference {_shown(text)}: expected a name such as nginx:1.27")
     return text
 
 
 def capability(text: str) -> str:
-    """A capability without ``CAP_``, in capitals."""
+    """Parse the name of a Linux capability, and return it in upper case without ``CAP_``."""
     name = text.upper().removeprefix("CAP_")
     if not CAPABILITY.fullmatch(name):
-        raise ValueError(f"is {_shown(text)}, which is no name of a capability, such as NET_ADMIN")
+        raise ValueError(f"invalid capability {_shown(text)}: expected a name such as NET_ADMIN")
     return name
 
 
 def signal(text: str) -> str:
-    """The name or number of a signal; the name with ``SIG``."""
+    """Parse a signal name or number. A name is returned in upper case with the ``SIG`` prefix."""
     name = text.upper()
     name = name if name.isdigit() or name.startswith("SIG") else f"SIG{name}"
     known = 1 <= int(name) <= 64 if name.isascii() and name.isdigit() else name in signals.Signals.__members__
     if not known and not _REALTIME_SIGNAL.fullmatch(name):
-        raise ValueError(f"is {_shown(text)}, which is no signal, such as SIGINT")
+        raise ValueError(f"invalid signal {_shown(text)}: expected a number or a name such as SIGINT")
     return name
 
 
 def mac_address(text: str) -> str:
-    """Six bytes, with colons and in lower case."""
+    """Parse a MAC address, and return it in lower case with colons."""
     address = text.lower().replace("-", ":")
     if not MAC_ADDRESS.fullmatch(address):
-        raise ValueError(f"is {_shown(text)}; it must be an address such as 02:42:ac:11:00:02")
+        raise ValueError(f"invalid MAC address {_shown(text)}: expected an address such as 02:42:ac:11:00:02")
     return address
 
 
 def file_mode(text: str) -> int:
-    """Permissions as YAML reads a number: octal if it begins with 0."""
+    """Parse file permissions as YAML reads a number: octal with a leading 0, and decimal otherwise."""
     if re.fullmatch(r"0o?[0-7]{1,4}", text):
         return int(text, 8)
     return integer(text, 0, 0o7777)
 
 
 def pull_policy(text: str) -> PullPolicy:
-    """Those that name a period count as ``always``. What is built is never pulled."""
+    """Parse ``pull_policy``. Periodic policies such as ``daily`` become ``always``, and ``build`` becomes ``never``."""
     if re.fullmatch(r"always|refresh|daily|weekly|every_(?:[0-9]+[wdhms])+", text):
         return PullPolicy.ALWAYS
     if text in ("missing", "if_not_present"):
         return PullPolicy.MISSING
     if text in ("never", "build"):
         return PullPolicy.NEVER
-    raise ValueError(f"is {_shown(text)}; it must be always, never, missing, build, daily, weekly or every_DURATION")
+    raise ValueError(
+        f"invalid pull policy {_shown(text)}: expected always, never, missing, build, daily, weekly or every_DURATION"
+    )
 
 
 def is_about_role(text: str) -> bool:
-    """Whether a constraint tells Swarm's managers from its workers."""
+    """Whether a placement constraint tests ``node.role``, which distinguishes Swarm managers from workers."""
     match = _CONSTRAINT.fullmatch(text)
     return match is not None and match[1].lower() == "node.role" and match[3] != ""
 
 
 def constraint(text: str) -> Constraint:
-    """``node.labels.NAME == value``, ``node.id``, ``node.hostname``; ``!=`` too."""
+    """Parse a placement constraint of the form ``ATTRIBUTE == VALUE`` or ``ATTRIBUTE != VALUE``."""
     match = _CONSTRAINT.fullmatch(text)
     if match is None or not match[3]:
-        raise ValueError(f"is {_shown(text)}; it must be ATTRIBUTE == VALUE or ATTRIBUTE != VALUE")
+        raise ValueError(f"invalid constraint {_shown(text)}: expected ATTRIBUTE == VALUE or ATTRIBUTE != VALUE")
     return Constraint(attribute(match[1]), match[2] == "==", match[3])
 
 
 def attribute(text: str) -> str:
-    """Something by which nodes can be told apart. As in Swarm, letter case counts only in the name of a label."""
+    """Parse a node attribute for placement, such as ``node.labels.zone``. As in Swarm, only label names are
+    case-sensitive.
+    """
     label = re.fullmatch(r"(?i)((?:node|engine)\.labels\.)(.*)", text)
     plain = label[1].lower() + label[2] if label else text.lower()
     if not CONSTRAINT_ATTRIBUTE.fullmatch(plain):
-        raise ValueError(f"asks for {text[:64]}; nodes can be chosen by {CONSTRAINT_ATTRIBUTE_RULE}")
+        raise ValueError(f"unknown node attribute {text[:64]}: expected {CONSTRAINT_ATTRIBUTE_RULE}")
     return plain
 
 
 def ratio(text: str) -> float:
-    """A share, from 0 to 1."""
+    """Parse a ratio from 0 to 1, such as ``0.2``."""
     value = number(text)
     if value is None or not 0 <= value <= 1:
-        raise ValueError(f"is {_shown(text)}; it must be a number from 0 to 1, such as 0.2")
+        raise ValueError(f"invalid ratio {_shown(text)}: expected a number from 0 to 1, such as 0.2")
     return float(value)
 
 
 def ports(text: str) -> tuple[Port, ...]:
-    """The short syntax: ``[[ip:]host:]container[/protocol]``; host and container may be ranges."""
+    """Parse a port in short syntax: ``[[ip:]host:]container[/protocol]``.
+
+    The host and container ports may be ranges.
+    """
     rest, _, protocol = text.partition("/")
     outside, _, container = rest.rpartition(":")
     if outside.startswith("["):
         address, bracket, host = outside[1:].partition("]")
         if not bracket or (host and not host.startswith(":")):
-            raise ValueError(f"is {_shown(text)}; it must be [[ADDRESS:]HOST:]CONTAINER[/PROTOCOL]")
+            raise ValueError(f"invalid port {_shown(text)}: expected [[ADDRESS:]HOST:]CONTAINER[/PROTOCOL]")
         host = host[1:]
     else:
         address, _, host = outside.rpartition(":")
     if "/" in text and not protocol:
-        raise ValueError(f"is {_shown(text)}; a protocol must follow the /")
+        raise ValueError(f"invalid port {_shown(text)}: expected a protocol after the /")
     return published(container, host, address, protocol or "tcp")
 
 
 def published(container: str, host: str, host_ip: str, protocol: str) -> tuple[Port, ...]:
-    """Ports of the parts of either syntax. ``host`` and ``host_ip`` may be empty."""
+    """Validate the parts of a port mapping and expand its ranges into ports. ``host`` and ``host_ip`` may be empty."""
     if protocol.lower() not in PROTOCOLS:
-        raise ValueError(f"has the protocol {_shown(protocol)}; it must be one of {', '.join(PROTOCOLS)}")
+        raise ValueError(f"invalid protocol {_shown(protocol)}: expected one of {', '.join(PROTOCOLS)}")
     if host_ip:
         try:
             host_ip = str(ipaddress.ip_address(host_ip))
         except ValueError as error:
-            raise ValueError(f"has {_shown(host_ip)} where the address of the host should stand") from error
+            raise ValueError(f"invalid host address {_shown(host_ip)}: expected an IP address") from error
     inside = port_range(container)
     if host in ("", "0"):
         return tuple(Port(number, protocol.lower(), None, host_ip) for number in inside)
@@ -253,22 +263,21 @@ def published(container: str, host: str, host_ip: str, protocol: str) -> tuple[P
         return (Port(inside[0], protocol.lower(), None, host_ip, f"{outside[0]}-{outside[-1]}"),)
     if len(outside) != len(inside):
         raise ValueError(
-            f"has {len(outside)} ports of the host for {len(inside)} of the container; "
-            "two ranges must be of equal length"
+            f"cannot map {len(outside)} host ports to {len(inside)} container ports: the ranges must be of equal length"
         )
     return tuple(Port(number, protocol.lower(), own, host_ip) for number, own in zip(inside, outside, strict=True))
 
 
 def port_range(text: str) -> range:
-    """``80`` or ``3000-3005``."""
+    """Parse a port (``80``) or a port range (``3000-3005``)."""
     match = _PORTS.fullmatch(text)
     if match is None:
-        raise ValueError(f"has {_shown(text)} where a port or a range of ports should stand")
+        raise ValueError(f"invalid port {_shown(text)}: expected a port number or a range of ports")
     first, last = int(match[1]), int(match[2] or match[1])
     if not 1 <= first <= last <= 65_535:
-        raise ValueError(f"has {_shown(text)}; ports are from 1 to 65535, the lower one first")
+        raise ValueError(f"invalid port {_shown(text)}: expected ports from 1 to 65535, the lower one first")
     if last - first >= ITEMS_MAX:
-        raise ValueError(f"has a range of {last - first + 1} ports; at most {ITEMS_MAX} are taken")
+        raise ValueError(f"the port range is too large: {last - first + 1} ports, the limit is {ITEMS_MAX}")
     return range(first, last + 1)
 
 

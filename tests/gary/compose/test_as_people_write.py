@@ -33,7 +33,7 @@ networks: {My.Net: {external: true}}
 
 def test_two_names_never_become_one() -> None:
     (error,) = errors_of("services: {Web: {image: x}, web: {image: y}}")
-    assert error.reason == "is called web in Gary, and so is web"
+    assert error.reason == "this name and web both normalize to web"
 
 
 @pytest.mark.parametrize(
@@ -72,9 +72,9 @@ def test_of_two_merge_keys_the_first_wins_with_a_warning() -> None:
         ("services:\n\xa0\xa0web:\n\xa0\xa0\xa0\xa0image: x", 2, "no-break space"),
         ("services:\n  web:\n    image:\xa0x\n    user: y", 3, "no-break space"),
         ("services:\n  web:\n    image: x\n    ports:\n    -\xa080\n", 5, "no-break space"),
-        ("services:\n  web:\n    \u200bimage: x", 3, "cannot be seen"),
-        ("```yaml\nservices: {web: {image: x}}\n```", 1, "Markdown fence"),
-        ("services:\n  web:\n    image: x\n```\n", 4, "Markdown fence"),
+        ("services:\n  web:\n    \u200bimage: x", 3, "invisible character"),
+        ("```yaml\nservices: {web: {image: x}}\n```", 1, "Markdown code fence"),
+        ("services:\n  web:\n    image: x\n```\n", 4, "Markdown code fence"),
     ],
 )
 def test_a_slip_of_copying_is_one_error_that_names_it(text: str, line: int, cause: str) -> None:
@@ -99,4 +99,16 @@ def test_a_long_list_begins_with_what_is_not_supported_and_ends_with_repetitions
         "services.s0.colour",
         "services.z.init",
         "services.s1.colour",
+    ]
+
+
+def test_a_long_list_shows_unsupported_keys_then_missing_variables_then_unreadable_files() -> None:
+    services = "".join(f"\n  s{index}: {{image: x, colour: red}}" for index in range(12))
+    last = "\n  x: {image: x, env_file: none.env}\n  y: {image: x, user: '${NONE:?}'}\n  z: {image: x, models: []}"
+    shown = ComposeErrors(errors_of(f"services:{services}{last}")).as_told
+    assert [error.key for error in shown[:4]] == [
+        "services.z.models",
+        "services.y.user",
+        "services.x.env_file",
+        "services.s0.colour",
     ]

@@ -38,13 +38,13 @@ def test_every_key_reaches_the_tool_and_a_base_is_built_first() -> None:
 @pytest.mark.parametrize(
     ("service", "reason"),
     [
-        ("build: [a]", "must be a mapping"),
-        ("build: {contxt: a}", "Is it context"),
-        ("build: {secrets: [a]}", "does not declare"),
-        ("build: {dockerfile: a, dockerfile_inline: b}", "does not go with dockerfile"),
-        ("build: {platforms: [arm64]}, platform: amd64", "lacks linux/amd64"),
-        ("build: {additional_contexts: [a=service:web]}", "in a circle"),
-        ("build: {additional_contexts: [a=service:db]}", "no service that is built"),
+        ("build: [a]", "expected a mapping"),
+        ("build: {contxt: a}", "Did you mean context"),
+        ("build: {secrets: [a]}", "undeclared secret"),
+        ("build: {dockerfile: a, dockerfile_inline: b}", "cannot be combined with dockerfile"),
+        ("build: {platforms: [arm64]}, platform: amd64", "does not include the service's platform linux/amd64"),
+        ("build: {additional_contexts: [a=service:web]}", "circular build contexts"),
+        ("build: {additional_contexts: [a=service:db]}", "does not refer to a service with a build section"),
         ("build: ., command: a, x-gary: {runtime: process}", "a process has no image"),
     ],
 )

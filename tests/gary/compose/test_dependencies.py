@@ -42,10 +42,10 @@ services:
   e: {image: x, profiles: [debug]}
 """)
     assert [(error.line, error.reason) for error in errors] == [
-        (3, "waits in a circle: a -> b -> a"),
-        (4, "waits in a circle: a -> b -> a"),
-        (5, "waits for the end of b, which is always started again"),
-        (6, "refers to the service 'e', which its profiles leave out"),
+        (3, "dependency cycle: a -> b -> a"),
+        (4, "dependency cycle: a -> b -> a"),
+        (5, "waits for b to complete, but that service is always restarted"),
+        (6, "depends on service 'e', whose profiles are not active"),
     ]
 
 

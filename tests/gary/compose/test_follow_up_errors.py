@@ -71,7 +71,7 @@ def test_a_public_subnet_is_not_also_called_missing() -> None:
 services: {app: {image: x, networks: {inner: {ipv4_address: 172.40.0.5}}}}
 networks: {inner: {ipam: {config: [{subnet: 172.40.0.0/24}]}}}
 """)
-    assert "must lie in one of 10.0.0.0/8" in error.reason
+    assert "must be within one of 10.0.0.0/8" in error.reason
 
 
 def test_a_range_that_overlaps_another_is_one_error() -> None:

@@ -88,21 +88,21 @@ def test_what_has_no_effect_leaves_no_trace() -> None:
 @pytest.mark.parametrize(
     ("keys", "words"),
     [
-        ("hostname: '{{.Colour}}'", "none of .Node.Hostname"),
+        ("hostname: '{{.Colour}}'", "expected one of .Node.Hostname"),
         ("pull_policy: often", "always, never, missing"),
-        ("oom_score_adj: 2000", "from -1000 to 1000"),
+        ("oom_score_adj: 2000", "between -1000 and 1000"),
         ("blkio_config: {device_read_bps: [{path: /dev/sda}]}", "path and rate"),
-        ("gpus: [{count: 1, device_ids: [a]}]", "both count and device_ids"),
+        ("gpus: [{count: 1, device_ids: [a]}]", "count cannot be combined with device_ids"),
         ("deploy: {rollback_config: {failure_action: retry}}", "pause, continue"),
         ("mac_address: '02:00:00:00:00:01', scale: 2", "several replicas"),
         ("ports: ['81-83:80-81']", "equal length"),
-        ("ports: [{target: 80, published: 81-82, mode: ingress}]", "Publish one port"),
+        ("ports: [{target: 80, published: 81-82, mode: ingress}]", "Set published to a single port"),
         ("network_mode: host, ports: ['127.0.0.1:80:80']", "one address"),
-        ("volumes: ['data:/x:fast']", "has the mode 'fast'"),
-        ("volumes_from: ['container:elsewhere']", "no service of this file"),
-        ("volumes_from: [a]", "have no names"),
+        ("volumes: ['data:/x:fast']", "invalid mount mode 'fast'"),
+        ("volumes_from: ['container:elsewhere']", "not a service of this file"),
+        ("volumes_from: [a]", "has anonymous ones"),
         ("post_start: [{user: root}]", "has no command"),
-        ("cpu_shares: 2, command: x, x-gary: {runtime: process}", "needs no engine"),
+        ("cpu_shares: 2, command: x, x-gary: {runtime: process}", "does not run in a container engine"),
     ],
 )
 def test_what_cannot_be_is_refused_with_its_cause(keys: str, words: str) -> None:
@@ -126,7 +126,7 @@ def test_only_a_volume_of_a_file_server_binds_to_no_host(volume: str, is_bound: 
 
 def test_a_plan_does_not_show_the_options_of_a_volume() -> None:
     old, new = (spec_of("volumes: ['data:/x']", volume=f"driver_opts: {{o: password={word}}}") for word in "ab")
-    assert changes(old, new)[0].detail == "volumes with other options"
+    assert changes(old, new)[0].detail == "volumes with different options"
 
 
 def test_a_container_of_the_file_stands_for_its_service() -> None:

@@ -137,16 +137,16 @@ def test_a_reset_that_takes_nothing_away_is_told() -> None:
     ("main", "other", "where", "reason"),
     [
         ("include: [b]", "\nservices: {web: {image: x, init: maybe}}", "b:2", "true or false"),
-        ("include: [b]", "services: {web: {image: x}}\nvolums: {}", "b:2", "not a key"),
+        ("include: [b]", "services: {web: {image: x}}\nvolums: {}", "b:2", "unknown key"),
         ("include: [b]", "services:\n\tweb: {}", "b:2", "a tab"),
-        ("include: [b]", "include: [a]", "b:1", "goes in a circle"),
+        ("include: [b]", "include: [a]", "b:1", "circular include"),
         ("\ninclude: [none]", "", "a:2", "none cannot be read"),
-        ("include: ['oci://example.org/app']", "", "a:1", "fetches no Compose files"),
-        ("include: [{path: []}]", "", "a:1", "names no file"),
+        ("include: ['oci://example.org/app']", "", "a:1", "remote Compose files are not supported"),
+        ("include: [{path: []}]", "", "a:1", "files to include is empty"),
         ("include: [b]\nservices: {web: {image: x}}", "services: {web: {image: y}}", "a:2", "/b:1"),
         ("services: {web: {extends: {file: b, service: s}}}", "\nservices: {s: {image: a b}}", "b:2", "a b"),
-        ("services: {web: {extends: {file: b, service: s}}}", "services: {}", "a:1", "/b does not have"),
-        ("services: {web: {extends: {file: b}}}", "", "a:1", "has no service"),
+        ("services: {web: {extends: {file: b, service: s}}}", "services: {}", "a:1", "/b does not define"),
+        ("services: {web: {extends: {file: b}}}", "", "a:1", "missing required key service"),
         ("services:\n  one: {extends: two}\n  two: {extends: one}", "", "a:2", "/a:3 -> "),
         ("services: {web: {image: x, ports: [a]}}\n---\nservices: {web: {ports: [80]}}", "", "a:1", "port"),
     ],
@@ -162,5 +162,5 @@ def test_an_error_names_its_own_file_and_line(tmp_path: Path, main: str, other: 
 
 def test_includes_that_multiply_come_to_an_end(tmp_path: Path) -> None:
     write(tmp_path, {f"f{i}": f"include: [f{i + 1}, f{i + 1}]" for i in range(12)} | {"f12": ""})
-    with pytest.raises(ComposeErrors, match="one file too many"):
+    with pytest.raises(ComposeErrors, match="too many Compose files"):
         load(tmp_path / "f0", {})

@@ -103,7 +103,7 @@ def test_docker_reads_these_spellings_in_the_same_way() -> None:
 )
 def test_what_swarm_ignores_gets_a_warning(deploy: str) -> None:
     _, (warning,) = with_warnings(_file(deploy))
-    assert "has no effect" in warning.reason
+    assert "is ignored" in warning.reason
 
 
 @pytest.mark.parametrize(

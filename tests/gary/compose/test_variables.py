@@ -58,15 +58,15 @@ def test_variables_are_replaced_as_compose_does(text: str, value: str) -> None:
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("${", "without its"),
-        ("${A", "without its"),
-        ("${}", "names no variable"),
-        ("${1A}", "names no variable"),
-        ("${A!}", "no form of variable"),
-        ("${A:=x}", "no form of variable"),
-        ("${UNSET:?must be given}", "needs the variable UNSET: must be given"),
-        ("${EMPTY:?}", "needs the variable EMPTY, which is not set"),
-        ("${UNSET?see $A}", "needs the variable UNSET: see a"),
+        ("${", "has no closing"),
+        ("${A", "has no closing"),
+        ("${}", "expected a variable name"),
+        ("${1A}", "expected a variable name"),
+        ("${A!}", "expected one of :- - :? ? :+ +"),
+        ("${A:=x}", "expected one of :- - :? ? :+ +"),
+        ("${UNSET:?must be given}", "required variable UNSET has no value: must be given"),
+        ("${EMPTY:?}", "required variable EMPTY has no value"),
+        ("${UNSET?see $A}", "required variable UNSET has no value: see a"),
         ("${X:-" * 40 + "}" * 40, "deep"),
     ],
 )
@@ -140,11 +140,11 @@ def test_a_file_of_variables_is_read_by_composes_rules(text: str, found: dict[st
 @pytest.mark.parametrize(
     ("text", "line", "reason"),
     [
-        ("OK=1\nno variable", 2, "is not NAME=value"),
-        ("X!=1", 1, "is not NAME=value"),
-        ("\nX='never\nends", 2, "does not end"),
-        ("X='a' b", 1, "something follows"),
-        ("X='two\nlines'\nY=${", 3, 'without its "}"'),
+        ("OK=1\nno variable", 2, "expected NAME=value"),
+        ("X!=1", 1, "expected NAME=value"),
+        ("\nX='never\nends", 2, "has no closing"),
+        ("X='a' b", 1, "unexpected text after"),
+        ("X='two\nlines'\nY=${", 3, 'has no closing "}"'),
     ],
 )
 def test_a_bad_line_is_told_with_its_number(text: str, line: int, reason: str) -> None:
