@@ -1,13 +1,13 @@
-"""The canonical spec: what a Compose file comes down to once everything in it has been resolved.
+"""The canonical spec of an application: the result of fully resolving its Compose files.
 
-Immutable, plain values (``model``). Two files that mean the same give equal specs. ``encode`` gives the one byte string
-of a spec (msgpack, sorted keys, defaults left out), ``decode`` accepts any bytes and gives a spec or ``SpecError``. The
-same holds for the JSON form of the API (``to_json``, ``from_json``). ``changes``, ``fingerprint`` and ``scaled``
-compare and vary specs.
+A spec consists of plain immutable values (``model``). Equivalent Compose files give equal specs. ``encode`` returns a
+spec's canonical bytes (msgpack, with sorted keys and without defaults). ``decode`` accepts any bytes, and returns a
+spec or raises ``SpecError``. ``to_json`` and ``from_json`` do the same for the JSON form in the API. ``changes`` and
+``fingerprint`` compare specs, and ``scaled`` changes replica counts.
 
-Members of one deployment may run different versions of Gary. So a spec grows by new keys of a service or of the whole,
-each with a default that means what was before. What an older Gary cannot read it keeps (``unread``), and
-``needed_format`` says which one can read all.
+The nodes of one deployment may run different versions of Gary. So the format grows only by new service keys or
+top-level keys, each with a default that keeps the earlier behaviour. An older version preserves the keys that it cannot
+read (``unread``), and ``needed_format`` returns the format that a node needs to read all of them.
 """
 
 from gary.spec.changes import Action, Change, changes, scaled

@@ -1,4 +1,4 @@
-"""What differs between two specs, in words; and a spec with other numbers of replicas. Pure."""
+"""Describe the differences between two specs for a deploy plan, and change a spec's replica counts. No IO."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ from gary.spec.restarts import is_restart
 
 
 class Action(StrEnum):
-    """What a new spec does to a service. Only ``REPLACE`` stops containers to start others; ``SCALE`` adds or takes."""
+    """The effect of a new spec on a service.
+
+    Only ``REPLACE`` recreates containers; ``SCALE`` adds or removes replicas.
+    """
 
     ADD = "add"
     REMOVE = "remove"
@@ -42,7 +45,11 @@ class Action(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """``service`` is empty for what concerns the whole application. ``detail`` never holds values of variables."""
+    """One line of a deploy plan: what a new spec does to a service.
+
+    ``service`` is empty for a change to the whole application. ``detail`` never contains values of environment
+    variables.
+    """
 
     service: str
     action: Action
@@ -50,26 +57,32 @@ class Change:
 
 
 def changes(old: Spec | None, new: Spec) -> tuple[Change, ...]:
-    """What ``new`` does to ``old`` (None: nothing was there), the application first, then each service by name."""
+    """List the changes from spec ``old`` (None for a first deploy) to ``new``: the application first, then services by
+    name.
+    """
     before = {service.name: service for service in old.services} if old else {}
     after = {service.name: service for service in new.services}
     detail = _differences(_entries(old), _entries(new))[1] if old else ""
-    whole = (Change("", Action.UPDATE, detail),) if detail else ()
-    return (*whole, *(_change(name, before.get(name), after.get(name)) for name in sorted(before | after)))
+    application = (Change("", Action.UPDATE, detail),) if detail else ()
+    return (*application, *(_change(name, before.get(name), after.get(name)) for name in sorted(before | after)))
 
 
 def scaled(spec: Spec, replicas: Mapping[str, int]) -> Spec:
-    """``spec`` with other numbers of replicas. Raises ``SpecError`` if a service is unknown or global, a number bad."""
+    """Return ``spec`` with new replica counts. Raises ``SpecError`` for an unknown or global service, or an invalid
+    count.
+    """
     for name, count in sorted(replicas.items()):
         service = spec.service(name)
         if service is None:
             known = ", ".join(service.name for service in spec.services)
-            raise SpecError(f"services.{name}", f"there is no such service in {spec.name}; there are: {known}")
+            raise SpecError(f"services.{name}", f"no such service in {spec.name}; its services are: {known}")
         if service.mode is Mode.GLOBAL:
-            raise SpecError(f"services.{name}", "is global: it runs once on every node and cannot be scaled")
+            raise SpecError(f"services.{name}", "cannot scale a global service, which runs one replica on every node")
         unread = {"mode", "replicas"} & dict(service.unread).keys()
         if unread:
-            reason = "was written by a later Gary, and this one cannot read it; scale it on a node that can"
+            reason = (
+                "this value was written by a newer version of Gary; scale the service from a node with that version"
+            )
             raise SpecError(f"services.{name}.{min(unread)}", reason)
         if isinstance(count, bool) or not isinstance(count, int) or not 0 <= count <= REPLICAS_MAX:
             raise SpecError(f"services.{name}.replicas", f"must be a whole number from 0 to {REPLICAS_MAX}")
@@ -80,9 +93,9 @@ def scaled(spec: Spec, replicas: Mapping[str, int]) -> Spec:
 def _change(name: str, old: Service | None, new: Service | None) -> Change:
     if new is None:
         assert old is not None
-        return Change(name, Action.REMOVE, _introduction(old))
+        return Change(name, Action.REMOVE, _summary(old))
     if old is None:
-        return Change(name, Action.ADD, _introduction(new))
+        return Change(name, Action.ADD, _summary(new))
     if is_restart(old, new):
         return Change(name, Action.REPLACE, "restart")
     differing, detail = _differences(_entries(old), _entries(new))
@@ -90,14 +103,16 @@ def _change(name: str, old: Service | None, new: Service | None) -> Change:
 
 
 def _entries(value: Spec | Service) -> dict[str, Any]:
-    """What is said under each key; what cannot be read stays packed."""
-    apart = ("name", "services", "unread", "edition", "new_directories")
-    read = {field.name: getattr(value, field.name) for field in fields(value) if field.name not in apart}
+    """Return the fields of a spec or service to compare, by name. Fields from a newer Gary version stay as packed
+    bytes.
+    """
+    excluded = ("name", "services", "unread", "edition", "new_directories")
+    read = {field.name: getattr(value, field.name) for field in fields(value) if field.name not in excluded}
     return read | dict(value.unread)
 
 
 def _differences(old: Mapping[str, Any], new: Mapping[str, Any]) -> tuple[list[str], str]:
-    """The keys under which something else is said, and the difference in words."""
+    """Return the keys whose values differ between ``old`` and ``new``, and a description of the differences."""
     differing = [key for key in {**old, **new} if old.get(key) != new.get(key)]
     return differing, "; ".join(_difference(key, old.get(key), new.get(key)) for key in differing)
 
@@ -105,17 +120,17 @@ def _differences(old: Mapping[str, Any], new: Mapping[str, Any]) -> tuple[list[s
 def _action(old: Service, new: Service, differing: list[str]) -> Action:
     if not differing:
         return Action.KEEP
-    # Another mode names its slots otherwise, so none of the old containers can stay.
+    # Replicated and global services name their slots differently, so a new mode replaces all containers.
     if fingerprint(old) != fingerprint(new) or "mode" in differing:
         return Action.REPLACE
     return Action.SCALE if "replicas" in differing else Action.UPDATE
 
 
-def _introduction(service: Service) -> str:
-    what = service.image or " ".join(service.entrypoint or service.command or ())[:60]
+def _summary(service: Service) -> str:
+    program = service.image or " ".join(service.entrypoint or service.command or ())[:60]
     if service.mode is Mode.GLOBAL:
-        return f"{what}, one on every node"
-    return f"{what}, {service.replicas} replica{'s' if service.replicas != 1 else ''}"
+        return f"{program}, one on every node"
+    return f"{program}, {service.replicas} replica{'s' if service.replicas != 1 else ''}"
 
 
 _TITLES: Final[Mapping[str, str]] = {
@@ -127,49 +142,49 @@ _TITLES: Final[Mapping[str, str]] = {
     "stop_grace_period_s": "stop grace period (s)",
     "stop_signal": "stop signal",
     "read_only": "read-only",
-    "replicas_per_node_max": "replicas per node at most",
+    "replicas_per_node_max": "max replicas per node",
     "update_parallelism": "update parallelism",
     "shm_size_bytes": "size of /dev/shm (bytes)",
     "share_data": "replicas share data",
-    "same_everywhere": "the same everywhere",
-    "aliases": "further names",
+    "same_everywhere": "shared storage (same_everywhere)",
+    "aliases": "network aliases",
     "endpoint_mode": "endpoint mode",
-    "ingress": "ports of every node",
+    "ingress": "ingress ports",
     "entries": "entry nodes",
-    "network_of": "network of the service",
+    "network_of": "shared network namespace",
     "hostname": "host name",
     "domainname": "domain name",
     "extra_hosts": "extra hosts",
-    "dns": "name servers",
+    "dns": "DNS servers",
     "dns_search": "search domains",
-    "dns_options": "name server options",
+    "dns_options": "DNS options",
     "log_driver": "log driver",
     "log_options": "log options",
-    "service_labels": "labels of the service",
+    "service_labels": "service labels",
     "security_opt": "security options",
-    "group_add": "further groups",
+    "group_add": "additional groups",
     "stdin_open": "open standard input",
-    "engine_runtime": "runtime of the engine",
+    "engine_runtime": "engine runtime",
     "pid_mode": "process namespace",
     "depends_on": "depends on",
-    "replaced_with": "what it depends on",
+    "replaced_with": "dependency",
     "ipc_mode": "IPC namespace",
-    "update": "way of updating",
-    "rollback": "way of rolling back",
+    "update": "update config",
+    "rollback": "rollback config",
     "rollback_parallelism": "rollback parallelism",
     "is_job": "job",
     "spread": "spread over",
     "device_requests": "requested devices",
-    "device_cgroup_rules": "rules for devices",
+    "device_cgroup_rules": "device cgroup rules",
     "uts_mode": "UTS namespace",
     "userns_mode": "user namespace",
     "cgroup_mode": "cgroup namespace",
-    "settings": "for the engine",
+    "settings": "engine settings",
     "mac_address": "MAC address",
     "pull_policy": "pull policy",
     "healthcheck_defaults": "health check of new containers",
 }
-_ANOTHER_WAY: Final = "the way in which files go along"
+_UPLOAD_CHANGED: Final = "file upload method changed"
 _UNQUOTED: Final = frozenset(
     {
         "command",
@@ -185,7 +200,7 @@ _UNQUOTED: Final = frozenset(
         "pre_stop",
     }
 )
-"""Too long for a line, or (arguments) where people put secrets: told as changed, not how."""
+"""Fields that are reported only as changed, without values: they are too long for one line, or may contain secrets."""
 
 
 def _difference(field: str, old: Any, new: Any) -> str:
@@ -204,36 +219,38 @@ def _difference(field: str, old: Any, new: Any) -> str:
         return _resources_difference(old, new)
     if isinstance(old, tuple):
         return f"{title} {_items_difference(old, new)}"
-    return f"{title} {_word(old)} -> {_word(new)}"
+    return f"{title} {_display(old)} -> {_display(new)}"
 
 
 def _files_difference(old: tuple[File, ...], new: tuple[File, ...]) -> str:
     def by_name(files: tuple[File, ...], kind: FileKind) -> dict[str, list[object]]:
         found: dict[str, list[object]] = {}
-        for one in files:
-            if one.kind is kind:
-                found.setdefault(one.name, []).append((replace(one, payload=None), _digest(one)))
+        for file in files:
+            if file.kind is kind:
+                found.setdefault(file.name, []).append((replace(file, payload=None), _digest(file)))
         return found
 
     marked = {kind: _names_difference(by_name(old, kind), by_name(new, kind)) for kind in FileKind}
-    return "; ".join(f"{kind}s {names}" for kind, names in marked.items() if names) or _ANOTHER_WAY
+    return "; ".join(f"{kind}s {names}" for kind, names in marked.items() if names) or _UPLOAD_CHANGED
 
 
 def _mounts_difference(old: tuple[Mount, ...], new: tuple[Mount, ...]) -> str:
-    before, after = (tuple(one.of_the_host() for one in mounts) for mounts in (old, new))
+    before, after = (tuple(mount.of_the_host() for mount in mounts) for mounts in (old, new))
     parts = [f"volumes {_items_difference(before, after)}"] if before != after else []
-    had, has = _laid_down(old), _laid_down(new)
+    had, has = _uploaded_versions(old), _uploaded_versions(new)
     if had != has:
         parts.append(f"files {_names_difference(had, has)}")
-    return "; ".join(parts) or _ANOTHER_WAY
+    return "; ".join(parts) or _UPLOAD_CHANGED
 
 
-def _laid_down(mounts: tuple[Mount, ...]) -> dict[str, object]:
-    return {written(one.beside): _digest(one) if one.read_only else one.replaces for one in mounts if one.beside}
+def _uploaded_versions(mounts: tuple[Mount, ...]) -> dict[str, object]:
+    return {
+        written(mount.beside): _digest(mount) if mount.read_only else mount.replaces for mount in mounts if mount.beside
+    }
 
 
-def _digest(one: File | Mount) -> str:
-    return one.payload.digest if one.payload else ""
+def _digest(item: File | Mount) -> str:
+    return item.payload.digest if item.payload else ""
 
 
 def _pin_difference(old: Pin | None, new: Pin | None) -> str:
@@ -250,9 +267,9 @@ def _names_difference(old: Mapping[str, object], new: Mapping[str, object]) -> s
 
 
 def _items_difference(old: tuple[Any, ...], new: tuple[Any, ...]) -> str:
-    before, after = {_word(item) for item in old}, {_word(item) for item in new}
+    before, after = {_display(item) for item in old}, {_display(item) for item in new}
     if before == after:
-        return "in another order" if set(old) == set(new) else "with other options"
+        return "reordered" if set(old) == set(new) else "with different options"
     return _marked(added=after - before, removed=before - after)
 
 
@@ -264,12 +281,12 @@ def _marked(*, added: Iterable[str], removed: Iterable[str], changed: Iterable[s
 def _resources_difference(old: Resources, new: Resources) -> str:
     differing = (field.name for field in fields(Resources) if getattr(old, field.name) != getattr(new, field.name))
     return "; ".join(
-        f"{name.replace('_', ' ')} {_word(getattr(old, name) or '')} -> {_word(getattr(new, name) or '')}"
+        f"{name.replace('_', ' ')} {_display(getattr(old, name) or '')} -> {_display(getattr(new, name) or '')}"
         for name in differing
     )
 
 
-def _word(value: object) -> str:
+def _display(value: object) -> str:
     match value:
         case Port(container, protocol, host, host_ip):
             outside = ":".join(part for part in (host_ip, str(host or value.host_range)) if part)

@@ -1,10 +1,11 @@
-"""A spec as bytes and as JSON, one plain form under both.
+"""Encode and decode specs as msgpack and JSON, with validation.
 
-The plain form is nested maps, lists and scalars that JSON can carry, with defaults left out. What is read is canonical
-(sorted where order means nothing), so equal meanings are equal values, equal bytes and equal fingerprints.
+Both encodings use one plain form: nested maps, lists and scalars that JSON can represent, without defaults. Decoding is
+canonical (unordered lists are sorted), so equivalent specs have equal values, bytes and fingerprints.
 
-Specs from people are read strictly: an unknown key, a wrong type, a value out of range is a ``SpecError`` that names
-the path. In a document the same was written by a later Gary: it is kept as ``unread`` and written again as it was.
+Specs from users are decoded strictly: an unknown key, a wrong type or an out-of-range value raises a ``SpecError`` with
+the key's path. In a deployment's stored document, such an entry must come from a newer Gary version. There it is
+preserved in ``unread`` and written back unchanged.
 """
 
 from __future__ import annotations
@@ -86,21 +87,24 @@ NOT_IN_CONTAINER: Final = frozenset(
         *("update", "rollback", "rollback_parallelism", "is_job", "spread", "pull_policy", "healthcheck_defaults"),
     }
 )
-"""Fields of a service that a container does not depend on: they say where, how many, and what Gary does about it."""
+"""Service fields that do not affect the container itself, such as placement, replica counts and update policy."""
 
 _FINGERPRINT_CHARACTERS = 16
-_FINGERPRINTS_REMEMBERED_MAX = 128
+_FINGERPRINT_CACHE_SIZE = 128
 
 
 def encode(spec: Spec) -> bytes:
-    """The one byte string of ``spec``. Raises ``SpecError`` if it could not be read back (too large, out of range)."""
+    """Return the canonical msgpack bytes of ``spec``.
+
+    Raises ``SpecError`` if it is too large or has an invalid value.
+    """
     return _pack(to_json(spec))
 
 
 def decode(data: bytes) -> Spec:
-    """The spec that ``data`` stands for, as far as it can be read. Any bytes give a spec or ``SpecError``."""
+    """Decode a spec from msgpack, preserving unknown keys in ``unread``. Invalid bytes raise only ``SpecError``."""
     if len(data) > limits.SIZE_BYTES_MAX:
-        raise SpecError("", f"is {len(data)} bytes long; at most {limits.SIZE_BYTES_MAX} are taken")
+        raise SpecError("", f"the spec is too large: {len(data)} bytes, the limit is {limits.SIZE_BYTES_MAX}")
     try:
         plain = msgpack.unpackb(
             data,
@@ -111,12 +115,15 @@ def decode(data: bytes) -> Spec:
             max_map_len=limits.ITEMS_MAX,
         )
     except (ValueError, TypeError, RecursionError, msgpack.exceptions.UnpackException) as error:
-        raise SpecError("", "is not a spec: the bytes are not msgpack of one") from error
+        raise SpecError("", "cannot decode the spec: invalid msgpack data") from error
     return _spec_in(plain, _keep)
 
 
 def to_json(spec: Spec) -> dict[str, Any]:
-    """``spec`` as JSON of the API. ``from_json`` reads it back unless something is unread. Raises as ``encode``."""
+    """Convert ``spec`` to its JSON form for the API. Raises ``SpecError`` like ``encode``.
+
+    ``from_json`` can read the result back, unless the spec has ``unread`` keys from a newer version.
+    """
     plain = _spec_out(_spec_in(_spec_out(spec)))
     for service in spec.services:
         plain["services"][service.name].update(_unpacked(service.unread))
@@ -124,69 +131,80 @@ def to_json(spec: Spec) -> dict[str, Any]:
 
 
 def from_json(value: object) -> Spec:
-    """The spec that parsed JSON stands for. Any value gives a spec or ``SpecError``.
+    """Validate a spec that a client sent as parsed JSON, and return it. Any invalid value raises ``SpecError``.
 
-    Besides what ``decode`` asks, there must be something to run, or one network that applications are to share: this is
-    where specs come from outside.
+    This is stricter than ``decode``: the spec must have a runnable service, or be a shared network or an external
+    secret.
     """
     spec = _spec_in(value)
     if spec.value is not None or spec.name.startswith(external.PREFIX):
         has_value = spec.value is not None and spec.value.data is not None
         if not has_value or not spec.name.startswith(external.PREFIX) or spec.services or spec.networks:
-            raise SpecError("value", f"with its data is all that a spec called {external.PREFIX}NAME has, and no other")
+            raise SpecError(
+                "value",
+                (
+                    f"only a spec named {external.PREFIX}NAME may have a value; it must include the data and have no "
+                    "services or networks"
+                ),
+            )
     elif not spec.services and [network.name for network in spec.networks] != [limits.DEFAULT_NETWORK]:
-        raise SpecError("services", "is empty; there must be at least one service")
+        raise SpecError("services", "the spec must have at least one service")
     for service in spec.services:
         path = f"services.{service.name}"
         if service.runtime is not RuntimeName.PROCESS and not service.image:
-            raise SpecError(path, f"needs an image, because it runs on {service.runtime}")
+            raise SpecError(path, f"the service needs an image, because its runtime is {service.runtime}")
         if service.runtime is not RuntimeName.DOCKER and not (service.command or service.entrypoint):
-            raise SpecError(path, f"needs a command, because it runs on {service.runtime}")
+            raise SpecError(path, f"the service needs a command, because its runtime is {service.runtime}")
     networks = {network for service in spec.services for network in service.networks or (limits.DEFAULT_NETWORK,)}
     if len(networks) > limits.NETWORKS_MAX:
-        raise SpecError("networks", f"are {len(networks)}; an application has at most {limits.NETWORKS_MAX}")
+        raise SpecError(
+            "networks", f"too many networks: {len(networks)}, the limit per application is {limits.NETWORKS_MAX}"
+        )
     for fault in network_faults(spec):
         raise SpecError(".".join(fault.keys), fault.reason)
     if len(_pack(_spec_out(spec))) > limits.SIZE_BYTES_MAX:
-        raise SpecError("", f"is too large; at most {limits.SIZE_BYTES_MAX} bytes are taken")
+        raise SpecError("", f"the spec is too large: the limit is {limits.SIZE_BYTES_MAX} bytes")
     return spec
 
 
 def from_stored_json(value: object) -> Spec:
-    """The spec of JSON that ``to_json`` once made, perhaps that of a later Gary: read as ``decode`` reads."""
+    """Decode a spec from JSON that ``to_json`` produced, possibly in a newer Gary version.
+
+    Unknown keys are preserved.
+    """
     try:
         data = _dump(value)
     except (ValueError, TypeError, OverflowError, RecursionError) as error:
-        raise SpecError("", "is not a spec: it holds what none can hold") from error
+        raise SpecError("", "invalid spec: it contains a value that cannot be encoded") from error
     return decode(data)
 
 
 def pin_to_json(pin: Pin) -> dict[str, Any]:
-    """``pin`` as a spec's JSON has it."""
+    """Convert a pinned image to the JSON form that it has in a spec."""
     return dict(_value_out(pin))
 
 
 def pin_from_json(value: object, path: str = "pin") -> Pin:
-    """Any value gives a pin or ``SpecError``."""
+    """Validate and return a pinned image from parsed JSON. Any invalid value raises ``SpecError``."""
     pin = _PIN(value, path)
     if not pin.variants or len({variant.platform for variant in pin.variants}) < len(pin.variants):
-        raise SpecError(f"{path}.variants", "must name at least one platform, and each one once")
+        raise SpecError(f"{path}.variants", "must list at least one platform, without duplicates")
     if not pin.digest and not all(variant.id for variant in pin.variants):
-        raise SpecError(path, "needs a digest, or an id for each variant")
+        raise SpecError(path, "a pinned image needs a registry digest, or an image id for each platform")
     return replace(pin, variants=tuple(sorted(pin.variants, key=lambda variant: variant.platform)))
 
 
 def edition(service: Service) -> str:
-    """What stands for the pinned image in the fingerprint."""
+    """Return the string that represents the service's pinned image in its fingerprint."""
     return service.edition or (UNPINNED if service.pin is None else service.pin.identity)
 
 
-@lru_cache(_FINGERPRINTS_REMEMBERED_MAX)
+@lru_cache(_FINGERPRINT_CACHE_SIZE)
 def fingerprint(service: Service) -> str:
-    """A short hash over all that a container of ``service`` is made of: another hash means that a new one is needed.
+    """Return a short hash of all settings that define the service's containers. A new hash means they must be replaced.
 
-    What is unread counts as part of it, under its own key. A later Gary to which it is a part gets the same hash, so
-    containers stay when their agent is exchanged.
+    Keys from a newer Gary version (``unread``) are hashed under their own names. That version computes the same hash,
+    so upgrading an agent does not replace its containers.
     """
     plain = _service_out(_service_in(service.name, _service_out(_as_mounted(service)), "service"))
     plain = {key: value for key, value in plain.items() if key not in ("pin", "edition")}
@@ -198,18 +216,21 @@ def fingerprint(service: Service) -> str:
 
 
 def _as_mounted(service: Service) -> Service:
-    """Without what a container does not notice: seeds, the way in which bytes travel, and where they were read."""
+    """Return ``service`` without the mount details that do not affect a container, for computing the fingerprint.
+
+    These are the initial contents of writable mounts, whether data is inline or a blob, and the files' original paths.
+    """
 
     def named(payload: Payload | None) -> Payload | None:
         return payload and replace(payload, data=None)
 
     mounts = (
-        replace(one, beside="", source="/", payload=named(one.payload))
-        if one.read_only and one.payload
-        else replace(one, beside="", payload=None, imprint="")
-        for one in service.mounts
+        replace(item, beside="", source="/", payload=named(item.payload))
+        if item.read_only and item.payload
+        else replace(item, beside="", payload=None, imprint="")
+        for item in service.mounts
     )
-    files = (replace(one, origin="", payload=None if one.version else named(one.payload)) for one in service.files)
+    files = (replace(item, origin="", payload=None if item.version else named(item.payload)) for item in service.files)
     return replace(service, mounts=tuple(mounts), files=tuple(files))
 
 
@@ -219,7 +240,7 @@ def _as_mounted(service: Service) -> Service:
 def _pack(plain: Mapping[str, Any]) -> bytes:
     packed = _dump(plain)
     if len(packed) > limits.SIZE_BYTES_MAX:
-        raise SpecError("", f"is {len(packed)} bytes long; at most {limits.SIZE_BYTES_MAX} are taken")
+        raise SpecError("", f"the spec is too large: {len(packed)} bytes, the limit is {limits.SIZE_BYTES_MAX}")
     return packed
 
 
@@ -244,12 +265,12 @@ def _spec_out(spec: Spec) -> dict[str, Any]:
     services: dict[str, Any] = {}
     for index, service in enumerate(external.with_values_once(spec).services):
         if service.name in services:
-            raise SpecError(f"services[{index}]", f"there are two services called {service.name!r}")
+            raise SpecError(f"services[{index}]", f"duplicate service name {service.name!r}")
         services[service.name] = _service_out(service)
-    whole = _without_defaults(spec, Spec(name="", services=()), {"services", "unread"})
-    if "networks" in whole:
-        whole["networks"] = sorted(whole["networks"], key=lambda network: str(network["name"]))
-    return {"name": spec.name, **whole, "services": services}
+    top_level = _without_defaults(spec, Spec(name="", services=()), {"services", "unread"})
+    if "networks" in top_level:
+        top_level["networks"] = sorted(top_level["networks"], key=lambda network: str(network["name"]))
+    return {"name": spec.name, **top_level, "services": services}
 
 
 def _service_out(service: Service) -> dict[str, Any]:
@@ -331,7 +352,7 @@ def _value_out(value: Any) -> Any:
 
 _LONG = text(limits.TEXT_MAX)
 _WORD = text(limits.WORD_MAX)
-_FILLED = text(limits.WORD_MAX, empty=False)
+_NON_EMPTY = text(limits.WORD_MAX, empty=False)
 _SECONDS = number(limits.SECONDS_MAX)
 _BYTES = integer(0, limits.BYTES_MAX)
 _PORT_NUMBER = integer(1, 65_535)
@@ -343,11 +364,11 @@ _VARIABLE = matching(limits.VARIABLE, "a name without '='")
 
 
 def _parsed(parse: Callable[[str], object]) -> Read:
-    """A text that ``parse`` takes, as that writes it."""
+    """Return a reader that validates a string with ``parse`` and returns the result as a normalized string."""
 
     def read(value: object, path: str) -> str:
         try:
-            return str(parse(_FILLED(value, path)))
+            return str(parse(_NON_EMPTY(value, path)))
         except ValueError as error:
             raise SpecError(path, str(error)) from error
 
@@ -373,10 +394,11 @@ _DEPENDENCY = instance_of(
 _ULIMIT_VALUE = integer(-1, limits.BYTES_MAX)
 _ULIMIT = instance_of(
     Ulimit,
-    Record({"name": _FILLED, "soft": _ULIMIT_VALUE, "hard": _ULIMIT_VALUE}, required=("name", "soft", "hard")),
+    Record({"name": _NON_EMPTY, "soft": _ULIMIT_VALUE, "hard": _ULIMIT_VALUE}, required=("name", "soft", "hard")),
 )
 _DEVICE = instance_of(
-    Device, Record({"source": _FILLED, "target": _FILLED, "permissions": _FILLED}, required=("source", "target"))
+    Device,
+    Record({"source": _NON_EMPTY, "target": _NON_EMPTY, "permissions": _NON_EMPTY}, required=("source", "target")),
 )
 
 
@@ -386,7 +408,7 @@ def _inline(value: object, path: str) -> bytes:
     except ValueError as error:
         raise SpecError(path, "must be base64") from error
     if len(data) > external.VALUE_BYTES_MAX:
-        raise SpecError(path, f"is {len(data)} bytes long; at most {external.VALUE_BYTES_MAX} are taken")
+        raise SpecError(path, f"the value is too large: {len(data)} bytes, the limit is {external.VALUE_BYTES_MAX}")
     return data
 
 
@@ -399,7 +421,7 @@ _PAYLOAD = instance_of(
 def _payload(value: object, path: str) -> Payload:
     payload = _PAYLOAD(value, path)
     if payload.data is not None and payload != Payload.of(payload.data):
-        raise SpecError(f"{path}.data", "is not of that digest and size")
+        raise SpecError(f"{path}.data", "the data does not match the digest and size")
     return payload
 
 
@@ -410,7 +432,7 @@ _FILE = instance_of(
         {
             "kind": one_of(FileKind),
             "name": _FILE_NAME,
-            "target": _FILLED,
+            "target": _NON_EMPTY,
             "uid": integer(0, limits.OWNER_MAX),
             "gid": integer(0, limits.OWNER_MAX),
             "mode": integer(0, limits.FILE_MODE_MAX),
@@ -426,24 +448,24 @@ _FILE = instance_of(
 
 def _files(value: object, path: str) -> tuple[File, ...]:
     found: tuple[File, ...] = list_of(_FILE)(value, path)
-    if len({one.target for one in found if one.target.startswith("/")}) < len(found):
-        raise SpecError(path, "must each have an absolute target of their own")
-    return tuple(sorted(found, key=lambda one: one.target))
+    if len({file.target for file in found if file.target.startswith("/")}) < len(found):
+        raise SpecError(path, "each secret and config must have a unique absolute target path")
+    return tuple(sorted(found, key=lambda file: file.target))
 
 
 _MOUNT_KEYS = Record(
     {
         "type": one_of(MountType),
         "source": _WORD,
-        "target": _FILLED,
+        "target": _NON_EMPTY,
         "read_only": flag,
         "external_name": _WORD,
         "size_bytes": _BYTES,
         "flags": list_of(matching(limits.MOUNT_FLAG, "an option of a mount")),
         "subpath": _WORD,
         "driver": _WORD,
-        "options": pairs(_FILLED, _WORD),
-        "labels": pairs(_FILLED, _LONG),
+        "options": pairs(_NON_EMPTY, _WORD),
+        "labels": pairs(_NON_EMPTY, _LONG),
         "beside": _WORD,
         "imprint": _WORD,
         "replaces": list_of(_WORD),
@@ -456,9 +478,9 @@ _MOUNT_KEYS = Record(
 def _mount(value: object, path: str) -> Mount:
     mount = Mount(**{"source": "", **_MOUNT_KEYS(value, path)})
     if mount.type is MountType.BIND and not mount.source.startswith("/"):
-        raise SpecError(f"{path}.source", "must be an absolute path of the host")
+        raise SpecError(f"{path}.source", "the source of a bind mount must be an absolute host path")
     if mount.type is not MountType.BIND and mount != mount.of_the_host():
-        raise SpecError(path, "is no bind mount, so nothing goes along with it")
+        raise SpecError(path, "only a bind mount can have uploaded files")
     return mount
 
 
@@ -529,12 +551,12 @@ _DEVICE_REQUEST = instance_of(
             "count": integer(-1, limits.COUNT_MAX),
             "ids": list_of(_WORD),
             "capabilities": list_of(_WORD),
-            "options": pairs(_FILLED, _WORD),
+            "options": pairs(_NON_EMPTY, _WORD),
         }
     ),
 )
 _VARIANT = instance_of(
-    Variant, Record({"platform": _FILLED, "id": _DIGEST, "size_bytes": _BYTES}, required=("platform",))
+    Variant, Record({"platform": _NON_EMPTY, "id": _DIGEST, "size_bytes": _BYTES}, required=("platform",))
 )
 _PIN = instance_of(
     Pin,
@@ -560,20 +582,20 @@ _HOOK = instance_of(
 def _hook(value: object, path: str) -> Hook:
     hook = _HOOK(value, path)
     if not hook.command:
-        raise SpecError(f"{path}.command", "is empty")
+        raise SpecError(f"{path}.command", "must not be empty")
     return hook
 
 
 def _setting(setting: Setting) -> Read:
-    whole = integer(setting.low, setting.high)
+    bounded = integer(setting.low, setting.high)
     others: dict[Kind, Read] = {
         Kind.FLAG: flag,
         Kind.WORD: _WORD,
-        Kind.MAP: pairs(_FILLED, _LONG),
-        Kind.WEIGHTS: pairs(_FILLED, whole),
-        Kind.RATES: pairs(_FILLED, whole),
+        Kind.MAP: pairs(_NON_EMPTY, _LONG),
+        Kind.WEIGHTS: pairs(_NON_EMPTY, bounded),
+        Kind.RATES: pairs(_NON_EMPTY, bounded),
     }
-    return others.get(setting.kind, whole)
+    return others.get(setting.kind, bounded)
 
 
 _SETTINGS = Record({key: _setting(setting) for key, setting in SETTINGS.items()})
@@ -584,7 +606,7 @@ _SERVICE = Record(
         "command": list_of(_LONG),
         "entrypoint": list_of(_LONG),
         "environment": pairs(_VARIABLE, _LONG),
-        "labels": pairs(_FILLED, _LONG),
+        "labels": pairs(_NON_EMPTY, _LONG),
         "ports": set_of(_PORT),
         "expose": set_of(_PORT),
         "mounts": list_of(_mount),
@@ -624,11 +646,11 @@ _SERVICE = Record(
         "dns_search": list_of(_WORD),
         "dns_options": list_of(_WORD),
         "log_driver": _WORD,
-        "log_options": pairs(_FILLED, _LONG),
-        "service_labels": pairs(_FILLED, _LONG),
+        "log_options": pairs(_NON_EMPTY, _LONG),
+        "service_labels": pairs(_NON_EMPTY, _LONG),
         "ulimits": set_of(_ULIMIT),
         "security_opt": set_of(_LONG),
-        "sysctls": pairs(_FILLED, _WORD),
+        "sysctls": pairs(_NON_EMPTY, _WORD),
         "devices": set_of(_DEVICE),
         "group_add": set_of(_WORD),
         "privileged": flag,
@@ -664,7 +686,8 @@ _SERVICE = Record(
 
 
 Take = Callable[[Record, object, str], dict[str, Any]]
-"""How a record takes the map of a service or a spec: by itself it refuses what it cannot read; ``_keep`` keeps it."""
+"""A strategy for reading the map of a service or spec. ``Record.__call__`` rejects unknown keys; ``_keep`` keeps them.
+"""
 
 
 def _keep(record: Record, value: object, path: str) -> dict[str, Any]:
@@ -679,13 +702,13 @@ def _keep(record: Record, value: object, path: str) -> dict[str, Any]:
 
 def _services(entries: Mapping[str, object], path: str, take: Take) -> tuple[Service, ...]:
     if len(entries) > limits.SERVICES_MAX:
-        raise SpecError(path, f"has {len(entries)} services; at most {limits.SERVICES_MAX} are taken")
+        raise SpecError(path, f"too many services: {len(entries)}, the limit is {limits.SERVICES_MAX}")
     services = []
     for name in sorted(entries):
         own = join(path, name)
         _NAME(name, own)
         if name in limits.RESERVED_SERVICES:
-            raise SpecError(own, f"the name {name!r} is Gary's own")
+            raise SpecError(own, f"the service name {name!r} is reserved by Gary")
         services.append(_service_in(name, entries[name], own, take))
     return tuple(services)
 
@@ -706,7 +729,7 @@ _NETWORK = instance_of(
 def _networks(value: object, path: str) -> tuple[Network, ...]:
     found: tuple[Network, ...] = set_of(_NETWORK)(value, path)
     if len({network.name for network in found}) < len(found):
-        raise SpecError(path, "has two entries for one network")
+        raise SpecError(path, "two networks have the same name")
     return tuple(sorted(found, key=lambda network: network.name))
 
 
@@ -715,7 +738,7 @@ def _document_name(value: object, path: str) -> str:
 
 
 _NEW_DIRECTORY = instance_of(
-    NewDirectory, Record({"path": _FILLED, "may_create": flag, "nodes": list_of(_FILLED)}, required=("path",))
+    NewDirectory, Record({"path": _NON_EMPTY, "may_create": flag, "nodes": list_of(_NON_EMPTY)}, required=("path",))
 )
 _SPEC = Record(
     {

@@ -1,4 +1,4 @@
-"""External secrets and configs: each has a document of its own, whose spec has a ``value`` and no services."""
+"""External secrets and configs. Each is stored as its own deployment, whose spec has a ``value`` and no services."""
 
 from __future__ import annotations
 
@@ -11,15 +11,19 @@ from gary.spec.files import File, Payload
 from gary.spec.model import Service, Spec
 
 PREFIX: Final = "secret."
-"""Before a secret's name it makes that of its document. No application's name has a dot."""
+"""The prefix of the deployment name of an external secret. Application names cannot contain a dot, so they never clash.
+"""
 NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9._-]{0,62}[A-Za-z0-9])?")
-NAME_RULE: Final = "1 to 64 letters, digits, '.', '_' and '-', and begins and ends with a letter or a digit"
+NAME_RULE: Final = "1 to 64 letters, digits, '.', '_' or '-', beginning and ending with a letter or a digit"
 DOCUMENT_NAME: Final = re.compile(re.escape(PREFIX) + NAME.pattern)
 VALUE_BYTES_MAX: Final = 500 * 1024
 
 
 def secret(name: str, value: bytes) -> Spec:
-    """What is deployed to set it. It has no witnesses: they would be nodes that have nothing to do with it."""
+    """Return the spec to deploy to store an external secret.
+
+    It has a resilience of 1, so that no unrelated node stores a copy as a witness.
+    """
     return Spec(PREFIX + name, (), resilience=1, value=Payload.of(value))
 
 
@@ -28,7 +32,7 @@ def external_files(spec: Spec) -> list[File]:
 
 
 def with_external_files(service: Service, change: Callable[[File], File]) -> Service:
-    """``service`` with what ``change`` makes of each of them."""
+    """Return ``service`` with ``change`` applied to each of its external secrets and configs."""
     return replace(service, files=tuple(change(file) if file.external else file for file in service.files))
 
 
@@ -39,7 +43,7 @@ def _changed(spec: Spec, change: Callable[[File], File]) -> Spec:
 
 
 def with_values_once(spec: Spec) -> Spec:
-    """As it is written: only the first file with a value has its bytes, so further users take no room."""
+    """Deduplicate external secret values for encoding: only the first file with a given value keeps the bytes."""
     seen: set[Payload] = set()
 
     def once(file: File) -> File:
@@ -54,9 +58,9 @@ def with_values_once(spec: Spec) -> Spec:
 
 
 def with_values_everywhere(spec: Spec) -> Spec:
-    """The inverse of ``with_values_once``."""
+    """Undo ``with_values_once``: copy the bytes of each external secret value to every file that uses it."""
     payloads = (file.payload for file in external_files(spec))
-    whole = {one.digest: one for one in payloads if one is not None and one.data is not None}
+    with_data = {payload.digest: payload for payload in payloads if payload is not None and payload.data is not None}
     return _changed(
-        spec, lambda file: replace(file, payload=file.payload and whole.get(file.payload.digest, file.payload))
+        spec, lambda file: replace(file, payload=file.payload and with_data.get(file.payload.digest, file.payload))
     )

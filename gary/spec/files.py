@@ -1,4 +1,4 @@
-"""What goes along with a spec: secrets, configs, and the bytes of these and of files beside the Compose file."""
+"""The data types for secrets, configs and uploaded file contents in a spec."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from enum import StrEnum
 
 @dataclass(frozen=True, slots=True)
 class Payload:
-    """Bytes that are known by their ``digest`` (``sha256:…``). ``data`` None: they travel as a blob.
+    """File contents identified by their ``digest`` (``sha256:…``). If ``data`` is None, they are transferred as a blob.
 
-    People are shown neither: a short secret can be guessed from its digest.
+    Neither is shown to users, because a short secret can be guessed from its digest.
     """
 
     digest: str = field(repr=False)
@@ -20,12 +20,12 @@ class Payload:
 
     @classmethod
     def of(cls, data: bytes) -> Payload:
-        """``data`` inline. A spec takes at most ``limits.INLINE_BYTES_MAX`` so."""
+        """Return a payload that holds ``data`` inline. A spec allows inline data up to ``limits.INLINE_BYTES_MAX``."""
         return cls(f"sha256:{hashlib.sha256(data).hexdigest()}", len(data), data)
 
 
 class FileKind(StrEnum):
-    """A secret is laid down in a host's memory, a config on its disk."""
+    """Distinguishes secrets, which a host stores in memory, from configs, which it stores on disk."""
 
     SECRET = "secret"
     CONFIG = "config"
@@ -33,12 +33,14 @@ class FileKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class File:
-    """A secret or a config as one service sees it. ``target``: the absolute path in the container.
+    """A secret or config as one service mounts it.
 
-    ``payload``: the value itself, in no archive; None until it is read. ``external``: the name under which applications
-    share it. ``version``: stands for the value in the fingerprint, so it changes when that does, and tells nothing of
-    it. ``origin``: the generation of the external one's document that was taken up last. With it a node is let into
-    that document, so people are not shown it.
+    - ``target``: the absolute path in the container.
+    - ``payload``: the raw value, not in an archive. It is None until the value has been read.
+    - ``external``: the name under which applications share the value.
+    - ``version``: represents the value in the fingerprint. It changes with the value but reveals nothing about it.
+    - ``origin``: the generation of the external secret's document that the value was last copied from. It grants a node
+      access to that document, so it is not shown to users.
     """
 
     kind: FileKind
@@ -54,5 +56,5 @@ class File:
 
 
 def written(beside: str) -> str:
-    """A mount's ``beside`` as people write it: ``./data``."""
+    """Format the path of a relative bind mount as it is written in a Compose file: ``./data`` for ``data``."""
     return beside if beside.partition("/")[0] in (".", "..") else f"./{beside}"

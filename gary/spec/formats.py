@@ -1,4 +1,4 @@
-"""Which format of ``gary.formats`` a spec asks of those who read it, and what in it asks for that."""
+"""Determine which format version (see ``gary.formats``) a node needs to read a spec, and which keys require it."""
 
 from __future__ import annotations
 
@@ -63,29 +63,30 @@ _SINCE: Final[Mapping[str, tuple[int, str]]] = {
     "pin": (2, "pin"),
     "edition": (2, "edition"),
 }
-"""The format since which a service has a field, and the field's name in Compose files; all others are of the first."""
+"""For each service field added after the first format: the format that introduced it, and its Compose key."""
 NEW_DIRECTORIES_SINCE: Final = 3
 _NETWORKS_SINCE: Final = 2
 _PARTS_SINCE: Final = 2
 _UNREAD_IS_KEPT_SINCE: Final = 2
-"""From this format on readers keep what they cannot read. Of which format it is only a later Gary can say."""
+"""The first format whose readers preserve unknown keys. Only a newer Gary knows which format such keys really need."""
 
 
 def needed_format(spec: Spec) -> int:
-    """The lowest format that who reads ``spec`` has to know."""
+    """Return the lowest format version that a node must support to read all of ``spec``."""
     return max((since for since, _ in _later(spec)), default=FIRST)
 
 
 def needs(spec: Spec, beyond: int = FIRST) -> tuple[str, ...]:
-    """The entries that need a later format than ``beyond``, as people know them: ``services.db.shm_size``."""
+    """Return the Compose key paths, such as ``services.db.shm_size``, that need a format newer than ``beyond``."""
     return tuple(name for since, name in _later(spec) if since > beyond)
 
 
 def within(spec: Spec, format: int) -> Spec:
-    """``spec`` without what ``format`` cannot say and its readers do anyway, such as ``pull_policy: missing``.
+    """Remove the settings from ``spec`` that the older ``format`` cannot express and whose absence gives its usual
+    behaviour.
 
-    Before format 3 no absolute path is created. Before format 2 nothing goes along: what lies beside the Compose file
-    is a path of the host.
+    An example is ``pull_policy: missing``. Before format 3, absolute paths are never created. Before format 2, nothing
+    is uploaded, so a relative bind mount becomes a plain host path.
     """
     if format < NEW_DIRECTORIES_SINCE:
         spec = replace(spec, new_directories=())
@@ -93,29 +94,29 @@ def within(spec: Spec, format: int) -> Spec:
         return spec
     services = (
         replace(
-            one,
-            pull_policy=PullPolicy.UNSAID if one.pull_policy is PullPolicy.MISSING else one.pull_policy,
+            service,
+            pull_policy=PullPolicy.UNSAID if service.pull_policy is PullPolicy.MISSING else service.pull_policy,
             healthcheck_defaults=(),
-            mounts=tuple(mount.of_the_host() for mount in one.mounts),
+            mounts=tuple(mount.of_the_host() for mount in service.mounts),
         )
-        for one in spec.services
+        for service in spec.services
     )
     return replace(spec, services=tuple(services))
 
 
 def _later_parts(service: Service) -> Iterator[str]:
-    """What is new inside of fields, by its name in Compose files."""
+    """Yield the Compose keys of the service that exist in the first format but use options that were added later."""
     yield from (key for key, _ in service.settings)
-    if any(one.attribute.startswith(("node.platform.", "engine.")) for one in service.constraints):
+    if any(item.attribute.startswith(("node.platform.", "engine.")) for item in service.constraints):
         yield "deploy.placement.constraints"
     if any(port.host_range for port in (*service.ports, *service.expose)):
         yield "ports"
     if any(
-        one.flags or one.subpath or one.driver or one.options or one.labels or one != one.of_the_host()
-        for one in service.mounts
+        item.flags or item.subpath or item.driver or item.options or item.labels or item != item.of_the_host()
+        for item in service.mounts
     ):
         yield "volumes"
-    yield from sorted({f"{one.kind}s" for one in service.files})
+    yield from sorted({f"{item.kind}s" for item in service.files})
 
 
 def _later(spec: Spec) -> Iterator[tuple[int, str]]:

@@ -1,4 +1,4 @@
-"""How large a spec and its parts may be. They bound what one deployment can cost every member that holds it."""
+"""Size limits and name patterns for specs. The limits bound what one deployment can cost each node that stores it."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ SERVICES_MAX: Final = 256
 REPLICAS_MAX: Final = 10_000
 RESILIENCE_DEFAULT: Final = 3
 RESILIENCE_MAX: Final = 128
-"""A document has at most 128 members."""
+"""At most 128 nodes can store a deployment's document."""
 
 ITEMS_MAX: Final = 4096
-"""Entries of one list or map (arguments, variables, labels, ports, mounts)."""
+"""The maximum number of entries in one list or map (arguments, variables, labels, ports, mounts)."""
 TEXT_MAX: Final = 131_072
-"""Characters of one text; Linux takes no longer argument or variable."""
+"""The maximum length of a string. Linux does not accept a longer argument or environment variable."""
 WORD_MAX: Final = 4096
-"""Characters of a name-like text: an image, a path, a user."""
+"""The maximum length of a name-like string, such as an image, a path or a user."""
 DEPTH_MAX: Final = 32
-"""Maps and lists within each other in an entry that only a later Gary can read."""
+"""The maximum nesting depth of an unknown entry that a newer Gary version wrote."""
 INLINE_BYTES_MAX: Final = 65_536
-"""Of one payload that is in the spec itself."""
+"""The maximum size of a payload that is stored inline in the spec."""
 
 OWNER_MAX: Final = (1 << 32) - 2
 FILE_MODE_MAX: Final = 0o777
 FILE_NAME: Final = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,255}")
-FILE_NAME_RULE: Final = "a name of letters, digits, '.', '_' and '-'"
+FILE_NAME_RULE: Final = "a name made of letters, digits, '.', '_' and '-'"
 
 CPUS_MAX: Final = 65_536.0
 BYTES_MAX: Final = 1 << 60
@@ -34,16 +34,18 @@ COUNT_MAX: Final = 1 << 31
 SECONDS_MAX: Final = 366 * 86_400.0
 
 NAME: Final = re.compile(r"[a-z0-9][a-z0-9_-]{0,62}")
-NAME_RULE: Final = "1 to 63 of a-z, 0-9, _ and -, and begins with a letter or a digit"
+NAME_RULE: Final = "1 to 63 characters of a-z, 0-9, _ and -, beginning with a letter or a digit"
 RESERVED_SERVICES: Final = frozenset({"witness"})
-"""The slots ``witness/i`` are Gary's own."""
+"""Gary uses the slots ``witness/i`` itself, so no service may have this name."""
 
 DEFAULT_NETWORK: Final = "default"
-"""The private network of services that name none."""
+"""The private network of services that list no networks."""
 NETWORKS_MAX: Final = 32
-"""Of one application."""
+"""The maximum number of networks in one application."""
 HOST_NAME: Final = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9_])?")
-HOST_NAME_RULE: Final = "a name of a host: 1 to 253 letters, digits, '_', '-' and '.', no '-' or '.' at either end"
+HOST_NAME_RULE: Final = (
+    "a host name of 1 to 253 letters, digits, '_', '-' and '.', not beginning or ending with '-' or '.'"
+)
 PROTOCOLS: Final = ("tcp", "udp", "sctp")
 NETWORK_MODES: Final = ("bridge", "host", "none")
 PORT_RANGE: Final = re.compile(r"[0-9]{1,5}-[0-9]{1,5}")

@@ -1,4 +1,4 @@
-"""The values that a spec is made of. Immutable and plain; nothing is checked here (``gary.spec.codec`` does)."""
+"""The immutable data classes that make up a spec. They validate nothing; ``gary.spec.codec`` does."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from gary.spec.limits import RESILIENCE_DEFAULT
 from gary.spec.pins import Pin
 
 Unread = tuple[tuple[str, bytes], ...]
-"""Entries that this Gary cannot read, because a later one wrote them: sorted pairs of key and packed value.
+"""Entries from a newer Gary version that this version cannot read, as sorted pairs of key and packed value.
 
-A field whose entry is among them has its default, which says nothing of what was meant.
+If a field's entry is among them, the field has its default, which may differ from the intended value.
 """
 SettingValue = bool | int | str | tuple[tuple[str, str | int], ...]
 
 
 class SpecError(Exception):
-    """A spec that cannot be: ``path`` says where (``services.web.replicas``; empty: the whole), ``reason`` why."""
+    """Raised for an invalid spec. ``path`` is the key (``services.web.replicas``), or empty for the whole spec."""
 
     def __init__(self, path: str, reason: str) -> None:
         super().__init__(f"{path}: {reason}" if path else reason)
@@ -27,7 +27,7 @@ class SpecError(Exception):
 
 
 class RuntimeName(StrEnum):
-    """What a service runs on."""
+    """The runtime that runs a service: Docker containers, plain host processes, or either."""
 
     DOCKER = "docker"
     PROCESS = "process"
@@ -35,14 +35,14 @@ class RuntimeName(StrEnum):
 
 
 class Mode(StrEnum):
-    """A number of replicas anywhere, or one on each node that satisfies the constraints."""
+    """The deploy mode: a fixed number of replicas, or one replica on each node that satisfies the constraints."""
 
     REPLICATED = "replicated"
     GLOBAL = "global"
 
 
 class Partition(StrEnum):
-    """What the others do about the slots of a node they cannot see: replace them, or keep them reserved."""
+    """The policy for replicas on an unreachable node: replace them elsewhere (heal), or wait for the node (hold)."""
 
     HEAL = "heal"
     HOLD = "hold"
@@ -50,7 +50,10 @@ class Partition(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Port:
-    """``host`` None: the engine chooses a port, from ``host_range`` (``9090-9095``) if there is one."""
+    """A container port and its host mapping.
+
+    If ``host`` is None, the engine chooses a host port, from ``host_range`` (``9090-9095``) if that is set.
+    """
 
     container: int
     protocol: str = "tcp"
@@ -60,7 +63,7 @@ class Port:
 
 
 class EndpointMode(StrEnum):
-    """What a service's name stands for: an address that never changes, or the addresses of its healthy replicas."""
+    """What a service name resolves to: a fixed virtual IP address, or the addresses of its healthy replicas."""
 
     VIP = "vip"
     DNSRR = "dnsrr"
@@ -68,14 +71,14 @@ class EndpointMode(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Alias:
-    """A further name of a service, in one of its networks; ``network`` empty: in all of them."""
+    """An additional DNS name of a service in one network, or in all of its networks if ``network`` is empty."""
 
     name: str
     network: str = ""
 
 
 class MountType(StrEnum):
-    """Where a mount's files live: the host's tree, a volume of the engine, memory."""
+    """The type of a mount: a host path, an engine volume, or memory."""
 
     BIND = "bind"
     VOLUME = "volume"
@@ -84,18 +87,24 @@ class MountType(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Mount:
-    """``source``: absolute host path (bind), volume name as in the file (volume; empty: anonymous), empty (tmpfs).
+    """A bind mount, volume or tmpfs of a service.
 
-    ``external_name``: the engine's name of a volume that has one of its own. Without a ``source`` it is an external
-    volume, which nobody makes: it has to be there. ``size_bytes``: of a tmpfs; 0: no limit.
-    ``flags``: of a bind mount its propagation, ``z``, ``Z``, ``create_host_path``, ``recursive=HOW``; of a volume
-    ``nocopy``; of a tmpfs its options. ``subpath``: the part of a volume that is mounted. ``driver``, its ``options``
-    and ``labels``: what a volume is made with.
-    ``beside``: of a bind mount that is written relative to the Compose file, its path from the project's directory, as
-    ``conf/nginx.conf``, ``../shared`` or ``.``. ``payload``: a tar of what lies there. Its first entry, a file or a
-    directory, is called ``.``; the others ``a``, ``a/b``, parents first. They are files, directories and symbolic
-    links. If the mount is writable it is a seed: what a home begins with. ``imprint``: what the user's copy of a
-    writable path held. ``replaces``: the imprints of a writable file's former versions, which this one replaces.
+    - ``source``: the absolute host path of a bind mount, or the Compose name of a volume. It is empty for an anonymous
+      volume or a tmpfs.
+    - ``external_name``: the volume's explicit name in the engine. Without a ``source``, the volume is external: Gary
+      does not create it, and it must exist.
+    - ``size_bytes``: the size of a tmpfs; 0 means no limit.
+    - ``flags``: for a bind mount, its propagation, ``z``, ``Z``, ``create_host_path`` and ``recursive=HOW``; for a
+      volume, ``nocopy``; for a tmpfs, its options.
+    - ``subpath``: the part of a volume to mount.
+    - ``driver``, ``options``, ``labels``: used to create the volume.
+    - ``beside``: for a relative bind mount, its path from the project directory, such as ``conf/nginx.conf``,
+      ``../shared`` or ``.``.
+    - ``payload``: a tar archive of the files, directories and symbolic links at that path. The first entry, a file or
+      directory, is named ``.``. The others are named ``a``, ``a/b``, parents first. For a writable mount, this is the
+      initial contents on the replica's home node.
+    - ``imprint``: the content hash of the user's copy of a writable path.
+    - ``replaces``: the content hashes of earlier versions of a writable file, which this version replaces.
     """
 
     type: MountType
@@ -115,7 +124,7 @@ class Mount:
     replaces: tuple[str, ...] = field(default=(), repr=False)
 
     def of_the_host(self) -> Mount:
-        """The same mount with nothing that goes along."""
+        """Return this mount as a plain host mount, without its relative path, uploaded files and content hashes."""
         return replace(self, beside="", payload=None, imprint="", replaces=())
 
     @property
@@ -125,7 +134,9 @@ class Mount:
 
 @dataclass(frozen=True, slots=True)
 class Healthcheck:
-    """``test``: ``("CMD", …)`` or ``("CMD-SHELL", line)`` or ``("NONE",)``, as engines take it."""
+    """A container health check. ``test`` is in the engine's form: ``("CMD", …)``, ``("CMD-SHELL", line)`` or
+    ``("NONE",)``.
+    """
 
     test: tuple[str, ...] = ()
     interval_s: float = 30.0
@@ -137,7 +148,7 @@ class Healthcheck:
 
 @dataclass(frozen=True, slots=True)
 class Ulimit:
-    """What a process may use of something, such as ``nofile``; -1: without limit."""
+    """A process resource limit, such as ``nofile``. -1 means unlimited."""
 
     name: str
     soft: int
@@ -146,7 +157,9 @@ class Ulimit:
 
 @dataclass(frozen=True, slots=True)
 class Device:
-    """A device of the host, and where it is in the container. ``permissions``: of read, write and mknod."""
+    """A host device and its path in the container. ``permissions`` combines ``r`` (read), ``w`` (write) and ``m``
+    (mknod).
+    """
 
     source: str
     target: str
@@ -155,7 +168,10 @@ class Device:
 
 @dataclass(frozen=True, slots=True)
 class DeviceRequest:
-    """Devices that the engine picks, such as GPUs: those with ``ids``, or else ``count`` of them; -1: all."""
+    """A request for devices such as GPUs: those with ``ids``, or else any ``count`` of them.
+
+    A count of -1 means all.
+    """
 
     driver: str = ""
     count: int = 0
@@ -166,7 +182,7 @@ class DeviceRequest:
 
 @dataclass(frozen=True, slots=True)
 class Hook:
-    """A command that runs in a container beside its program."""
+    """A ``post_start`` or ``pre_stop`` command, which runs inside the container alongside its main process."""
 
     command: tuple[str, ...]
     user: str = ""
@@ -176,7 +192,10 @@ class Hook:
 
 
 class PullPolicy(StrEnum):
-    """When the image of a new container is pulled. Unsaid, it is when it is missing."""
+    """When to pull the image for a new container.
+
+    ``UNSAID`` means that no policy is set, and behaves like ``MISSING``.
+    """
 
     UNSAID = "unsaid"
     MISSING = "missing"
@@ -192,7 +211,7 @@ class Order(StrEnum):
 
 
 class FailureAction(StrEnum):
-    """What becomes of an update that has failed."""
+    """The action to take when a rolling update fails."""
 
     PAUSE = "pause"
     CONTINUE = "continue"
@@ -201,8 +220,11 @@ class FailureAction(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """How containers are replaced. ``delay_s``: between one group and the next. ``monitor_s``: for how long a new one
-    is watched. ``failure_ratio_max``: the share of them that may fail before the update has failed.
+    """The settings of a rolling update or rollback.
+
+    - ``delay_s``: the wait between groups of replicas.
+    - ``monitor_s``: how long each new container is monitored for failure.
+    - ``failure_ratio_max``: the fraction of containers that may fail before the update fails.
     """
 
     order: Order = Order.STOP_FIRST
@@ -213,7 +235,7 @@ class Update:
 
 
 class RestartCondition(StrEnum):
-    """After which ends a container is started again."""
+    """When to restart a container that has exited: never, after a failure, or always."""
 
     NONE = "none"
     ON_FAILURE = "on-failure"
@@ -222,9 +244,12 @@ class RestartCondition(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class RestartPolicy:
-    """``attempts_max`` 0: without end. ``delay_s``: the first delay; it doubles with each failure in a row.
+    """The policy for restarting a container that has exited.
 
-    ``window_s``: attempts count until a container has run well for this long; 0: for ever, as in Docker and its Swarm.
+    - ``delay_s``: the first delay. It doubles with each consecutive failure.
+    - ``attempts_max``: the maximum number of restarts; 0 means no limit.
+    - ``window_s``: the attempt count is reset once a container has run without failure for this long. 0 means never, as
+      in Docker and Swarm.
     """
 
     condition: RestartCondition = RestartCondition.ANY
@@ -235,7 +260,10 @@ class RestartPolicy:
 
 @dataclass(frozen=True, slots=True)
 class Resources:
-    """0 means: not said. ``limit_*`` bound the container, ``reserve_*`` are counted when a node is chosen."""
+    """CPU, memory and process limits and reservations. 0 means not set.
+
+    ``limit_*`` restrict the container. ``reserve_*`` are used to choose a node with enough free capacity.
+    """
 
     limit_cpus: float = 0.0
     limit_memory_bytes: int = 0
@@ -246,7 +274,7 @@ class Resources:
 
 @dataclass(frozen=True, slots=True)
 class Constraint:
-    """``attribute``: one of ``limits.CONSTRAINT_ATTRIBUTE``; ``equal`` False means ``!=``."""
+    """A placement constraint. ``attribute`` matches ``limits.CONSTRAINT_ATTRIBUTE``; ``equal`` is False for ``!=``."""
 
     attribute: str
     equal: bool
@@ -254,7 +282,7 @@ class Constraint:
 
 
 class Condition(StrEnum):
-    """How far another service has to be."""
+    """The state that a ``depends_on`` service must reach before the dependent service starts."""
 
     STARTED = "service_started"
     HEALTHY = "service_healthy"
@@ -263,7 +291,7 @@ class Condition(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Dependency:
-    """What a service waits for. ``required`` False: not for what fails, or is held."""
+    """One ``depends_on`` entry. If ``required`` is False, do not wait for a service that fails or is on hold."""
 
     service: str
     condition: Condition = Condition.STARTED
@@ -272,29 +300,39 @@ class Dependency:
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """One service. Lists keep the file's order where it matters (command, mounts) and are sorted where it does not.
+    """One service of an application. Lists are sorted, unless their order matters (command, mounts).
 
-    ``command`` and ``entrypoint``: None leaves the image's own; ``()`` clears an entrypoint, but engines keep the
-    image's command unless they are given an entrypoint. ``replicas`` means nothing when
-    ``mode`` is global. ``replicas_per_node_max`` 0: no limit. ``update_parallelism`` 0: all at once.
-    ``networks``: the private networks that its containers are in; none named: the application's default one.
-    ``aliases``: how others may call it. ``links``: how it calls others, as pairs of name and service. ``ingress``:
-    ports at which every member answers, for whichever replicas there are; ``container`` is the replicas' port.
-    ``entries``: which nodes answer at these ports instead, members or not. ``addresses``: pairs of a network and the
-    address that stands for the service there. ``network_of``: the service whose container's network it uses; its own
-    ``network_mode`` is ``none`` then.
-    ``extra_hosts``: as engines take them, ``name:address``. ``dns``: name servers for what Gary does not know.
-    ``log_driver``, ``engine_runtime``, ``pid_mode`` and ``ipc_mode``: words of the engine; empty: its default.
-    ``replaced_with``: the fingerprints of the services whose updates replace its containers, too; and their editions.
-    ``service_labels``: of the service; its containers do not have them.
-    ``shm_size_bytes``: of ``/dev/shm``; 0: the engine's default. ``share_data``: all replicas use the same volumes, and
-    so run on one node. ``same_everywhere``: the sources of mounts that every node has alike, such as network storage.
-    ``rollback``: how an update is taken back; None: not said. ``is_job``: its containers run to their end.
-    ``platform``: as ``linux/arm64``. ``spread``: attributes of nodes over whose values its replicas are spread.
-    ``settings``: those of ``gary.spec.settings``, sorted. ``hostname`` may hold ``gary.spec.templates``.
-    ``pin``: what ``image`` meant when it was deployed. ``edition``: what stands for that image in the fingerprint, if
-    its containers are older than the pin: the identity of a former pin of the same image, or ``UNPINNED``.
-    ``files``: its secrets and configs, sorted by target.
+    - ``command``, ``entrypoint``: None keeps the image's value. ``()`` clears an entrypoint, but engines keep the
+      image's command unless an entrypoint is set.
+    - ``replicas``: ignored if ``mode`` is global.
+    - ``replicas_per_node_max``: 0 means no limit.
+    - ``update_parallelism``: 0 updates all replicas at once.
+    - ``networks``: the private networks to join. Empty means the application's default network.
+    - ``aliases``: additional DNS names of this service.
+    - ``links``: this service's own names for other services, as (name, service) pairs.
+    - ``ingress``: ports on which every member of the deployment listens and forwards to the replicas' ``container``
+      port.
+    - ``entries``: constraints that select the nodes, members or not, that listen on the ingress ports instead.
+    - ``addresses``: the service's fixed IP addresses, as (network, address) pairs.
+    - ``network_of``: the service whose network namespace the containers share. ``network_mode`` is then ``none``.
+    - ``extra_hosts``: ``name:address`` strings, as engines expect them.
+    - ``dns``: DNS servers for names that Gary does not resolve.
+    - ``log_driver``, ``engine_runtime``, ``pid_mode``, ``ipc_mode``: passed to the engine; empty means its default.
+    - ``replaced_with``: the fingerprints and editions of the services whose updates also replace these containers.
+    - ``service_labels``: labels of the service, which are not set on its containers.
+    - ``shm_size_bytes``: the size of ``/dev/shm``; 0 means the engine's default.
+    - ``share_data``: all replicas use the same volumes, so they run on one node.
+    - ``same_everywhere``: mount sources that have the same contents on every node, such as network storage.
+    - ``rollback``: the rollback settings, or None if not set.
+    - ``is_job``: the containers run to completion.
+    - ``platform``: for example ``linux/arm64``.
+    - ``spread``: node attributes over whose values the replicas are spread.
+    - ``settings``: the sorted engine pass-through keys of ``gary.spec.settings``.
+    - ``hostname``: may contain the templates of ``gary.spec.templates``.
+    - ``pin``: the exact image that ``image`` resolved to at deploy time.
+    - ``edition``: represents that image in the fingerprint if the containers are older than the pin. It is the identity
+      of an earlier pin of the same image, or ``UNPINNED``.
+    - ``files``: the secrets and configs, sorted by target.
     """
 
     name: str
@@ -373,7 +411,9 @@ class Service:
     mac_address: str = ""
     pull_policy: PullPolicy = PullPolicy.UNSAID
     healthcheck_defaults: tuple[str, ...] = ()
-    """Of a health check without a test: the fields that were written with their defaults, and so beat the image's."""
+    """For a health check without a test: the fields set explicitly to their defaults, which override the image's
+    values.
+    """
     post_start: tuple[Hook, ...] = ()
     pre_stop: tuple[Hook, ...] = ()
     pin: Pin | None = None
@@ -383,16 +423,19 @@ class Service:
 
     @property
     def fixed_ports(self) -> tuple[Port, ...]:
-        """Ports that name the host's port. One node can hold only one replica of a service that has any."""
+        """Return the ports with a fixed host port. A node can run only one replica of a service that has any."""
         return tuple(port for port in self.ports if port.host is not None)
 
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """A private network. ``internal``: nothing of it reaches the world outside. ``external_name``: it is a network of
-    that name, which several applications share, and which is not made for this one. ``key``: with it the nodes of this
-    application show those of the shared network that they may use it. A secret: people are not shown it.
-    ``subnet``: its addresses, as ``172.20.0.0/24``; empty: Gary chooses them.
+    """A private network that spans nodes.
+
+    - ``internal``: the network has no access to the outside.
+    - ``external_name``: the name of a network that several applications share. It is not created just for this one.
+    - ``key``: a secret with which this application's nodes prove that they may use the shared network. It is not shown
+      to users.
+    - ``subnet``: the address range, such as ``172.20.0.0/24``. If it is empty, Gary chooses one.
     """
 
     name: str
@@ -404,10 +447,11 @@ class Network:
 
 @dataclass(frozen=True, slots=True)
 class NewDirectory:
-    """An absolute ``path`` that services mount, and that no host was known to have when they were deployed.
+    """An absolute bind mount ``path`` that did not exist on any known host at deploy time.
 
-    ``may_create``: every host that may run them has said that it lacks it. ``nodes``: those hosts, if one of the
-    services is global. A command lists the paths that Compose would create, and the agent decides the rest.
+    ``may_create`` is true if every host that may run the services reported that the path is missing. ``nodes`` lists
+    those hosts if one of the services is global. The client lists the paths that Compose would create, and the agent
+    fills in the other fields.
     """
 
     path: str
@@ -417,12 +461,13 @@ class NewDirectory:
 
 @dataclass(frozen=True, slots=True)
 class Spec:
-    """One application, or a network that applications share, which has ``networks`` alone.
+    """The desired state of one application, or of a shared network (only ``networks``) or external secret (``value``).
 
-    ``services`` is sorted by name. ``resilience``: live members that shall hold the document.
-
-    ``networks``: those about which there is something to say, sorted by name. Any other that a service names is a plain
-    one. ``value``: it is no application either, but an external secret; see ``gary.spec.external``.
+    - ``services``: sorted by name.
+    - ``resilience``: how many live nodes should store the deployment's document.
+    - ``networks``: the networks with non-default settings, sorted by name. Other networks that services list use the
+      defaults.
+    - ``value``: the value of an external secret; see ``gary.spec.external``.
     """
 
     name: str
@@ -435,13 +480,15 @@ class Spec:
 
     @property
     def is_network(self) -> bool:
-        """It is no application, but a network that applications share."""
+        """Whether this spec describes a network that applications share, instead of an application."""
         return not self.services and bool(self.networks)
 
     def service(self, name: str) -> Service | None:
-        """The service of that name."""
+        """Return the service called ``name``, or None if there is none."""
         return next((service for service in self.services if service.name == name), None)
 
     def shared(self, network: str) -> Network | None:
-        """What it says of the network that it calls so, if that is one that applications share."""
-        return next((one for one in self.networks if one.name == network and one.external_name), None)
+        """Return the settings of the network called ``network`` if it is shared with other applications, and None
+        otherwise.
+        """
+        return next((entry for entry in self.networks if entry.name == network and entry.external_name), None)

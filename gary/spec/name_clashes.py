@@ -1,4 +1,4 @@
-"""Warnings about names that several applications have in a shared network."""
+"""Warn about DNS names that several applications use in the same shared network."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from gary.spec.model import Network, Service, Spec
 
 
 @dataclass(frozen=True, slots=True)
-class _Bearer:
-    """A service in the shared network. ``names``: its own name and its aliases there."""
+class _AttachedService:
+    """A service attached to a shared network. ``names`` holds its service name and its aliases in that network."""
 
     application: str
     service: str
@@ -23,40 +23,57 @@ class _Bearer:
 
 
 def qualified_name(application: str, service: str) -> str:
-    """The name that Swarm would give the service, as ``shop_web``."""
+    """Return the name that Swarm would give the service, such as ``shop_web``."""
     return f"{application}_{service}"
 
 
 def clash_warnings(spec: Spec, present: Mapping[str, object]) -> list[str]:
-    """One warning for each name of ``spec`` that is ambiguous in one of its shared networks.
+    """Return a warning for each DNS name of ``spec`` that is ambiguous in one of its shared networks.
 
-    ``present``: by the name of each shared network, the ``services`` that a node has listed for it. Entries that are
-    malformed are skipped, and an older node lists none.
+    ``present`` maps each shared network's name to the ``services`` list that a node reported for it. Malformed entries
+    are skipped. A node with an older version reports none.
     """
     found: list[str] = []
     for network in spec.networks:
-        others = [one for one in _bearers(present.get(network.external_name)) if one.application != spec.name]
+        others = [
+            other for other in _attached_services(present.get(network.external_name)) if other.application != spec.name
+        ]
         members = [service for service in spec.services if network.name in (service.networks or (DEFAULT_NETWORK,))]
-        for name in sorted({name for one in others for name in one.names}):
-            theirs = sorted(one.qualified for one in others if name in one.names)
+        for name in sorted({name for other in others for name in other.names}):
+            theirs = sorted(other.qualified for other in others if name in other.names)
             found += _warnings(spec, network, members, name, theirs)
     return found
 
 
 def _warnings(spec: Spec, network: Network, members: Sequence[Service], name: str, theirs: list[str]) -> Iterator[str]:
     where = f"the name {name!r} in the shared network {network.external_name!r}"
-    if ours := [qualified_name(spec.name, one.name) for one in members if name in _names(one, network.name)]:
+    if ours := [
+        qualified_name(spec.name, service.name) for service in members if name in _names(service, network.name)
+    ]:
         yield (
-            f"{where} belongs to several applications, and others reach any of them by it; "
-            f"use {' or '.join((*ours, *theirs))} instead"
+            f"{where} is used by several applications, so it may resolve to any of them; use "
+            f"{' or '.join((*ours, *theirs))} instead"
         )
         return
-    owners = [one for one in spec.services if name == one.name or name in (alias.name.lower() for alias in one.aliases)]
-    near = {there for owner in owners for there in owner.networks or (DEFAULT_NETWORK,) if name in _names(owner, there)}
-    if apart := [one.name for one in members if owners and near.isdisjoint(one.networks or (DEFAULT_NETWORK,))]:
+    owners = [
+        service
+        for service in spec.services
+        if name == service.name or name in (alias.name.lower() for alias in service.aliases)
+    ]
+    owner_networks = {
+        owner_network
+        for owner in owners
+        for owner_network in owner.networks or (DEFAULT_NETWORK,)
+        if name in _names(owner, owner_network)
+    }
+    if isolated := [
+        service.name
+        for service in members
+        if owners and owner_networks.isdisjoint(service.networks or (DEFAULT_NETWORK,))
+    ]:
         yield (
-            f"{where} has no address for {', '.join(apart)}, because {spec.name} uses that name in another network; "
-            f"use {' or '.join(theirs)} to reach the other application"
+            f"{where} does not resolve for {', '.join(isolated)}, because {spec.name} uses that name in another "
+            f"network; use {' or '.join(theirs)} to reach the other application"
         )
 
 
@@ -64,8 +81,8 @@ def _names(service: Service, network: str) -> set[str]:
     return {service.name, *(alias.name.lower() for alias in service.aliases if alias.network in ("", network))}
 
 
-def _bearers(listed: object) -> Iterator[_Bearer]:
+def _attached_services(listed: object) -> Iterator[_AttachedService]:
     for entry in listed if isinstance(listed, list | tuple) else ():
         match entry:
             case {"application": str(application), "service": str(service), "aliases": [*aliases]} if application:
-                yield _Bearer(application, service, frozenset({service, *map(str, aliases)}))
+                yield _AttachedService(application, service, frozenset({service, *map(str, aliases)}))

@@ -1,4 +1,4 @@
-"""What the name of an image meant when it was deployed. All replicas run that, whatever the name means later."""
+"""Pinned images: the exact image that a tag resolved to at deploy time. All replicas run it, even if the tag moves."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from enum import StrEnum
 from typing import Final
 
 UNPINNED: Final = "unpinned"
-"""The edition of containers that were made without a pin."""
+"""The edition of containers that were created without a pinned image."""
 _SHORT_CHARACTERS: Final = 12
 
 
 class Origin(StrEnum):
-    """Where an image comes from: a registry that is open to all, one that wants a login, or somebody's engine."""
+    """The source of an image: a public registry, a registry that needs credentials, or a local engine."""
 
     PUBLIC = "public"
     PRIVATE = "private"
@@ -22,10 +22,10 @@ class Origin(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Variant:
-    """The image for one ``platform``, such as ``linux/amd64``.
+    """The build of an image for one ``platform``, such as ``linux/amd64``.
 
-    ``id``: the digest of its configuration, ``sha256:…``, which is the same in all engines. It is empty, and the size
-    is 0, only for a public image that nobody had pulled yet.
+    ``id`` is the digest of the image configuration (``sha256:…``), which is the same in all engines. The id is empty
+    and the size is 0 only for a public image that no node had pulled yet.
     """
 
     platform: str
@@ -35,7 +35,10 @@ class Variant:
 
 @dataclass(frozen=True, slots=True)
 class Pin:
-    """``variants``: sorted by platform. ``digest``: of the registry's manifest or list of them, if it has one."""
+    """The exact image that a tag resolved to at deploy time.
+
+    ``variants`` is sorted by platform. ``digest`` is that of the registry's manifest or manifest list, if there is one.
+    """
 
     origin: Origin
     variants: tuple[Variant, ...]
@@ -43,7 +46,9 @@ class Pin:
 
     @property
     def identity(self) -> str:
-        """Short, as engines show it: of the registry's digest, else of the configuration, else of several together."""
+        """Return a 12-character id of the image: from its registry digest, else its image id, else a hash of all its
+        ids.
+        """
         ids = [self.digest] if self.digest else [variant.id for variant in self.variants]
-        whole = ids[0].partition(":")[2] if len(ids) == 1 else hashlib.sha256(" ".join(ids).encode()).hexdigest()
-        return whole[:_SHORT_CHARACTERS]
+        digits = ids[0].partition(":")[2] if len(ids) == 1 else hashlib.sha256(" ".join(ids).encode()).hexdigest()
+        return digits[:_SHORT_CHARACTERS]

@@ -1,4 +1,4 @@
-"""One name for each platform, as containerd's ``platforms.Normalize`` gives it."""
+"""Normalize platform names such as ``linux/x86_64``, as containerd's ``platforms.Normalize`` does."""
 
 from __future__ import annotations
 
@@ -22,18 +22,21 @@ _SYSTEMS: Final = ("linux", "windows", "darwin", "freebsd", "wasi")
 
 
 def architecture(name: str) -> str:
-    """What images call an architecture, without its variant: ``amd64`` for ``x86_64``."""
+    """Return the name that images use for a CPU architecture, without its variant: ``amd64`` for ``x86_64``."""
     return _ARCHITECTURES.get(name.lower(), name.lower()).partition("/")[0]
 
 
 def platform(written: str) -> str:
-    """``OS[/ARCHITECTURE[/VARIANT]]``; an architecture alone is one of Linux. Raises ``ValueError``."""
+    """Normalize ``OS[/ARCHITECTURE[/VARIANT]]``.
+
+    A bare architecture implies Linux. Raises ``ValueError`` if invalid.
+    """
     if not written:
         return ""
     if not re.fullmatch(r"[\w.-]{1,32}(?:/[\w.-]{1,32}){0,2}", written, re.ASCII):
-        raise ValueError(f"is {written[:64]!r}; it must be a platform, such as linux/arm64")
+        raise ValueError(f"invalid platform {written[:64]!r}: expected a platform such as linux/arm64")
     system, *rest = written.lower().split("/")
     if not rest:
         return system if system in _SYSTEMS else platform(f"linux/{system}")
-    whole = "/".join((architecture(rest[0]), *rest[1:])) if rest[1:] else rest[0]
-    return f"{system}/{_ARCHITECTURES.get(whole, whole)}"
+    cpu = "/".join((architecture(rest[0]), *rest[1:])) if rest[1:] else rest[0]
+    return f"{system}/{_ARCHITECTURES.get(cpu, cpu)}"

@@ -1,4 +1,7 @@
-"""Strict readers of plain values (of msgpack and JSON). Each takes a value and its path, or raises ``SpecError``."""
+"""Validators for values decoded from msgpack or JSON.
+
+Each takes a value and its key path, and may raise ``SpecError``.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ Read = Callable[[object, str], Any]
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A map with known keys, each with its reader; ``required`` ones must be there."""
+    """A validator for a map with known keys.
+
+    ``keys`` has a reader for each key, and ``required`` keys must be present.
+    """
 
     keys: Mapping[str, Read]
     required: tuple[str, ...] = ()
@@ -31,68 +37,71 @@ class Record:
         return read
 
     def sift(self, entries: Mapping[str, object], path: str) -> tuple[dict[str, Any], dict[str, SpecError]]:
-        """What can be read, and for every other key the reason why not."""
+        """Read each entry of a map. Return the valid values, and an error for each unknown, invalid or missing key."""
         read, refused = {}, {}
         for key, entry in entries.items():
             try:
                 if key not in self.keys:
-                    raise SpecError(join(path, key), "is not a key that this Gary knows; a later one may")
+                    raise SpecError(join(path, key), "unknown key; it may need a newer version of Gary")
                 read[key] = self.keys[key](entry, join(path, key))
             except SpecError as error:
                 refused[key] = error
         for key in self.required:
             if key not in entries:
-                refused[key] = SpecError(join(path, key), "is missing")
+                refused[key] = SpecError(join(path, key), "this required key is missing")
         return read, refused
 
 
 def join(path: str, key: object) -> str:
-    """The path of ``key`` under ``path``."""
-    # A key can be any text of any length; a message carries only its beginning.
+    """Append ``key`` to the dotted key ``path``, for use in error messages."""
+    # A key can have any length, so messages show only its beginning.
     name = str(key)[:64]
     return f"{path}.{name}" if path else name
 
 
 def map_of(value: object, path: str) -> dict[str, object]:
-    """A map whose keys are texts."""
+    """Check that ``value`` is a map with string keys and not too many entries, and return it."""
     if not isinstance(value, dict):
         raise SpecError(path, "must be a map")
     if len(value) > limits.ITEMS_MAX:
-        raise SpecError(path, f"has {len(value)} entries; at most {limits.ITEMS_MAX} are taken")
+        raise SpecError(path, f"too many entries: {len(value)}, the limit is {limits.ITEMS_MAX}")
     for key in value:
         if not isinstance(key, str):
-            raise SpecError(path, "has a key that is not text")
+            raise SpecError(path, "all keys must be strings")
     return value
 
 
 def anything(value: object, path: str, depth_max: int = limits.DEPTH_MAX) -> object:
-    """Whatever JSON can carry: for entries whose meaning is not known here."""
+    """Check that ``value`` is valid JSON data within the depth limit.
+
+    Used for entries that this version does not know.
+    """
     if not depth_max:
-        raise SpecError(path, f"is nested more than {limits.DEPTH_MAX} deep")
+        raise SpecError(path, f"the value is nested more than {limits.DEPTH_MAX} levels deep")
     if isinstance(value, dict):
         return {key: anything(entry, join(path, key), depth_max - 1) for key, entry in map_of(value, path).items()}
     if isinstance(value, list):
         return [anything(entry, f"{path}[{index}]", depth_max - 1) for index, entry in enumerate(value)]
     if not isinstance(value, (str, int, float, type(None))) or (isinstance(value, float) and not math.isfinite(value)):
-        raise SpecError(path, "is nothing that a spec can hold")
+        raise SpecError(path, "the value cannot be represented in JSON")
     return value
 
 
 def list_of(item: Read) -> Callable[[object, str], tuple[Any, ...]]:
-    """A list, each entry read by ``item``."""
+    """Return a reader for a list that validates each entry with ``item``."""
 
     def read(value: object, path: str) -> tuple[Any, ...]:
         if not isinstance(value, (list, tuple)):
             raise SpecError(path, "must be a list")
         if len(value) > limits.ITEMS_MAX:
-            raise SpecError(path, f"has {len(value)} entries; at most {limits.ITEMS_MAX} are taken")
+            raise SpecError(path, f"too many entries: {len(value)}, the limit is {limits.ITEMS_MAX}")
         return tuple(item(entry, f"{path}[{index}]") for index, entry in enumerate(value))
 
     return read
 
 
 def set_of(item: Read) -> Callable[[object, str], tuple[Any, ...]]:
-    """A list whose order means nothing: sorted, each entry once."""
+    """Return a reader for an unordered list. It sorts the entries and removes duplicates."""
     read_list = list_of(item)
 
     def read(value: object, path: str) -> tuple[Any, ...]:
@@ -102,15 +111,15 @@ def set_of(item: Read) -> Callable[[object, str], tuple[Any, ...]]:
 
 
 def text(length_max: int, *, empty: bool = True) -> Callable[[object, str], str]:
-    """Text that UTF-8 can carry, without NUL."""
+    """Return a reader for a string of at most ``length_max`` characters that is valid Unicode and has no NUL."""
 
     def read(value: object, path: str) -> str:
         if not isinstance(value, str):
-            raise SpecError(path, "must be text")
+            raise SpecError(path, "must be a string")
         if not value and not empty:
             raise SpecError(path, "must not be empty")
         if len(value) > length_max:
-            raise SpecError(path, f"is {len(value)} characters long; at most {length_max} are taken")
+            raise SpecError(path, f"the string is too long: {len(value)} characters, the limit is {length_max}")
         if "\0" in value:
             raise SpecError(path, "contains a NUL character")
         try:
@@ -123,7 +132,10 @@ def text(length_max: int, *, empty: bool = True) -> Callable[[object, str], str]
 
 
 def matching(pattern: re.Pattern[str], rule: str) -> Callable[[object, str], str]:
-    """Text that ``pattern`` matches as a whole; ``rule`` says so in words."""
+    """Return a reader for a string that fully matches ``pattern``.
+
+    ``rule`` describes the pattern in the error message.
+    """
     read_text = text(limits.WORD_MAX)
 
     def read(value: object, path: str) -> str:
@@ -136,41 +148,41 @@ def matching(pattern: re.Pattern[str], rule: str) -> Callable[[object, str], str
 
 
 def integer(low: int, high: int) -> Callable[[object, str], int]:
-    """A whole number from ``low`` to ``high``; a bool is none."""
+    """Return a reader for an integer from ``low`` to ``high``. It rejects booleans."""
 
     def read(value: object, path: str) -> int:
         if not isinstance(value, int) or isinstance(value, bool):
             raise SpecError(path, "must be a whole number")
         if not low <= value <= high:
-            raise SpecError(path, f"must be from {low} to {high}")
+            raise SpecError(path, f"must be between {low} and {high}")
         return value
 
     return read
 
 
 def number(high: float) -> Callable[[object, str], float]:
-    """A number from 0 to ``high``, whole or not."""
+    """Return a reader for an integer or float from 0 to ``high``."""
 
     def read(value: object, path: str) -> float:
         if not isinstance(value, (int, float)) or isinstance(value, bool):
             raise SpecError(path, "must be a number")
         if not (0 <= value <= high) or not math.isfinite(value):
-            raise SpecError(path, f"must be from 0 to {high:g}")
-        # "+ 0.0" so that -0.0, which equals 0.0, does not become other bytes.
+            raise SpecError(path, f"must be between 0 and {high:g}")
+        # Adding 0.0 turns -0.0 into 0.0, so that equal values are encoded as equal bytes.
         return float(value) + 0.0
 
     return read
 
 
 def flag(value: object, path: str) -> bool:
-    """True or false."""
+    """Check that ``value`` is a boolean, and return it."""
     if not isinstance(value, bool):
         raise SpecError(path, "must be true or false")
     return value
 
 
 def one_of(enumeration: type[E]) -> Callable[[object, str], E]:
-    """A member of ``enumeration``, by its value."""
+    """Return a reader that converts a string to the member of ``enumeration`` with that value."""
 
     def read(value: object, path: str) -> E:
         names = [str(member) for member in enumeration]
@@ -182,7 +194,7 @@ def one_of(enumeration: type[E]) -> Callable[[object, str], E]:
 
 
 def word_of(words: tuple[str, ...]) -> Callable[[object, str], str]:
-    """One of ``words``."""
+    """Return a reader that accepts only the strings in ``words``."""
 
     def read(value: object, path: str) -> str:
         if not isinstance(value, str) or value not in words:
@@ -193,7 +205,7 @@ def word_of(words: tuple[str, ...]) -> Callable[[object, str], str]:
 
 
 def pairs(name: Read, text: Read) -> Callable[[object, str], tuple[tuple[str, str], ...]]:
-    """A map of names and texts, as sorted pairs."""
+    """Return a reader that converts a map to sorted pairs, validating keys with ``name`` and values with ``text``."""
 
     def read(value: object, path: str) -> tuple[tuple[str, str], ...]:
         entries = map_of(value, path)
@@ -203,7 +215,7 @@ def pairs(name: Read, text: Read) -> Callable[[object, str], tuple[tuple[str, st
 
 
 def instance_of(type_: Callable[..., T], record: Record) -> Callable[[object, str], T]:
-    """A value of ``type_`` with the fields that ``record`` reads."""
+    """Return a reader that validates a map with ``record`` and passes its fields to the constructor ``type_``."""
 
     def read(value: object, path: str) -> T:
         return type_(**record(value, path))

@@ -1,4 +1,4 @@
-"""A restart is an update that changes one label of the containers, which every version of Gary can carry out. Pure."""
+"""Restart services by changing one container label, which every Gary version handles as a normal update. No IO."""
 
 from __future__ import annotations
 
@@ -9,30 +9,34 @@ from typing import Final
 from gary.spec.model import Service, Spec, SpecError
 
 LABEL: Final = "gary.restart"
-"""No Compose file can set it."""
+"""The label that marks a restart. Compose files cannot set it."""
 
 
 def restarted(spec: Spec, names: Collection[str], mark: str) -> Spec:
-    """``spec`` so that these services need new containers. ``mark``: a word that no earlier restart had.
+    """Set the restart label of the services ``names`` to ``mark``, so that their containers are replaced.
 
-    Raises ``SpecError`` if the labels of one cannot be read.
+    ``mark`` must differ from that of every earlier restart. Raises ``SpecError`` if a service's labels were written by
+    a newer Gary version.
     """
     for service in spec.services:
         if service.name in names and "labels" in dict(service.unread):
-            reason = "was written by a later Gary, and this one cannot read it; restart it on a node that can"
+            reason = (
+                "these labels were written by a newer version of Gary; restart the service from a node with that "
+                "version"
+            )
             raise SpecError(f"services.{service.name}.labels", reason)
-    return replace(spec, services=tuple(_marked(one, mark) if one.name in names else one for one in spec.services))
+    return replace(spec, services=tuple(_marked(item, mark) if item.name in names else item for item in spec.services))
 
 
 def with_restarts_of(old: Spec, new: Spec) -> Spec:
-    """``new`` with the marks that restarts have left in ``old``: to lose one would be another restart."""
+    """Copy the restart labels from the ``old`` spec to ``new``. Dropping one would restart the service again."""
     marks = {service.name: mark for service in old.services if (mark := dict(service.labels).get(LABEL))}
-    services = (_marked(one, marks[one.name]) if one.name in marks else one for one in new.services)
+    services = (_marked(item, marks[item.name]) if item.name in marks else item for item in new.services)
     return replace(new, services=tuple(services))
 
 
 def is_restart(old: Service, new: Service) -> bool:
-    """Whether the two differ in their marks alone."""
+    """Whether two versions of a service differ only in their restart label."""
     return old != new and _marked(old, "") == _marked(new, "")
 
 

@@ -1,4 +1,4 @@
-"""Changing the services of a spec that has been read, and the versions of their secrets and configs. Pure."""
+"""Modify the services of a parsed spec, and assign versions to their secrets and configs. No IO."""
 
 from __future__ import annotations
 
@@ -12,9 +12,11 @@ from gary.spec.pinning import as_in_its_file
 
 
 def revised(spec: Spec, revise: Callable[[Service], Service]) -> Spec:
-    """``spec`` with each service revised. Those that follow one, by its fingerprint in ``replaced_with``, still do."""
+    """Apply ``revise`` to each service, and update the fingerprints by which dependent services refer to it."""
     before, after = spec.services, tuple(map(revise, spec.services))
-    for _ in (one for one in spec.services if one.replaced_with):  # No chain of followers is longer.
+    for _ in (
+        service for service in spec.services if service.replaced_with
+    ):  # No chain of dependents is longer than this.
         moved = {
             fingerprint(as_in_its_file(old)): fingerprint(as_in_its_file(new))
             for old, new in zip(before, after, strict=True)
@@ -23,14 +25,18 @@ def revised(spec: Spec, revise: Callable[[Service], Service]) -> Spec:
         if not moved:
             break
         before = after
-        after = tuple(replace(one, replaced_with=tuple(moved.get(it, it) for it in one.replaced_with)) for one in after)
+        after = tuple(
+            replace(service, replaced_with=tuple(moved.get(entry, entry) for entry in service.replaced_with))
+            for service in after
+        )
     return replace(spec, services=after)
 
 
 def with_versions_of(earlier: Sequence[Spec], new: Spec, fresh: Callable[[], str]) -> Spec:
-    """``new`` with a version for each value: the one that it has in the first of ``earlier``, or else a ``fresh`` one.
+    """Assign a version to each secret and config in ``new``.
 
-    That is a random word, so a fingerprint does not help to guess a secret.
+    An unchanged value keeps its version from the first of the ``earlier`` specs that has it. A changed value gets one
+    from ``fresh``. Versions are random, so a fingerprint does not help to guess a secret.
     """
     known = {
         (service.name, file.target, file.payload.digest): file.version
@@ -45,4 +51,6 @@ def with_versions_of(earlier: Sequence[Spec], new: Spec, fresh: Callable[[], str
             return file
         return replace(file, version=known.get((service.name, file.target, file.payload.digest)) or fresh())
 
-    return revised(new, lambda one: replace(one, files=tuple(versioned(one, file) for file in one.files)))
+    return revised(
+        new, lambda service: replace(service, files=tuple(versioned(service, file) for file in service.files))
+    )

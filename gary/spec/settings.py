@@ -1,6 +1,7 @@
-"""Keys of a service that mean nothing to Gary itself: it checks their values and hands them to the engine.
+"""The table of service keys that Gary only validates and passes on to the engine, such as ``cpu_shares``.
 
-A row here is all that such a key takes. Compose files, the codec, the reference and the Docker runtime read this table.
+Supporting such a key takes one row here. The Compose parser, the codec, the reference and the Docker runtime all read
+this table.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from gary.spec.limits import BYTES_MAX
 
 
 class Kind(Enum):
-    """What a value is. ``WEIGHTS`` and ``RATES``: a number for each of some devices."""
+    """The value type of an engine pass-through setting. ``WEIGHTS`` and ``RATES`` map device paths to numbers."""
 
     FLAG = auto()
     WORD = auto()
@@ -28,7 +29,11 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """``field``: of ``HostConfig`` in Docker's API, since version ``api``. ``note``: for the reference."""
+    """The definition of one engine pass-through setting.
+
+    ``field`` is its name in ``HostConfig`` of Docker's API, available since API version ``api``. ``note`` is shown in
+    the Compose key reference.
+    """
 
     field: str
     kind: Kind
@@ -38,7 +43,7 @@ class Setting:
     note: str = ""
 
 
-_OF_WINDOWS: Final = "Passed to the engine, which heeds it on Windows only."
+_WINDOWS_ONLY: Final = "Passed to the engine, which applies it only on Windows."
 
 SETTINGS: Final[Mapping[str, Setting]] = {
     "annotations": Setting("Annotations", Kind.MAP, api=(1, 43), note="Needs Docker 24 or later."),
@@ -49,19 +54,19 @@ SETTINGS: Final[Mapping[str, Setting]] = {
     "blkio_config.device_write_bps": Setting("BlkioDeviceWriteBps", Kind.RATES),
     "blkio_config.device_write_iops": Setting("BlkioDeviceWriteIOps", Kind.RATES),
     "cgroup_parent": Setting("CgroupParent", Kind.WORD),
-    "cpu_count": Setting("CpuCount", Kind.NUMBER, note=_OF_WINDOWS),
-    "cpu_percent": Setting("CpuPercent", Kind.NUMBER, high=100, note=_OF_WINDOWS),
+    "cpu_count": Setting("CpuCount", Kind.NUMBER, note=_WINDOWS_ONLY),
+    "cpu_percent": Setting("CpuPercent", Kind.NUMBER, high=100, note=_WINDOWS_ONLY),
     "cpu_period": Setting("CpuPeriod", Kind.MICROSECONDS),
     "cpu_quota": Setting("CpuQuota", Kind.MICROSECONDS, low=-1),
     "cpu_rt_period": Setting("CpuRealtimePeriod", Kind.MICROSECONDS),
     "cpu_rt_runtime": Setting("CpuRealtimeRuntime", Kind.MICROSECONDS, low=-1),
     "cpu_shares": Setting("CpuShares", Kind.NUMBER),
     "cpuset": Setting("CpusetCpus", Kind.WORD, note="The node must have these CPUs."),
-    "isolation": Setting("Isolation", Kind.WORD, note=_OF_WINDOWS),
+    "isolation": Setting("Isolation", Kind.WORD, note=_WINDOWS_ONLY),
     "mem_swappiness": Setting("MemorySwappiness", Kind.NUMBER, low=-1, high=100),
     "memswap_limit": Setting("MemorySwap", Kind.BYTES, low=-1),
     "oom_kill_disable": Setting("OomKillDisable", Kind.FLAG),
     "oom_score_adj": Setting("OomScoreAdj", Kind.NUMBER, low=-1000, high=1000),
-    "storage_opt": Setting("StorageOpt", Kind.MAP, note="The engine's storage driver must know them."),
+    "storage_opt": Setting("StorageOpt", Kind.MAP, note="The engine's storage driver must support these options."),
 }
-"""By their names in Compose files."""
+"""The settings by their Compose keys."""

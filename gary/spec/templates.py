@@ -1,4 +1,4 @@
-"""Swarm's templates in a host name, such as ``{{.Node.Hostname}}``."""
+"""Validate and expand Swarm templates in a container's host name, such as ``{{.Node.Hostname}}``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final
 from gary.spec.limits import HOST_NAME, HOST_NAME_RULE
 from gary.spec.model import Service
 
-_MEANINGS: Final = {
+_EXPANSIONS: Final = {
     "Node.Hostname": "{host}",
     "Node.ID": "{node:.12}",
     "Service.Name": "{application}_{service}",
@@ -18,31 +18,37 @@ _MEANINGS: Final = {
     "Task.Name": "{application}_{service}.{slot}",
     "Task.ID": "{service}-{slot}-{node:.6}",
 }
-TEMPLATE: Final = re.compile(r"\{\{\s*\.(" + "|".join(map(re.escape, _MEANINGS)) + r")\s*\}\}")
+TEMPLATE: Final = re.compile(r"\{\{\s*\.(" + "|".join(map(re.escape, _EXPANSIONS)) + r")\s*\}\}")
 _CHARACTERS_MAX: Final = 64
-"""Linux takes no longer name of a host."""
+"""The Linux limit for a host name."""
 
 
 def host_name(written: str) -> str:
-    """``written``, if it is the name of a host once its templates are filled in. Raises ``ValueError``."""
+    """Return ``written`` if it is a valid host name once its templates are expanded.
+
+    Raises ``ValueError`` otherwise.
+    """
     filled = TEMPLATE.sub("x", written)
     if "{{" in filled:
-        raise ValueError(f"has a template that is none of .{', .'.join(_MEANINGS)}")
+        raise ValueError(f"unsupported template in the host name: expected one of .{', .'.join(_EXPANSIONS)}")
     if not HOST_NAME.fullmatch(filled):
         raise ValueError(f"must be {HOST_NAME_RULE}")
     return written
 
 
 def has_template(service: Service) -> bool:
-    """Whether the containers of ``service`` may differ in the hostname that it gives them."""
+    """Whether the service's ``hostname`` contains a template, so that it may differ between containers."""
     return "{{" in service.hostname
 
 
 def on_host(service: Service, application: str, index: str, node: str, host: str) -> Service:
-    """``service`` with the host name of one container. ``index``: its slot's last part; ``host``: its node's name."""
+    """Return ``service`` with the templates in its ``hostname`` expanded for one container.
+
+    ``index`` is the last part of the replica's slot, ``node`` is the node's id, and ``host`` is the node's name.
+    """
     if not has_template(service):
         return service
-    filled = TEMPLATE.sub(lambda match: _MEANINGS[match[1]], service.hostname).format(
+    filled = TEMPLATE.sub(lambda match: _EXPANSIONS[match[1]], service.hostname).format(
         application=application, service=service.name, slot=index[:12], node=node, host=host
     )
     return replace(service, hostname=filled[:_CHARACTERS_MAX])

@@ -1,4 +1,4 @@
-"""What a node keeps on its disk: the interface (``base``), the real storage, and the one of simulations."""
+"""A node's persistent state: the storage interface (``base``), its SQLite implementation, and an in-memory one."""
 
 from gary.errors import StorageFailed
 from gary.storage.base import (

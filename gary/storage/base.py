@@ -1,11 +1,11 @@
-"""What a node keeps on its disk, and the one way to write it.
+"""The interface of a node's persistent storage, and the write operations that it accepts.
 
-A ``Storage`` holds small records in named tables and, for each deployment of which this node is a member, a document:
-a snapshot with the changes appended since. ``write`` is one atomic and durable transaction: when it returns, all of it
-survives a loss of power; when it raises ``StorageFailed``, none of it happened. There is no other state between.
+A ``Storage`` holds small records in named tables. For each deployment of which this node is a member, it also holds a
+document: a snapshot and the changes appended since. ``write`` is one atomic, durable transaction. If it returns, all of
+it survives a power loss. If it raises ``StorageFailed``, none of it was applied.
 
-The next Gary that opens it may be a later one or, after an upgrade was taken back, an earlier one. ``Need`` keeps out
-who cannot read enough; ``docs/extending/storage.md`` says how all others get along.
+The storage may next be opened by a newer Gary version or, after a downgrade, by an older one. ``Need`` locks out
+versions that are too old. ``docs/extending/storage.md`` explains how all other versions stay compatible.
 """
 
 from __future__ import annotations
@@ -21,8 +21,10 @@ FIX = "nothing was changed: install the later version again"
 
 
 class Table(StrEnum):
-    """Where a record belongs. ``NODE``: identity, epoch, cluster; ``TRUST``: the node's standing in its cluster;
-    ``DEPLOYMENT``: its small facts about one deployment.
+    """The table that a stored record belongs to.
+
+    ``NODE`` has the node's identity, boot epoch and cluster. ``TRUST`` has its trust state in the cluster.
+    ``DEPLOYMENT`` has small per-deployment records.
     """
 
     NODE = "node"
@@ -34,6 +36,8 @@ class Table(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class PutRecord:
+    """A write operation that creates or replaces a record."""
+
     table: Table
     key: str
     value: bytes
@@ -41,7 +45,7 @@ class PutRecord:
 
 @dataclass(frozen=True, slots=True)
 class DeleteRecord:
-    """Deleting a record that is not there changes nothing."""
+    """A write operation that deletes a record. It does nothing if the record does not exist."""
 
     table: Table
     key: str
@@ -49,13 +53,15 @@ class DeleteRecord:
 
 @dataclass(frozen=True, slots=True)
 class AppendChanges:
+    """A write operation that appends changes to a deployment's document."""
+
     deployment: str
     changes: tuple[bytes, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class PutSnapshot:
-    """Replaces the snapshot and every change appended so far."""
+    """A write operation that replaces a deployment's stored snapshot and discards all changes appended so far."""
 
     deployment: str
     snapshot: bytes
@@ -63,13 +69,16 @@ class PutSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class DropDocument:
+    """A write operation that deletes a deployment's snapshot and changes."""
+
     deployment: str
 
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """From the next start on, only a Gary that reads ``format`` may use this storage. The latest word counts, so less
-    can be needed again.
+    """A write operation that sets the minimum format version that Gary must support to open this storage.
+
+    It takes effect at the next start. The last value written applies, so the requirement can be lowered again.
     """
 
     format: int
@@ -80,7 +89,7 @@ Write = PutRecord | DeleteRecord | AppendChanges | PutSnapshot | DropDocument | 
 
 @dataclass(frozen=True, slots=True)
 class StoredDocument:
-    """``snapshot`` is empty when only changes were ever appended; ``changes`` are in the order of their appending."""
+    """A deployment's stored state: a snapshot, which may be empty, and the changes appended since, in order."""
 
     snapshot: bytes
     changes: tuple[bytes, ...]
@@ -88,10 +97,11 @@ class StoredDocument:
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """All that was durable, sorted by key. Every table is present. ``needed``: the format of the latest ``Need``.
+    """The complete contents of a storage, sorted by key. Every table is present.
 
-    ``set_aside``: what could not be read and was kept under another name, in words: the whole file, and then the
-    storage began anew, or single records and parts of documents, which count as absent.
+    ``needed`` is the format from the last ``Need``. ``set_aside`` describes corrupt data that was moved aside. This is
+    either the whole file, in which case the storage started empty, or single records and document parts, which count as
+    absent.
     """
 
     records: Mapping[Table, Mapping[str, bytes]] = field(default_factory=lambda: {table: {} for table in Table})
@@ -101,25 +111,27 @@ class Stored:
 
 
 class Storage(Protocol):
-    """Opening one that needs more than this Gary reads, or at the latest loading it, raises ``StorageFailed``, and all
-    is as it was.
+    """The interface of a node's persistent storage.
+
+    If the data needs a newer format than this version can read, opening or loading raises ``StorageFailed`` and changes
+    nothing.
     """
 
     def load(self) -> Stored:
-        """Everything that is durable now. Raises ``StorageFailed`` when the disk cannot be read."""
+        """Return all stored records and documents. Raises ``StorageFailed`` if the disk cannot be read."""
 
     def write(self, writes: Sequence[Write]) -> None:
-        """All of ``writes``, in order, durable, or ``StorageFailed`` and none of them."""
+        """Apply ``writes`` in order as one durable transaction. Raises ``StorageFailed`` if none were applied."""
 
     def close(self) -> None:
-        """Let go of files. Closing twice is fine."""
+        """Release the storage's files. Closing twice is harmless."""
 
 
 def refusal(needed: int) -> str:
-    """Why this Gary does not open what needs that format."""
-    return f"a later version of Gary has written here in format {needed}, and this one reads up to {READS}; {FIX}"
+    """Return the error message for a storage that needs the format ``needed``, which is too new for this version."""
+    return f"a newer version of Gary wrote this state in format {needed}, and this version reads up to {READS}; {FIX}"
 
 
 def in_words(kind: str, key: str) -> str:
-    """A record that was set aside, as ``Stored.set_aside`` names it."""
-    return f"the record {key} of {kind}"
+    """Describe a corrupt record for the list in ``Stored.set_aside``."""
+    return f"the record {key} in table {kind}"

@@ -1,4 +1,4 @@
-"""A storage without a disk, for tests and simulations: it obeys the contract, and can be broken."""
+"""An in-memory storage for tests and simulations, with methods that inject disk faults."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ FILE_NAME = "memory"
 
 
 class MemoryStorage:
-    """The contract of ``Storage`` without a disk: what ``write`` returned for is there after ``crash`` and ``close``.
+    """An in-memory ``Storage``. Completed writes survive ``crash`` and ``close``.
 
-    ``failing``: while set, every write is refused with this reason. ``writes_count``: of the transactions that
-    succeeded those that had something to write.
+    While ``failing`` is set, every write fails with that reason. ``writes_count`` counts the successful transactions
+    that were not empty.
     """
 
     def __init__(self) -> None:
@@ -53,15 +53,17 @@ class MemoryStorage:
         return Stored(records, dict(sorted(self._documents.items())), self._set_aside, self._needed)
 
     def document(self, id: str) -> StoredDocument | None:
-        """One of the documents that ``load`` would give."""
+        """Return the stored document of the deployment ``id``, or None if there is none."""
         return self._documents.get(id)
 
     def record(self, table: Table, key: str) -> bytes | None:
-        """One of the records that ``load`` would give."""
+        """Return the value of one stored record, or None if there is none."""
         return self._records[table].get(key)
 
     def losses_count(self, deployment: str) -> int:
-        """How often something was lost of what it had of that deployment: of its document, or that it was removed."""
+        """Return how many injected faults changed the deployment's stored document or its record of removal
+        (tombstone).
+        """
         return self._losses[deployment]
 
     def write(self, writes: Sequence[Write]) -> None:
@@ -77,17 +79,19 @@ class MemoryStorage:
         self._closed = True
 
     def crash(self) -> None:
-        """The process died and another opens the same disk: all that was written is there, and nothing else."""
+        """Simulate a process crash and restart: reopen the storage with all completed writes intact."""
         self._closed = False
         self._set_aside = ()
 
     def corrupt(self) -> None:
-        """The disk became unreadable while nobody had it open; the next ``load`` reports it and begins anew."""
+        """Simulate a corrupt database file: the next ``load`` reports the corruption and returns an empty storage."""
         self.wipe()
         self._set_aside = (f"{FILE_NAME}.unreadable-1",)
 
     def corrupt_documents(self, rng: random.Random) -> int:
-        """A byte of each document's snapshot, or of its last change, is another one; how many documents that struck."""
+        """Flip one random bit in each document's last change, or else its snapshot. Return the number of documents
+        changed.
+        """
         documents = {}
         for id, stored in sorted(self._documents.items()):
             *changes, last = stored.changes or (stored.snapshot,)
@@ -98,39 +102,44 @@ class MemoryStorage:
                 if stored.changes
                 else StoredDocument(bytes(broken), ())
             )
-        self._become(self._records, documents)
+        self._replace_contents(self._records, documents)
         return len(documents)
 
     def damage(self, table: Table, key: str) -> None:
-        """That record is not what was written any more; the next ``load`` reports it and goes without it."""
+        """Simulate the corruption of one record: the next ``load`` reports it and omits it."""
         left = {name: value for name, value in self._records[table].items() if name != key}
-        self._become({**self._records, table: left}, self._documents)
+        self._replace_contents({**self._records, table: left}, self._documents)
         self._set_aside = (in_words(table.value, key),)
 
     def wipe(self) -> None:
-        """The disk was replaced by an empty one."""
-        self._become({table: {} for table in Table}, {})
+        """Simulate replacing the disk with an empty one."""
+        self._replace_contents({table: {} for table in Table}, {})
         self._needed = FIRST
         self._closed = False
 
     def copy(self) -> MemoryStorage:
-        """All that is on the disk now, on another one."""
+        """Return a new storage with a copy of the current contents."""
         other = MemoryStorage()
         other.restore(self)
         return other
 
     def restore(self, copy: MemoryStorage) -> None:
-        """The disk has what ``copy`` has, and nothing else."""
-        self._become({table: dict(records) for table, records in copy._records.items()}, dict(copy._documents))
+        """Replace all contents with those of ``copy``, as if restoring a backup."""
+        self._replace_contents(
+            {table: dict(records) for table, records in copy._records.items()}, dict(copy._documents)
+        )
         self._needed = copy._needed
         self._closed = False
 
-    def _become(self, records: dict[Table, dict[str, bytes]], documents: dict[str, StoredDocument]) -> None:
-        """The disk has these, and not what it had."""
-        buried, left = self._records[Table.TOMBSTONE], records[Table.TOMBSTONE]
-        for id in buried.keys() | self._documents.keys():
-            has_all = (self._documents.get(id), buried.get(id)) == (documents.get(id), left.get(id))
-            self._losses[id] += not has_all
+    def _replace_contents(self, records: dict[Table, dict[str, bytes]], documents: dict[str, StoredDocument]) -> None:
+        """Replace all records and documents, and count a loss for each deployment whose stored data changes."""
+        old_tombstones, new_tombstones = self._records[Table.TOMBSTONE], records[Table.TOMBSTONE]
+        for id in old_tombstones.keys() | self._documents.keys():
+            is_unchanged = (self._documents.get(id), old_tombstones.get(id)) == (
+                documents.get(id),
+                new_tombstones.get(id),
+            )
+            self._losses[id] += not is_unchanged
         self._records, self._documents = records, documents
 
     def _apply(self, write: Write) -> None:

@@ -1,4 +1,4 @@
-"""The storage of a real agent: one SQLite file that survives losses of power, damage, and other versions of Gary."""
+"""The agent's SQLite storage: one file that tolerates power loss, corruption, upgrades and downgrades."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ from gary.storage.base import (
     refusal,
 )
 
-# The checksum of a record is over all of it, that of a snapshot or a change over the deployment alone: a document has
-# checksums of its own, and who reads it can save more of it.
+# A record's checksum covers the whole record. The checksum of a snapshot or change covers only its deployment id:
+# documents have their own checksums, and their reader can recover more from a damaged one.
 MIGRATIONS = (
     """
     CREATE TABLE record (kind TEXT, key TEXT, value BLOB, copy BLOB, checksum INTEGER, PRIMARY KEY (kind, key))
@@ -40,39 +40,44 @@ MIGRATIONS = (
     CREATE INDEX change_of_deployment ON change (deployment);
     CREATE TABLE damaged (kind TEXT, key TEXT, value BLOB);
     """,
-    # Filled in by whoever has looked at what the file needs before it wrote the record. Gary 0.1 does neither.
+    # Set by versions that check the required format before they write a record. Gary 0.1 does neither.
     """
     ALTER TABLE record ADD COLUMN checked INTEGER;
     """,
 )
-"""Step ``i`` takes a file from version ``i`` to ``i + 1`` when it is opened. It may add, change and take away what no
-Gary minds that may come back to the file. What one of them would mind is for ``_need``."""
+"""Step ``i`` migrates a file from schema version ``i`` to ``i + 1`` when it is opened.
+
+A step must stay compatible with every version that Gary can be downgraded to. Incompatible changes belong in ``_need``.
+"""
 
 _NEEDED = ("format", "needed")
-"""The record that has the format of the latest ``Need``, under this name in every version of the file."""
+"""The kind and key of the record that stores the format from the last ``Need``. They are the same in every schema."""
 _GUARD = f"""
     CREATE TRIGGER guard BEFORE INSERT ON record WHEN NEW.checked IS NULL
     BEGIN SELECT RAISE(ABORT, 'a later version of Gary has written here what this one cannot read; {FIX}'); END
 """
-"""Gary 0.1 writes records first of all when it starts. It ends if it cannot, and says why in these words."""
+"""A trigger that locks out Gary 0.1, which writes records first at startup and exits with this message if that fails.
+
+The message is stored in the database file.
+"""
 
 FILE_NAME = "gary.sqlite"
-_COMPANIONS = ("", "-wal", "-shm")
-# SQLITE_ERROR while opening: the statements are ours, so it is the file whose tables are not what they should be.
-# SQLITE_READONLY: it was opened for writing just before, so it is the file that says so.
+_FILE_SUFFIXES = ("", "-wal", "-shm")
+# SQLITE_ERROR while opening: Gary's statements are valid, so the file's tables must be wrong.
+# SQLITE_READONLY: the file was just opened for writing, so its own contents must mark it read-only.
 _UNREADABLE = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR, sqlite3.SQLITE_READONLY})
-# SQLITE_IOERR_WRITE: what a quota or a limit on the size of files gives.
-_NO_ROOM = frozenset({sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_WRITE})
+# SQLITE_IOERR_WRITE is the result of a disk quota or a file size limit.
+_DISK_FULL = frozenset({sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR_WRITE})
 
 
 class SqliteStorage:
-    """One SQLite file in ``directory`` (made if missing, mode 0700), locked for as long as it is open.
+    """A ``Storage`` in one SQLite file in ``directory`` (created if missing, mode 0700). The file is locked while open.
 
-    Calls must not overlap, but may come from any one thread at a time. Opening raises ``StorageFailed`` when the
-    directory cannot be used or another agent has it. A file that is no database any more is set aside, never deleted.
+    Calls may come from any thread but must not overlap. Opening raises ``StorageFailed`` if the directory is unusable
+    or another agent is using it. A corrupt file is renamed, never deleted.
 
-    Opening migrates and repairs the file. On a full disk that is put off until the first write that succeeds; ``load``
-    gives what the file will have then.
+    Opening migrates and repairs the file. On a full disk, this is postponed until the first successful write, and
+    ``load`` returns the contents as they will be after it.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -97,9 +102,9 @@ class SqliteStorage:
             known = {table.value: table for table in Table}
             rows = self._connection.execute("SELECT kind, key, CAST(value AS BLOB) FROM record ORDER BY kind, key")
             for kind, key, value in rows:
-                if kind in known:  # A newer Gary may have kept records of a kind that this one does not know.
+                if kind in known:  # A newer version may have stored records of an unknown kind.
                     records[known[kind]][key] = value
-            # A bit can make text or NULL of bytes: whoever reads the document notices, as with other damage.
+            # A flipped bit can turn a blob into text or NULL. The document's reader detects this like other corruption.
             content = "CAST(ifnull(content, '') AS BLOB)"
             snapshots = dict(self._connection.execute(f"SELECT deployment, {content} FROM snapshot").fetchall())
             for deployment, change in self._connection.execute(
@@ -121,7 +126,7 @@ class SqliteStorage:
 
     @contextlib.contextmanager
     def _transaction(self, end: str) -> Iterator[None]:
-        """Within it the file is migrated and repaired. Raises ``StorageFailed``."""
+        """Run the block in a transaction, after any postponed migration and repair. Raises ``StorageFailed``."""
         try:
             self._connection.execute("BEGIN IMMEDIATE")
             if not self._is_prepared:
@@ -129,7 +134,7 @@ class SqliteStorage:
             yield
             self._connection.execute(end)
         except sqlite3.Error as error:
-            with contextlib.suppress(sqlite3.Error):  # Some failures have ended the transaction already.
+            with contextlib.suppress(sqlite3.Error):  # Some errors have already ended the transaction.
                 self._connection.execute("ROLLBACK")
             raise StorageFailed(_explain(self._path, error)) from error
 
@@ -138,16 +143,16 @@ class SqliteStorage:
 
 
 def make_private(directory: Path) -> None:
-    """Make the state directory if it is missing, and close it to everybody else.
+    """Create the state directory if it is missing, and restrict it to the current user (mode 0700).
 
-    Raises ``OSError``, and has changed nothing, when others may use it and what is in it is not Gary's.
+    Raises ``OSError`` without changing anything if other users have access to it and its contents are not Gary's.
     """
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if directory.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO):
         names = [entry.name for entry in directory.iterdir()]
         if names and FILE_NAME not in names:
-            reason = "others may use it and what is in it, and the agent would lock them out"
-            raise OSError(f"{reason}; give it a directory of its own, such as {directory / 'gary'}")
+            reason = "other users have access to this directory and its files, and the agent would lock them out"
+            raise OSError(f"{reason}; use a dedicated state directory, such as {directory / 'gary'}")
     directory.chmod(0o700)
     _sync_directory(directory.parent)
 
@@ -187,7 +192,7 @@ def _put(connection: sqlite3.Connection, kind: str, key: str, value: bytes) -> N
 
 
 def _need(connection: sqlite3.Connection, format: int) -> None:
-    """Change in the file what those would mind who do not read ``format``, and back what those would who may return."""
+    """Store the minimum ``format``, and add or remove the trigger that stops Gary 0.1 from using the file."""
     _put(connection, *_NEEDED, str(format).encode())
     connection.execute("DROP TRIGGER IF EXISTS guard")
     if format > FIRST:
@@ -202,26 +207,27 @@ def _needed(connection: sqlite3.Connection) -> int:
 
 
 def _open(path: Path) -> tuple[sqlite3.Connection, tuple[str, ...], bool]:
-    """A connection, what in the file was set aside in words, and whether the disk had room for ``_prepare``.
+    """Open, check, migrate and repair the database. Raises ``sqlite3.Error``.
 
-    Raises ``sqlite3.Error``.
+    Return the connection, descriptions of corrupt data that was moved aside, and whether the disk had space to commit
+    the migration and repair.
     """
     os.close(os.open(path, os.O_RDWR | os.O_CREAT, 0o600))
     path.chmod(0o600)
     connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False, timeout=0.0)
-    # Where a bit has changed, what was text may be none; then it has another checksum, too.
+    # A flipped bit can make text invalid UTF-8. The checksum then fails too.
     connection.text_factory = lambda text: text.decode(errors="replace")
     try:
-        # The lock lives as long as the process, so that two agents never share one state directory.
+        # The lock is held until the process exits, so two agents never share a state directory.
         connection.execute("PRAGMA locking_mode = EXCLUSIVE")
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute("PRAGMA synchronous = FULL")
         connection.execute("PRAGMA journal_size_limit = 4194304")
-        # A transaction needs no room on any disk before it is committed.
+        # With these settings, a transaction needs no disk space before it commits.
         connection.execute("PRAGMA cache_spill = OFF")
         connection.execute("PRAGMA temp_store = MEMORY")
         (version,) = connection.execute("PRAGMA user_version").fetchone()
-        # First of all: what a later Gary has made of the file may look broken to this one.
+        # Check the format first: a file from a newer version may look corrupt to this one.
         if version and (needed := _needed(connection)) > READS:
             raise StorageFailed(f"{path}: {refusal(needed)}")
         for (verdict,) in connection.execute("PRAGMA quick_check(1)"):
@@ -229,9 +235,9 @@ def _open(path: Path) -> tuple[sqlite3.Connection, tuple[str, ...], bool]:
                 raise _Unreadable(verdict)
         connection.execute("BEGIN IMMEDIATE")
         damaged = _prepare(connection)
-        is_prepared = _commit_if_there_is_room(connection)
+        is_prepared = _commit_unless_disk_full(connection)
     except UnicodeDecodeError as error:
-        # What SQLite says of a schema that is broken quotes it, and Python cannot read that.
+        # SQLite's error for a corrupt schema quotes the schema, which may not be valid UTF-8.
         connection.close()
         raise _Unreadable(str(error)) from error
     except BaseException:
@@ -241,25 +247,27 @@ def _open(path: Path) -> tuple[sqlite3.Connection, tuple[str, ...], bool]:
 
 
 def _prepare(connection: sqlite3.Connection) -> tuple[str, ...]:
-    """Give the file the schema of this version and repair it, in the open transaction. Returns what was set aside."""
+    """Migrate and repair the database in the open transaction. Return descriptions of corrupt data that was moved
+    aside.
+    """
     (version,) = connection.execute("PRAGMA user_version").fetchone()
     for step in MIGRATIONS[version:]:
         for statement in filter(str.strip, step.split(";")):
             connection.execute(statement)
-    # Also where nothing is new: a file that cannot be written has to show it here.
+    # Write even if the version is unchanged, so that a read-only file fails here.
     connection.execute(f"PRAGMA user_version = {max(version, len(MIGRATIONS))}")
     for columns in ("content FROM snapshot", "number, content FROM change", "kind, key, value FROM damaged"):
         connection.execute(f"SELECT {columns} LIMIT 0")
-    # Where a bit has changed in it, a search would miss what is there.
+    # A flipped bit in the index would make lookups miss existing rows.
     connection.execute("REINDEX change_of_deployment")
-    return _look_after_records(connection) + _look_after_documents(connection)
+    return _repair_records(connection) + _repair_documents(connection)
 
 
-def _commit_if_there_is_room(connection: sqlite3.Connection) -> bool:
+def _commit_unless_disk_full(connection: sqlite3.Connection) -> bool:
     try:
         connection.execute("COMMIT")
     except sqlite3.OperationalError as error:
-        if error.sqlite_errorcode not in _NO_ROOM:
+        if error.sqlite_errorcode not in _DISK_FULL:
             raise
         connection.rollback()
         return False
@@ -267,7 +275,7 @@ def _commit_if_there_is_room(connection: sqlite3.Connection) -> bool:
 
 
 class _Unreadable(sqlite3.DatabaseError):
-    """SQLite opened the file, and found its structure broken."""
+    """Raised when SQLite can open the file but its structure is corrupt."""
 
 
 def _checksum(kind: str, key: str, value: bytes = b"") -> int:
@@ -275,13 +283,16 @@ def _checksum(kind: str, key: str, value: bytes = b"") -> int:
 
 
 def _intact(kind: str, key: str, value: bytes | None, copy: bytes | None, checksum: int) -> bytes | None:
-    """What was written, if one of both copies still is that."""
+    """Return whichever of the record's two stored copies matches the checksum, or None if both are corrupt."""
     copies = (written for written in (value, copy) if written is not None)
     return next((written for written in copies if _checksum(kind, key, written) == checksum), None)
 
 
-def _look_after_records(connection: sqlite3.Connection) -> tuple[str, ...]:
-    """Both copies of a record become the one that is what was written. If neither is, it goes where nobody reads it."""
+def _repair_records(connection: sqlite3.Connection) -> tuple[str, ...]:
+    """Repair each record from its intact copy, and move records without one to the ``damaged`` table.
+
+    Return descriptions of the records that were moved.
+    """
     columns = "kind, key, CAST(value AS BLOB), CAST(copy AS BLOB), checksum"
     rows = connection.execute(f"SELECT {columns} FROM record").fetchall()
     intact, damaged = [], []
@@ -292,7 +303,7 @@ def _look_after_records(connection: sqlite3.Connection) -> tuple[str, ...]:
         else:
             intact.append((kind, key, written, written, checksum))
     if intact != rows:
-        # All of them, because one whose key has changed stands where no search finds it.
+        # Rewrite all rows: a row with a corrupt key is out of order, so a lookup would not find it.
         connection.execute("DELETE FROM record")
         connection.executemany(
             "REPLACE INTO record (kind, key, value, copy, checksum, checked) VALUES (?, ?, ?, ?, ?, 1)", intact
@@ -301,8 +312,8 @@ def _look_after_records(connection: sqlite3.Connection) -> tuple[str, ...]:
     return tuple(in_words(kind, key) for kind, key, _ in damaged)
 
 
-def _look_after_documents(connection: sqlite3.Connection) -> tuple[str, ...]:
-    """A part that was written for another deployment than it says goes where nobody reads it."""
+def _repair_documents(connection: sqlite3.Connection) -> tuple[str, ...]:
+    """Move snapshots and changes whose deployment id fails its checksum to the ``damaged`` table, and describe them."""
     aside = []
     for kind in ("snapshot", "change"):
         rows = connection.execute(f"SELECT rowid, deployment, checksum FROM {kind}").fetchall()
@@ -316,17 +327,19 @@ def _look_after_documents(connection: sqlite3.Connection) -> tuple[str, ...]:
 
 
 def _is_unreadable(error: sqlite3.Error) -> bool:
-    # The lower byte is the primary code; the rest says which part of the file it was.
+    # The low byte is the primary result code. The rest is the extended code.
     return isinstance(error, _Unreadable) or (getattr(error, "sqlite_errorcode", 0) & 0xFF) in _UNREADABLE
 
 
 def _set_aside(path: Path) -> tuple[str, ...]:
-    """Rename the file and its companions to the first free name; returns the new names."""
+    """Rename a corrupt database and its WAL and SHM files to the first free ``.unreadable-N`` name. Return the new
+    names.
+    """
     number = 1
     while (target := path.with_name(f"{path.name}.unreadable-{number}")).exists():
         number += 1
     names = []
-    for suffix in _COMPANIONS:
+    for suffix in _FILE_SUFFIXES:
         with contextlib.suppress(FileNotFoundError):
             Path(f"{path}{suffix}").rename(f"{target}{suffix}")
             names.append(f"{target.name}{suffix}")
@@ -335,7 +348,7 @@ def _set_aside(path: Path) -> tuple[str, ...]:
 
 
 def _sync_directory(directory: Path) -> None:
-    """A new or renamed entry is durable only when its directory is."""
+    """Flush a directory to disk, which makes new and renamed entries in it durable."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)

@@ -300,25 +300,25 @@ BAD: list[tuple[object, str, str]] = [
     ({"name": "App", "services": {}}, "name", "a-z"),
     ({"name": "a" * 64, "services": {}}, "name", "a-z"),
     ({"name": "app\n", "services": {}}, "name", "a-z"),
-    ({"name": "app", "services": {"witness": {"image": "x"}}}, "services.witness", "Gary's own"),
+    ({"name": "app", "services": {"witness": {"image": "x"}}}, "services.witness", "reserved by Gary"),
     ({"name": "app", "services": {"We b": {"image": "x"}}}, "services.We b", "a-z"),
-    ({"name": "app", "services": {1: {}}}, "services", "not text"),
+    ({"name": "app", "services": {1: {}}}, "services", "must be strings"),
     ({"name": "app", "services": {"web": {}}}, "services.web", "needs an image"),
     (_service(runtime="process"), "services.web", "needs a command"),
     (_service(runtime="podman"), "services.web.runtime", "docker, process, any"),
-    (_service(colour="red"), "services.web.colour", "not a key"),
-    (_service(replicas=10_001), "services.web.replicas", "from 0 to 10000"),
+    (_service(colour="red"), "services.web.colour", "unknown key"),
+    (_service(replicas=10_001), "services.web.replicas", "between 0 and 10000"),
     (_service(replicas=True), "services.web.replicas", "whole number"),
     (_service(replicas=1.0), "services.web.replicas", "whole number"),
-    (_service(stop_grace_period_s=float("nan")), "services.web.stop_grace_period_s", "from 0"),
-    (_service(stop_grace_period_s=-1), "services.web.stop_grace_period_s", "from 0"),
+    (_service(stop_grace_period_s=float("nan")), "services.web.stop_grace_period_s", "between 0 and"),
+    (_service(stop_grace_period_s=-1), "services.web.stop_grace_period_s", "between 0 and"),
     (_service(ports=[{"container": 0}]), "services.web.ports[0].container", "65535"),
     (_service(ports=[{"host": 1}]), "services.web.ports[0].container", "missing"),
     (_service(ingress=[{"container": 1}]), "services.web.ingress[0].host", "missing"),
     (_service(ingress=[{"container": 1, "host": 1, "host_ip": "127.0.0.1"}]), "services.web.ports", "all addresses"),
     (_service(ports=[{"container": 1, "protocol": "icmp"}]), "services.web.ports[0].protocol", "tcp"),
     (_service(environment={"A=B": "x"}), "services.web.environment", "without '='"),
-    (_service(environment={"A": 1}), "services.web.environment.A", "text"),
+    (_service(environment={"A": 1}), "services.web.environment.A", "must be a string"),
     (_service(environment={"A": "\0"}), "services.web.environment.A", "NUL"),
     (_service(environment={"A": "\ud800"}), "services.web.environment.A", "Unicode"),
     (_service(mounts=[{"type": "bind", "source": "x", "target": "/x"}]), "services.web.mounts[0].source", "absolute"),
@@ -326,9 +326,9 @@ BAD: list[tuple[object, str, str]] = [
     (_service(network_mode="overlay"), "services.web.network_mode", "bridge, host, none"),
     (_service(command="x"), "services.web.command", "list"),
     (_service(cap_add=["net admin"]), "services.web.cap_add[0]", "capability"),
-    ({**_service(), "resilience": 0}, "resilience", "from 1 to 128"),
+    ({**_service(), "resilience": 0}, "resilience", "between 1 and 128"),
     (_service(environment={f"V{i}": "x" * 100_000 for i in range(12)}), "", "bytes"),
-    ({"name": "app", "services": {f"s{i}": {"image": "x"} for i in range(300)}}, "services", "at most 256"),
+    ({"name": "app", "services": {f"s{i}": {"image": "x"} for i in range(300)}}, "services", "the limit is 256"),
 ]  # fmt: skip
 
 
@@ -341,7 +341,7 @@ def test_bad_json_is_refused_with_its_path_and_a_reason(value: object, path: str
 
 
 def test_bytes_that_are_too_long_are_refused_unread() -> None:
-    with pytest.raises(SpecError, match="at most"):
+    with pytest.raises(SpecError, match=r"too large: .* the limit is"):
         decode(b"\x80" * (SIZE_BYTES_MAX + 1))
 
 
@@ -353,7 +353,7 @@ def test_a_deep_nest_is_refused() -> None:
 def test_a_spec_that_could_not_be_read_back_is_not_written() -> None:
     with pytest.raises(SpecError, match="replicas"):
         encode(Spec("app", (Service("web", image="x", replicas=-1),)))
-    with pytest.raises(SpecError, match="two services"):
+    with pytest.raises(SpecError, match="duplicate service name"):
         encode(Spec("app", (Service("web"), Service("web"))))
 
 

@@ -41,7 +41,7 @@ def test_the_same_secret_changes_nothing_also_after_another() -> None:
 
 
 def test_what_has_changed_is_named_and_replaces_its_users_and_their_followers() -> None:
-    first, followers = deployed(), dict.fromkeys(("app", "web"), "what it depends on changed")
+    first, followers = deployed(), dict.fromkeys(("app", "web"), "dependency changed")
     assert replaced(first, deployed(first, word=b"b")) == {"db": "secrets ~word", **followers}
     assert replaced(first, deployed(first, conf=b"b")) == {"db": "files ~./conf", **followers}
     assert replaced(first, deployed(first, data=b"b")) == {}
@@ -57,5 +57,5 @@ def test_neither_fingerprint_nor_repr_depends_on_the_value_of_a_secret() -> None
 def test_bytes_that_are_not_of_their_digest_are_refused() -> None:
     db = deployed().services[1]
     files = (replace(db.files[0], payload=replace(Payload.of(b"a"), data=b"b")),)
-    with pytest.raises(SpecError, match="is not of that digest"):
+    with pytest.raises(SpecError, match="does not match the digest"):
         encode(Spec("shop", (replace(db, files=files),)))

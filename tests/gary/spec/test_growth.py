@@ -81,7 +81,7 @@ def test_scaling_loses_nothing_of_what_a_later_gary_wrote(written: dict[str, Any
     able = [service for service in spec.services if service.mode is not Mode.GLOBAL]
     for service in able:
         if {"mode", "replicas"} & dict(service.unread).keys():
-            with pytest.raises(SpecError, match="later Gary"):
+            with pytest.raises(SpecError, match="newer version of Gary"):
                 scaled(spec, {service.name: count})
             continue
         expected = {**written["services"][service.name], "replicas": count}
@@ -132,17 +132,20 @@ def test_services_that_differ_in_an_unread_entry_only_are_not_the_same_container
     ("plain", "words"),
     [
         ([], "map"),
-        ({"services": {}}, "name: is missing"),
+        ({"services": {}}, "name: this required key is missing"),
         ({"name": "Ä", "services": {}}, "name"),
-        ({"name": "app"}, "services: is missing"),
+        ({"name": "app"}, "services: this required key is missing"),
         ({"name": "app", "services": []}, "services: must be a map"),
         ({"name": "app", "services": {"a/b": {}}}, "services.a/b"),
         ({"name": "app", "services": {"web": []}}, "services.web: must be a map"),
-        ({"name": "app", "services": {f"s{i}": {} for i in range(257)}}, "at most 256"),
-        ({"name": "app", "services": {}, "later": {b"": 1}}, "later: has a key"),
-        ({"name": "app", "services": {}, "later": [b""]}, r"later\[0\]: is nothing that a spec can hold"),
-        ({"name": "app", "services": {}, "later": float("nan")}, "nothing that a spec can hold"),
-        ({"name": "app", "services": {}, "later": json.loads("[" * 400 + "]" * 400)}, f"more than {DEPTH_MAX} deep"),
+        ({"name": "app", "services": {f"s{i}": {} for i in range(257)}}, "the limit is 256"),
+        ({"name": "app", "services": {}, "later": {b"": 1}}, "later: all keys must be strings"),
+        ({"name": "app", "services": {}, "later": [b""]}, r"later\[0\]: the value cannot be represented in JSON"),
+        ({"name": "app", "services": {}, "later": float("nan")}, "cannot be represented in JSON"),
+        (
+            {"name": "app", "services": {}, "later": json.loads("[" * 400 + "]" * 400)},
+            f"more than {DEPTH_MAX} levels deep",
+        ),
     ],
     ids=lambda value: str(value)[:50],
 )
@@ -167,7 +170,7 @@ def test_an_unknown_key_of_a_user_is_refused_and_a_later_gary_may_know_it() -> N
         ({"name": "app", "services": {"web": {"image": "x"}}, "gpus": 2}, "gpus"),
         (to_json(Spec("app", (later(ports=[{"container": 80, "gpus": 2}]),))), "services.web.ports[0].gpus"),
     ):
-        with pytest.raises(SpecError, match="a later one may") as refused:
+        with pytest.raises(SpecError, match="may need a newer version") as refused:
             from_json(spec)
         assert refused.value.path == path
 

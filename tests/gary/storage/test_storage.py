@@ -286,7 +286,10 @@ def test_a_part_of_a_document_is_set_aside_if_a_bit_of_its_deployment_has_change
 
 @pytest.mark.parametrize(
     ("change", "said"),
-    [("value = x'76616c7564'", "the record k of trust"), ("key = CAST(x'ff' AS TEXT)", "the record \ufffd of trust")],
+    [
+        ("value = x'76616c7564'", "the record k in table trust"),
+        ("key = CAST(x'ff' AS TEXT)", "the record \ufffd in table trust"),
+    ],
 )
 def test_a_record_of_which_a_bit_has_changed_counts_as_absent_and_is_reported_once(
     tmp_path: Path, change: str, said: str
