@@ -1,7 +1,7 @@
-# Everything that a person or a machine does with this checkout. `make` alone lists the targets.
+# Targets to build, test and maintain this checkout. Run `make` to list them.
 #
-# The environment is .venv, made from requirements.lock (versions and hashes) and made anew only when that or
-# pyproject.toml has changed. PYTHON=/path/to/python chooses another interpreter, ARGS="…" adds arguments to pytest.
+# The virtual environment .venv is created from requirements.lock (versions and hashes), and again whenever that or
+# pyproject.toml changes. PYTHON=/path/to/python chooses another interpreter, ARGS="…" adds arguments to pytest.
 
 PYTHONS := python3.11 python3.12 python3.13 python3.14 python3
 IS_FIT := import sys; sys.exit(not (3, 11) <= sys.version_info[:2] < (3, 15))
@@ -19,7 +19,7 @@ COMPOSE := build/compose/bin/docker-compose
 DOCKER := current
 ON_ENGINES := engine and not soak
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
-# Else each process of each run compiles all modules and tests anew.
+# Otherwise every test process compiles all modules and tests again.
 unexport PYTHONDONTWRITEBYTECODE
 
 # How many examples Hypothesis tries, see tests/conftest.py.
@@ -32,7 +32,7 @@ MAKEFLAGS += --no-print-directory
 help: ## List the targets
 	@sed -n 's/^\([a-z]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 13
 
-package: ## Build the Debian package in dist/, with what an agent needs and no more
+package: ## Build the Debian package in dist/, with only the agent's dependencies
 	$(CHECK_PYTHON)
 	@sh gary/packaging/build.sh package "$(PYTHON)" "$(DIST)"
 
@@ -40,20 +40,20 @@ wheel: ## Build the wheel in dist/, for pipx or uv
 	$(CHECK_PYTHON)
 	@sh gary/packaging/build.sh wheel "$(PYTHON)" "$(DIST)"
 
-env: $(STAMP) ## Make the environment for development in .venv, and compile Gary for it
+env: $(STAMP) ## Create the development environment in .venv, and compile Gary to bytecode
 	@$(BIN)/python -m compileall -q crdt gossip gary
 
-demo: $(STAMP) ## Five agents on this machine, one of them killed, all of it watched
+demo: $(STAMP) ## Start five agents on this machine, kill one, and watch the recovery
 	@$(BIN)/gary demo
 
-test: $(STAMP) ## The quick tests and one end-to-end run; needs no root and no Docker
+test: $(STAMP) ## Run the quick tests and one end-to-end test; needs no root and no Docker
 	$(PYTEST) -m "not (engine or long or soak)" --hypothesis-profile $(PROFILE) --numprocesses auto $(ARGS)
 
-quick: lint test ## Lint, types and the quick tests: run this before each commit
+quick: lint test ## Run lint, type checks and the quick tests; use this before each commit
 
 check soak: export GARY_REQUIRE_ENGINES := 1
 check soak: export GARY_TEST_COMPOSE := $(abspath $(COMPOSE))
-check: $(STAMP) $(COMPOSE) ## Everything that CI runs; needs root and the packages that .ci/run installs
+check: $(STAMP) $(COMPOSE) ## Run everything that CI runs; needs root and the packages that .ci/run installs
 	@$(MAKE) --jobs=2 check-foreground check-background
 
 check-foreground:
@@ -63,42 +63,42 @@ check-foreground:
 	@$(MAKE) engines
 	@$(MAKE) engines DOCKER=installed ON_ENGINES="old_docker and not soak"
 
-# Virtual time needs only processor time, so it takes what the other tests leave. Its output comes at its end.
+# Simulations use virtual time, so they can run at idle CPU priority. Their output is printed when they finish.
 check-background:
 	@output=$$(chrt --idle 0 $(MAKE) simulations 2>&1); status=$$?; echo "$$output"; exit $$status
 
-soak: $(STAMP) $(COMPOSE) ## What is too slow for CI: repetitions, all versions, fresh seeds; takes hours
+soak: $(STAMP) $(COMPOSE) ## Run the tests that are too slow for CI: repetitions, all versions, fresh seeds; takes hours
 	$(PYTEST) -m soak --numprocesses 2 $(ARGS)
 	$(MAKE) engines DOCKER=classic
 	$(MAKE) engines DOCKER=installed
 	$(MAKE) seeds FOR=30m
 
-lint: $(STAMP) ## Format, lint and types
+lint: $(STAMP) ## Check formatting, lint rules and types
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 
-long: $(STAMP) ## The slower tests that need no engine, such as agents as processes
+long: $(STAMP) ## Run the slower tests that need no container engine, such as those that start agent processes
 	$(PYTEST) -m "long and not (engine or soak)" --ignore tests/simulations --numprocesses auto $(ARGS)
 
-engines: $(STAMP) ## The tests on real engines, on DOCKER: current, classic or installed; needs root
+engines: $(STAMP) ## Run the tests on real container engines, with DOCKER=current, classic or installed; needs root
 	GARY_TEST_DOCKER=$(DOCKER) $(PYTEST) -m "$(ON_ENGINES)" --numprocesses 2 $(ARGS)
 
-simulations: compiled ## The long tests in virtual time, and the first known seeds
+simulations: compiled ## Run the long simulation tests and the first known seeds
 	$(PYTEST) -m "long and not soak" tests/simulations --numprocesses auto $(ARGS)
 	@$(MAKE) seeds KNOWN=16 FOR=0s
 
-seeds: $(STAMP) ## Random faults in virtual time: KNOWN seeds, then fresh ones for as long as FOR says
+seeds: $(STAMP) ## Simulate random faults: KNOWN fixed seeds, then new seeds for the duration FOR
 	$(BIN)/python -m simulations seeds --compiled --fixed $(KNOWN) --fresh $(FOR)
 
-compiled: $(STAMP) ## Compile what runs most in simulations
+compiled: $(STAMP) ## Compile the modules that simulations spend the most time in
 	@$(BIN)/python -m simulations seeds --compiled --fixed 0 --fresh 0s
 
 format: $(STAMP) ## Format all code
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-docs: $(STAMP) ## Write anew what the documents show of the code
+docs: $(STAMP) ## Regenerate the documentation that is derived from the code
 	$(BIN)/python -m gary.cli.reference > docs/reference/cli.md
 	$(BIN)/python -m gary.compose reference > docs/reference/compose.md
 	$(BIN)/python -m tests.docs_reference
@@ -107,20 +107,20 @@ docs: $(STAMP) ## Write anew what the documents show of the code
 define CHECK_PYTHON
 	@if [ -z "$(PYTHON)" ] || ! $(PYTHON) -c '$(IS_FIT)'; then \
 		echo "Gary needs Python 3.11 to 3.14; $(if $(PYTHON),$(PYTHON) is not in that range,none of $(PYTHONS) is in that range)." >&2; \
-		echo "Debian 12 and 13: apt install python3 python3-venv. Elsewhere uv brings one that fits. To install Gary:" >&2; \
+		echo "Debian 12 and 13: apt install python3 python3-venv. On other systems, uv can install a supported version. To install Gary:" >&2; \
 		echo "    uv tool install --python 3.12 ." >&2; \
-		echo "To go on with make:" >&2; \
+		echo "To continue with make:" >&2; \
 		echo '    uv python install 3.12 && make $(MAKECMDGOALS) PYTHON="$$(uv python find --system 3.12)"' >&2; \
 		exit 1; fi
 	@if ! $(PYTHON) -c 'import ensurepip, venv' 2>/dev/null; then \
-		echo "$(PYTHON) cannot make environments: its modules venv and ensurepip are a package of their own." >&2; \
+		echo "$(PYTHON) cannot create virtual environments: its venv and ensurepip modules are in a separate package." >&2; \
 		echo "Debian and Ubuntu: apt install $$($(PYTHON) -c 'import sys; print("python%d.%d-venv" % sys.version_info[:2])')" >&2; \
 		exit 1; fi
 endef
 
 $(STAMP): pyproject.toml docs/extending/grpc/pyproject.toml requirements.lock
 	$(CHECK_PYTHON)
-	@echo "Making the environment in $(VENV) with $(PYTHON); this takes about half a minute." >&2
+	@echo "Creating the environment in $(VENV) with $(PYTHON); this takes about half a minute." >&2
 	@rm -rf $(VENV)
 	@$(PYTHON) -m venv $(VENV)
 	@$(BIN)/pip install --quiet --no-compile --require-hashes --requirement requirements.lock
@@ -143,5 +143,5 @@ lock: ## Update requirements.lock and requirements-agent.lock from pyproject.tom
 	cp requirements.lock requirements-agent.lock
 	$(LOCK) --output-file requirements-agent.lock
 
-clean: ## Remove what was made here
+clean: ## Remove the virtual environment, build output and caches
 	rm -rf $(VENV) build dist *.egg-info docs/extending/grpc/*.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -1,4 +1,4 @@
-"""``python -m gary`` is ``gary``."""
+"""Run the ``gary`` command as ``python -m gary``."""
 
 from gary.cli import main
 

@@ -1,8 +1,8 @@
-"""What an agent is told by its operator, resolved once and then fixed.
+"""Load and validate the agent's configuration, which is fixed once the agent has started.
 
-Each setting is looked for in this order: flag, environment (``GARY_`` and the setting's name), ``gary.toml``, default.
-``resolve`` either returns a whole ``AgentConfig`` or raises ``ConfigError`` with every problem and where it came from.
-Nothing here opens a connection, except ``advertised_address``, which asks the kernel for a route and sends nothing.
+Each setting comes from the first of: a flag, an environment variable (``GARY_`` and the setting's name), ``gary.toml``,
+the default. ``resolve`` returns a complete ``AgentConfig``, or raises ``ConfigError`` with every problem and its
+source. Nothing here opens a connection. ``advertised_address`` only looks up a route in the kernel and sends nothing.
 """
 
 from __future__ import annotations
@@ -29,21 +29,21 @@ DEFAULT_NETWORK_RANGE = "10.128.0.0/9"
 DEFAULT_FILE = Path("/etc/gary/gary.toml")
 SOCKET_NAME = "agent.sock"
 SOCKET_PATH_BYTES_MAX = 107
-"""``sockaddr_un`` holds no more (Linux, unix(7))."""
+"""The longest path that fits in ``sockaddr_un`` on Linux; see unix(7)."""
 ROOT_STATE_DIR = Path("/var/lib/gary")
 SHARED_SOCKET = Path("/run/gary") / SOCKET_NAME
-"""Where the agent's socket belongs if others than the agent's own user are to reach it."""
+"""The standard path of the agent's socket if users other than the agent's own need access to it."""
 
 PROFILES = ("lan", "wan")
-"""The names in ``gossip.PROFILES``, which the command line does without: importing it takes longer than a command."""
+"""The names in ``gossip.PROFILES``, repeated here because importing ``gossip`` would slow down every CLI command."""
 DECLINABLE = ("privileged", "devices", "host-namespaces", "engine-socket", "bind-mounts")
-"""The values of ``gary.core.host_policy.Access``, likewise."""
+"""The values of ``gary.core.host_policy.Access``, repeated here to avoid a slow import."""
 LISTED_MAX = 32
-"""So many directories, and platforms, a node publishes."""
+"""The maximum length of the lists that a node publishes: allowed bind mount directories, and emulated platforms."""
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 
-# Variables with our prefix that are not settings of an agent.
+# Environment variables that begin with GARY_ but are not agent settings.
 _OTHER_VARIABLES = frozenset(
     {"GARY_CONFIG", "GARY_OPERATOR_KEY", "GARY_REQUIRE_ENGINES", "GARY_FILES_MAX", "GARY_BUILD_CONTEXT_MAX"}
 )
@@ -60,7 +60,7 @@ SOCKET_MODE = 0o660
 
 @dataclass(frozen=True, slots=True)
 class ControlSocket:
-    """A socket at ``path``, for the user ``owner`` and the group ``group``. None: those that the agent runs as."""
+    """The path and ownership of the agent's Unix socket. None for ``owner`` or ``group`` means the agent's own id."""
 
     path: Path
     owner: int | None = None
@@ -69,22 +69,32 @@ class ControlSocket:
 
 @dataclass(frozen=True, slots=True)
 class AgentConfig:
-    """All settings of one agent.
+    """The complete, validated settings of one agent.
 
-    ``state_dir``: absolute. ``socket``: the agent's; None: ``agent.sock`` in the state directory. ``socket_owner``,
-    ``socket_group``: ids of who may use it; None: the agent's own. ``bind``: ``host:port`` of the probe lane; the bulk
-    lane takes the next port. ``advertise``: ``host:port`` that others dial; empty: ``advertised_address``.
-    ``runtimes``: names, none means docker if it answers, and process. ``docker_host``: ``unix://``, ``tcp://`` or
-    ``ssh://``. ``profile``: timing of gossip, one of ``PROFILES``. ``containers_max``: how many containers this node
-    takes on in all. ``agent_wait_s``: how long others' agents have to come back while their hosts are up, before this
-    node helps to replace what they keep; 0: no time. ``metrics_bind``: ``host:port`` at which Prometheus finds
-    ``/metrics`` over TCP; empty: only on the agent's socket. ``vouch``: whether this node may hold the secret half of
-    its cluster's root. ``network_port``: the UDP port of the tunnel between hosts; 0: no private networks.
-    ``network_mtu``: the largest packet in them. ``network_range``: from where this node draws the addresses of new
-    ones. ``network``: the name of what makes them. ``declines``: what this node never runs, of ``DECLINABLE``.
-    ``bind_dirs``: if there are any, it declines bind mounts outside them. ``emulates``: platforms that its engine runs
-    beside its own. ``gpus``: whether that has any; None: it is found out. ``content_port``: see ``content_ports``.
-    ``disk_free_mb``: how much of the disk of the state directory images leave free.
+    - ``state_dir``: an absolute path.
+    - ``socket``: the path of the agent's Unix socket. None means ``agent.sock`` in the state directory.
+    - ``socket_owner``, ``socket_group``: the user and group ids that may use the socket. None means the agent's own.
+    - ``bind``: the ``host:port`` for gossip probes. Bulk gossip traffic uses the next port.
+    - ``advertise``: the ``host:port`` that other nodes connect to. If empty, ``advertised_address`` chooses it.
+    - ``runtimes``: the names of the runtimes to use. Empty means ``process``, and ``docker`` if the engine responds.
+    - ``docker_host``: a ``unix://``, ``tcp://`` or ``ssh://`` address.
+    - ``profile``: the gossip timing, one of ``PROFILES``.
+    - ``containers_max``: the most containers that this node runs in total.
+    - ``agent_wait_s``: how long to wait for another node's agent to restart while its host is up, before this node
+      helps to replace its replicas. 0 disables the wait.
+    - ``metrics_bind``: the TCP ``host:port`` that serves ``/metrics`` to Prometheus. If empty, only the socket serves
+      it.
+    - ``vouch``: whether this node may hold the private key of the cluster's root CA.
+    - ``network_port``: the UDP port of the tunnel between hosts. 0 disables private networks.
+    - ``network_mtu``: the MTU of private networks.
+    - ``network_range``: the range from which this node allocates the subnets of new private networks.
+    - ``network``: the name of the plugin that implements private networks.
+    - ``declines``: the kinds of host access, from ``DECLINABLE``, for which this node refuses to run a service.
+    - ``bind_dirs``: if not empty, the node refuses bind mounts outside these directories.
+    - ``emulates``: the platforms that the engine can run in addition to its native one.
+    - ``gpus``: whether the engine has GPUs. None means detect it.
+    - ``content_port``: the TCP port for image and file transfers; see ``content_ports``.
+    - ``disk_free_mb``: the space that stored images must leave free on the state directory's disk.
     """
 
     state_dir: Path
@@ -118,25 +128,25 @@ class AgentConfig:
 
     @property
     def control(self) -> ControlSocket:
-        """The agent's socket."""
+        """Return the path and ownership of the agent's Unix socket."""
         return ControlSocket(self.socket or self.state_dir / SOCKET_NAME, self.socket_owner, self.socket_group)
 
     @property
     def processes_dir(self) -> Path:
-        """Where the ``process`` runtime keeps its containers."""
+        """Return the directory in which the ``process`` runtime stores the state of its processes."""
         return self.state_dir / "process"
 
     @property
     def content_dir(self) -> Path:
-        """Where images and other content are stored."""
+        """Return the directory in which the agent stores images and uploaded files."""
         return self.state_dir / "content"
 
 
 def resolve(flags: Mapping[str, object], environment: Mapping[str, str]) -> AgentConfig:
-    """The configuration from ``flags`` (setting name to text or sequence of text; absent or None when not given).
+    """Build the agent's configuration from flags, environment variables and the config file. Raises ``ConfigError``.
 
-    ``flags["config"]`` or ``GARY_CONFIG`` names the file; without either ``/etc/gary/gary.toml`` is read if there.
-    Raises ``ConfigError``.
+    ``flags`` maps setting names to a string or a list of strings; a flag that was not given is absent or None.
+    ``flags["config"]`` or ``GARY_CONFIG`` names the file. Without either, ``/etc/gary/gary.toml`` is read if it exists.
     """
     problems: list[ConfigProblem] = []
     file_name, table = _read_file(flags, environment, problems)
@@ -146,26 +156,29 @@ def resolve(flags: Mapping[str, object], environment: Mapping[str, str]) -> Agen
 
 
 def encode(config: AgentConfig) -> str:
-    """``config`` as one line of JSON, for ``decode`` in the process that becomes the agent."""
+    """Serialize ``config`` as one line of JSON, which the agent process reads with ``decode``."""
     values = {field.name: getattr(config, field.name) for field in fields(config)}
     paths = {"state_dir": str(config.state_dir), "socket": str(config.socket or "")}
     return json.dumps(values | paths | {"labels": dict(config.labels)}, sort_keys=True)
 
 
 def decode(text: str) -> AgentConfig:
-    """The inverse of ``encode``; the same checks as ``resolve``. Raises ``ConfigError``."""
+    """Parse the JSON from ``encode`` into a configuration, with the same checks as ``resolve``.
+
+    Raises ``ConfigError``.
+    """
     try:
         table = json.loads(text)
     except ValueError as error:
-        raise ConfigError([ConfigProblem("configuration", f"is no JSON: {error}")]) from error
+        raise ConfigError([ConfigProblem("configuration", f"invalid JSON: {error}")]) from error
     if not isinstance(table, dict):
-        raise ConfigError([ConfigProblem("configuration", "is no JSON object")])
+        raise ConfigError([ConfigProblem("configuration", "expected a JSON object")])
     given = {name: value for name, value in table.items() if value not in ("", [])}
     return _build(given, {}, "configuration", {}, [])
 
 
 def default_state_dir(environment: Mapping[str, str]) -> Path:
-    """``/var/lib/gary`` for root, otherwise ``gary`` in the user's XDG state directory."""
+    """Return the default state directory: ``/var/lib/gary`` for root, otherwise ``gary`` in the XDG state directory."""
     if os.geteuid() == 0:
         return ROOT_STATE_DIR
     base = environment.get("XDG_STATE_HOME") or f"{environment.get('HOME', '~')}/.local/state"
@@ -173,7 +186,11 @@ def default_state_dir(environment: Mapping[str, str]) -> Path:
 
 
 def default_socket(environment: Mapping[str, str]) -> Path:
-    """Where a client looks for the agent when it is not told: at the user's own, the one that is shared, and root's."""
+    """Return the agent socket that a client uses by default.
+
+    ``GARY_SOCKET`` and ``GARY_STATE_DIR`` take precedence. Otherwise try the user's own socket, the shared one, and
+    root's.
+    """
     if given := environment.get("GARY_SOCKET"):
         return Path(given)
     if state_dir := environment.get("GARY_STATE_DIR"):
@@ -182,16 +199,20 @@ def default_socket(environment: Mapping[str, str]) -> Path:
 
 
 def nearest_socket(own: Path, *others: Path) -> Path:
-    """The first that is there; else the first of ``others`` whose directory is closed to this user; else ``own``."""
-    there = (path for path in (own, *others) if os.access(path, os.F_OK))
+    """Return the first socket path that exists.
+
+    If none is visible, return the first of ``others`` whose directory this user cannot enter, or else ``own``.
+    """
+    existing = (path for path in (own, *others) if os.access(path, os.F_OK))
     hidden = (path for path in others if os.access(path.parent, os.F_OK) and not os.access(path.parent, os.X_OK))
-    return next(there, None) or next(hidden, own)
+    return next(existing, None) or next(hidden, own)
 
 
 def advertised_address(config: AgentConfig) -> str:
-    """``advertise``, else ``bind`` when it names one address, else this host's address on its default route.
+    """Return the address that other nodes should use to reach this agent.
 
-    Raises ``ConfigError`` when the host has no route, because then nobody could dial what would be advertised.
+    This is ``advertise``, or else ``bind`` unless it is a wildcard, or else the host's address on its default route.
+    Raises ``ConfigError`` if the host has no default route.
     """
     if config.advertise:
         return config.advertise
@@ -201,20 +222,21 @@ def advertised_address(config: AgentConfig) -> str:
     family, far = (socket.AF_INET6, "2001:db8::1") if ":" in host else (socket.AF_INET, "192.0.2.1")
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
-            probe.connect((far, 9))  # Documentation addresses; connecting a datagram socket only looks up the route.
+            # These addresses are reserved for documentation. Connecting a UDP socket only looks up the route.
+            probe.connect((far, 9))
         except OSError as error:
             reason = (
-                f"no default route tells which address others can dial ({error}); say it with --advertise HOST:PORT"
+                f"cannot determine this host's address: no default route ({error}); set it with --advertise HOST:PORT"
             )
             raise ConfigError([ConfigProblem("--advertise", reason)]) from error
         return join_address(probe.getsockname()[0], port)
 
 
 def content_ports(config: AgentConfig) -> tuple[int, ...]:
-    """The TCP ports that the courier tries in turn; 0 is any free one.
+    """Return the TCP ports that the image and file transfer worker tries to listen on, in order. 0 means any free port.
 
-    Without ``content_port`` the first is the one after the two of gossip. Not so on loopback, where no firewall asks
-    for a known port and that one is likely to be the next agent's.
+    Without ``content_port``, the first choice is the port after the two gossip ports. On loopback any free port is
+    used: no firewall needs a fixed port there, and that port probably belongs to the next agent.
     """
     if config.content_port is not None:
         return (config.content_port,)
@@ -223,27 +245,27 @@ def content_ports(config: AgentConfig) -> tuple[int, ...]:
 
 
 def own_host(config: AgentConfig) -> str:
-    """Where this host reaches its own ports."""
+    """Return the IP address at which this host can connect to its own agent's ports."""
     host = split_address(config.bind)[0]
     return "127.0.0.1" if host in _WILDCARDS else host
 
 
 def split_address(text: str) -> tuple[str, int]:
-    """``host:port`` or ``[ipv6]:port`` in parts. Raises ``ValueError`` with the reason."""
+    """Split ``host:port`` or ``[ipv6]:port`` into host and port. Raises ``ValueError`` if the address is invalid."""
     host, colon, port = text.rpartition(":")
     if not colon or not host:
-        raise ValueError(f"{text!r} is not HOST:PORT")
+        raise ValueError(f"invalid address {text!r}: expected HOST:PORT")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
     elif ":" in host:
-        raise ValueError(f"{text!r}: put an IPv6 address in brackets, [{host}]:{port}")
+        raise ValueError(f"invalid address {text!r}: put an IPv6 address in brackets, as in [{host}]:{port}")
     if not port.isascii() or not port.isdigit() or not 1 <= int(port) <= 65535:
-        raise ValueError(f"{text!r}: the port must be a number from 1 to 65535")
+        raise ValueError(f"invalid address {text!r}: the port must be a number from 1 to 65535")
     return host, int(port)
 
 
 def join_address(host: str, port: int) -> str:
-    """The inverse of ``split_address``."""
+    """Format an address as ``host:port``, or as ``[host]:port`` for IPv6."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
@@ -252,7 +274,10 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class _Setting(Generic[T]):
-    """``parse`` takes what a flag, a variable or TOML gives and raises ``ValueError`` with a reason."""
+    """The definition of one agent setting: its name, flag, parser and default.
+
+    ``parse`` takes the value from a flag, a variable or TOML, and raises ``ValueError`` if it is invalid.
+    """
 
     name: str
     flag: str
@@ -262,9 +287,9 @@ class _Setting(Generic[T]):
 
 def _text(given: object) -> str:
     if not isinstance(given, str):
-        raise ValueError(f"{given!r} is not a text")
+        raise ValueError(f"invalid value {given!r}: expected a string")
     if not given:
-        raise ValueError("is empty; give a value, or leave the setting out")
+        raise ValueError("the value is empty; set a value or remove the setting")
     return given
 
 
@@ -272,12 +297,12 @@ def _path(given: object) -> Path:
     text = _text(given)
     try:
         if b"\0" in os.fsencode(text):
-            raise ValueError(f"{given!r} is not a path")
+            raise ValueError(f"invalid path {given!r}")
         return Path(text).expanduser().absolute()
     except UnicodeEncodeError as error:
-        raise ValueError(f"{given!r} is not a path") from error
+        raise ValueError(f"invalid path {given!r}") from error
     except RuntimeError as error:
-        raise ValueError(f"{given!r}: whose home directory this is cannot be found out") from error
+        raise ValueError(f"invalid path {given!r}: cannot determine the home directory") from error
 
 
 def _directory(given: object) -> Path:
@@ -292,18 +317,21 @@ def _directory(given: object) -> Path:
 
 
 def _id(what: str, by_name: Callable[[str], int]) -> Callable[[object], int]:
-    """Reads the name of a ``what``, or its number, as a number."""
+    """Return a parser that converts a user or group name, or a number, to a numeric id.
+
+    ``what`` is "user" or "group".
+    """
 
     def parse(given: object) -> int:
         text = str(given) if isinstance(given, int) and not isinstance(given, bool) else _text(given)
         if text.isascii() and text.isdigit():
             if len(text) > 9:
-                raise ValueError(f"{text} is not the number of a {what}")
+                raise ValueError(f"invalid {what} id {text}: the number is too large")
             return int(text)
         try:
             return by_name(text)
         except (KeyError, ValueError) as error:
-            raise ValueError(f"there is no {what} {text!r} on this host") from error
+            raise ValueError(f"{what} {text!r} does not exist on this host") from error
 
     return parse
 
@@ -315,25 +343,27 @@ def _address(given: object) -> str:
 def _gossip_address(given: object) -> str:
     host, port = split_address(_text(given))
     if port == 65535:
-        raise ValueError(f"{given!r}: the highest port is 65534, because the next port is used as well")
+        raise ValueError(
+            f"invalid address {given!r}: the highest port is 65534, because the agent also uses the next port"
+        )
     return join_address(host, port)
 
 
 def _dialled_address(given: object) -> str:
     address = _gossip_address(given)
     if split_address(address)[0] in _WILDCARDS:
-        raise ValueError(f"{given!r} is not an address that others can dial")
+        raise ValueError(f"invalid address {given!r}: other nodes cannot connect to a wildcard address")
     return address
 
 
 def _node_name(given: object) -> str:
     if not _NAME.fullmatch(text := _text(given)):
-        raise ValueError(f"{text!r} is not a node name: up to 64 letters, digits, dots, dashes and underscores")
+        raise ValueError(f"invalid node name {text!r}: expected up to 64 letters, digits, dots, dashes and underscores")
     return text
 
 
 def _labels(given: object) -> tuple[tuple[str, str], ...]:
-    """From ``{"k": "v"}`` (TOML), ``["k=v", …]`` (flags) or ``"k=v,k=v"`` (environment)."""
+    """Parse node labels from ``{"k": "v"}`` (TOML), ``["k=v", …]`` (flags) or ``"k=v,k=v"`` (environment)."""
     if isinstance(given, Mapping):
         pairs = [(str(key), value) for key, value in given.items()]
     else:
@@ -341,16 +371,20 @@ def _labels(given: object) -> tuple[tuple[str, str], ...]:
         for part in _texts(given):
             key, equals, value = part.partition("=")
             if not equals:
-                raise ValueError(f"{part!r} is not KEY=VALUE")
+                raise ValueError(f"invalid label {part!r}: expected KEY=VALUE")
             pairs.append((key, value))
     labels: dict[str, str] = {}
     for key, value in pairs:
         if not _LABEL_KEY.fullmatch(key):
-            raise ValueError(f"{key!r} is not a label: letters, digits, dots, dashes, slashes and underscores")
+            raise ValueError(
+                f"invalid label key {key!r}: expected letters, digits, dots, dashes, slashes and underscores"
+            )
         if key in SETTING_NAMES and not isinstance(value, str):
-            raise ValueError(f"{key} is a setting, and TOML puts it into the table above it; move it before [labels]")
+            raise ValueError(
+                f"the setting {key} comes after [labels], so TOML reads it as a label; move it before [labels]"
+            )
         if not isinstance(value, str) or len(value) > 256 or not value.isprintable():
-            raise ValueError(f"the value of label {key!r} must be a text of at most 256 printable characters")
+            raise ValueError(f"the value of label {key!r} must be a string of at most 256 printable characters")
         if key in labels:
             raise ValueError(f"label {key!r} is given twice")
         labels[key] = value
@@ -361,7 +395,7 @@ def _names(given: object) -> tuple[str, ...]:
     names = _texts(given)
     for name in names:
         if not _NAME.fullmatch(name):
-            raise ValueError(f"{name!r} is not a name")
+            raise ValueError(f"invalid name {name!r}: expected up to 64 letters, digits, dots, dashes and underscores")
     if repeated := sorted({name for name in names if names.count(name) > 1}):
         raise ValueError(f"{', '.join(repeated)} is given twice")
     return tuple(names)
@@ -372,13 +406,13 @@ def _texts(given: object) -> list[str]:
         return [part.strip() for part in given.split(",") if part.strip()]
     if isinstance(given, Sequence) and all(isinstance(part, str) for part in given):
         return list(given)
-    raise ValueError(f"{given!r} is not a list of texts")
+    raise ValueError(f"invalid value {given!r}: expected a list of strings")
 
 
 def _choice(*choices: str) -> Callable[[object], str]:
     def parse(given: object) -> str:
         if given not in choices:
-            raise ValueError(f"{given!r} is none of {', '.join(choices)}")
+            raise ValueError(f"invalid value {given!r}: expected one of {', '.join(choices)}")
         return str(given)
 
     return parse
@@ -388,7 +422,7 @@ def _each(parse: Callable[[str], str]) -> Callable[[object], tuple[str, ...]]:
     def parse_all(given: object) -> tuple[str, ...]:
         found = tuple(dict.fromkeys(map(parse, _texts(given))))
         if len(found) > LISTED_MAX:
-            raise ValueError(f"these are {len(found)}; name at most {LISTED_MAX}")
+            raise ValueError(f"too many values: {len(found)}, the limit is {LISTED_MAX}")
         return found
 
     return parse_all
@@ -396,15 +430,15 @@ def _each(parse: Callable[[str], str]) -> Callable[[object], tuple[str, ...]]:
 
 def _absolute(text: str) -> str:
     if not text.startswith("/") or not text.isprintable() or len(text) > 256:
-        raise ValueError(f"{text!r} is not an absolute path of at most 256 characters, such as /srv")
+        raise ValueError(f"invalid path {text!r}: expected an absolute path of at most 256 characters, such as /srv")
     return text
 
 
 def _platform(text: str) -> str:
-    from gary.spec.platforms import platform  # Here, because most commands do without the spec.
+    from gary.spec.platforms import platform  # Imported late: most commands do not need the spec.
 
     if "/" not in (found := platform(text)):
-        raise ValueError(f"{text!r} is not a platform such as linux/arm64")
+        raise ValueError(f"invalid platform {text!r}: expected a platform such as linux/arm64")
     return found
 
 
@@ -412,21 +446,21 @@ def _count(given: object) -> int:
     if isinstance(given, str) and given.isascii() and given.isdigit() and len(given) < 7:
         given = int(given)
     if not isinstance(given, int) or isinstance(given, bool) or not 0 <= given <= 100_000:
-        raise ValueError(f"{given!r} is not a number from 0 to 100000")
+        raise ValueError(f"invalid value {given!r}: expected a number from 0 to 100000")
     return given
 
 
 def _port(given: object) -> int:
     port = _count(given)
     if port > 65535:
-        raise ValueError(f"{port} is no port: they end at 65535")
+        raise ValueError(f"invalid port {port}: the maximum is 65535")
     return port
 
 
 def _mtu(given: object) -> int:
     size = _count(given)
     if not 1280 <= size <= 9000:
-        raise ValueError(f"{size} is no size of packets from 1280 to 9000")
+        raise ValueError(f"invalid MTU {size}: must be between 1280 and 9000")
     return size
 
 
@@ -435,11 +469,15 @@ def _range(given: object) -> str:
     try:
         addresses = IPv4Network(text)
     except ValueError as error:
-        raise ValueError(f"{text!r} is no range of IPv4 addresses such as {DEFAULT_NETWORK_RANGE}: {error}") from error
+        raise ValueError(
+            f"invalid network range {text!r}: expected an IPv4 range such as {DEFAULT_NETWORK_RANGE} ({error})"
+        ) from error
     if not any(addresses.subnet_of(IPv4Network(private)) for private in _PRIVATE_RANGES):
-        raise ValueError(f"{addresses} is not within one of {', '.join(_PRIVATE_RANGES)}")
+        raise ValueError(f"invalid network range {addresses}: must be within one of {', '.join(_PRIVATE_RANGES)}")
     if addresses.prefixlen > 20:
-        raise ValueError(f"{addresses} is too small: it takes at least a /20, which is enough for one network")
+        raise ValueError(
+            f"network range {addresses} is too small: the minimum is a /20, which is enough for one network"
+        )
     return str(addresses)
 
 
@@ -448,7 +486,7 @@ def _flag(given: object) -> bool:
     if isinstance(given, bool):
         return given
     if not isinstance(given, str) or given.lower() not in words:
-        raise ValueError(f"{given!r} is neither true nor false")
+        raise ValueError(f"invalid value {given!r}: expected true or false")
     return words[given.lower()]
 
 
@@ -456,7 +494,7 @@ def _engine(given: object) -> str:
     text = _text(given)
     scheme, separator, rest = text.partition("://")
     if not separator or not rest or scheme not in ("unix", "tcp", "ssh", "http", "https"):
-        raise ValueError(f"{text!r} is not an engine's address such as unix:///var/run/docker.sock")
+        raise ValueError(f"invalid Docker host {text!r}: expected an address such as unix:///var/run/docker.sock")
     return text
 
 
@@ -532,11 +570,11 @@ def _find(
     file_name: str,
     table: Mapping[str, object],
 ) -> tuple[str, object | None]:
-    """Where the setting comes from, and what was given there; None when it is given nowhere."""
+    """Return the source and raw value of a setting, from a flag, a variable or the file. The value is None if unset."""
     if flags.get(name) is not None:
         return flag, flags[name]
     variable = f"GARY_{name.upper()}"
-    if environment.get(variable):  # An empty variable is how a shell or a unit file says "not set".
+    if environment.get(variable):  # Shells and unit files use an empty variable to mean "not set".
         return variable, environment[variable]
     if name in table:
         return f"{file_name}: {name}", table[name]
@@ -546,13 +584,13 @@ def _find(
 def _read_file(
     flags: Mapping[str, object], environment: Mapping[str, str], problems: list[ConfigProblem]
 ) -> tuple[str, Mapping[str, object]]:
-    asked = flags.get("config") or environment.get("GARY_CONFIG")
-    if not asked and is_missing(DEFAULT_FILE):
+    requested = flags.get("config") or environment.get("GARY_CONFIG")
+    if not requested and is_missing(DEFAULT_FILE):
         return "gary.toml", {}
-    # Here, because the agent itself is given its settings and reads no file.
+    # Imported late: the agent process receives its settings as JSON and never reads the file.
     from gary.toml_files import parse_toml
 
-    path = Path(str(asked or DEFAULT_FILE))
+    path = Path(str(requested or DEFAULT_FILE))
     try:
         return path.name, parse_toml(read_text(path))
     except TextFileError as error:
@@ -571,7 +609,7 @@ def _unknown(
         if ours and variable not in _OTHER_VARIABLES and variable[5:].lower() not in known:
             unknown.append(variable)
     unknown += [f"{file_name}: {key}" for key in table if key not in known]
-    return [ConfigProblem(source, f"there is no such setting; settings are {settings}") for source in unknown]
+    return [ConfigProblem(source, f"unknown setting; the valid settings are {settings}") for source in unknown]
 
 
 def _inconsistencies(values: Mapping[str, object], sources: Mapping[str, str]) -> list[ConfigProblem]:
@@ -583,13 +621,13 @@ def _inconsistencies(values: Mapping[str, object], sources: Mapping[str, str]) -
     length = len(os.fsencode(path))
     if length > SOCKET_PATH_BYTES_MAX:
         reason = (
-            f"the agent's socket {path} would have a path of {length} bytes; the system allows {SOCKET_PATH_BYTES_MAX}"
+            f"the agent's socket path {path} is too long: {length} bytes, and the system allows {SOCKET_PATH_BYTES_MAX}"
         )
         problems.append(ConfigProblem(sources["socket" if given else "state_dir"], reason))
     if Path(os.path.realpath(path)).is_relative_to(os.path.realpath(state_dir)):
         reason = (
-            f"nobody but the agent's own user and root can reach {path}, because it is in the state directory; "
-            f"put it elsewhere, for example --socket-path {SHARED_SOCKET}"
+            f"only the agent's user and root can reach the socket {path}, because it is in the state directory; move "
+            f"it, for example with --socket-path {SHARED_SOCKET}"
         )
         for name, own in (("socket_owner", os.geteuid()), ("socket_group", os.getegid())):
             if values.get(name) not in (None, own):

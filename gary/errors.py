@@ -1,7 +1,8 @@
-"""What can go wrong, sorted by who can do something about it.
+"""Gary's exception classes and error codes.
 
-``CommandError`` is the answer to whoever asked; the others tell an operator of a node that the world failed. Each says
-what happened, why, and what to do next; none of them leaves state half changed.
+``CommandError`` is returned to the client that sent a command. The other errors report a failure of the disk, the
+configuration or the socket to the node's operator. Each states what happened, why, and what to do next. None of them
+leaves state partly changed.
 """
 
 from __future__ import annotations
@@ -12,9 +13,10 @@ from enum import StrEnum
 
 
 class ErrorCode(StrEnum):
-    """The kinds of refusal a command can end with; the same words in the HTTP answer and in sealed answers.
+    """The error code of a failed command, used both in HTTP responses and in encrypted responses between nodes.
 
-    ``elsewhere``: nothing was refused; other nodes hold what the command is about, and the answer says which.
+    ``elsewhere`` is a redirect: other nodes hold the deployment that the command refers to, and the response lists
+    them.
     """
 
     BAD_REQUEST = "bad_request"
@@ -29,13 +31,13 @@ class ErrorCode(StrEnum):
 
 
 class GaryError(Exception):
-    """Root of the errors that Gary raises on purpose."""
+    """The base class of all errors that Gary raises deliberately."""
 
 
 class CommandError(GaryError):
-    """A command that was not carried out. State is as it was, unless ``code`` is ``timeout``.
+    """Raised when a command was not carried out. State is unchanged, unless ``code`` is ``timeout``.
 
-    ``details``: what a program needs to go on from there.
+    ``details`` holds machine-readable data that a client needs to continue.
     """
 
     def __init__(
@@ -48,24 +50,30 @@ class CommandError(GaryError):
         self.details = dict(details or {})
 
     def to_json(self) -> dict[str, object]:
-        """The answer's body: ``{"error": {"code", "message", "hint"}}``, and ``"details"`` if there are any."""
+        """Return the response body: ``{"error": {"code", "message", "hint"}}``, plus ``"details"`` if any."""
         more = {"details": self.details} if self.details else {}
         return {"error": {"code": self.code.value, "message": self.message, "hint": self.hint, **more}}
 
 
 def error_in(answer: Mapping[str, object]) -> CommandError | None:
-    """The error that an answer is; None for one that is none. Whatever is in it, it can be raised and shown."""
+    """Return the ``CommandError`` in a JSON response, or None if it has none. A malformed error still gives a valid
+    one.
+    """
     error = answer.get("error")
     if not isinstance(error, Mapping):
-        return CommandError(ErrorCode.INTERNAL, "an error that nobody can read") if "error" in answer else None
+        return (
+            CommandError(ErrorCode.INTERNAL, "the response contains a malformed error") if "error" in answer else None
+        )
     code, details = error.get("code"), error.get("details")
     known = ErrorCode(code) if isinstance(code, str) and code in set(ErrorCode) else ErrorCode.INTERNAL
-    message = str(error.get("message", "refused without a reason"))
+    message = str(error.get("message", "the command failed, and the response gives no reason"))
     return CommandError(known, message, str(error.get("hint", "")), details if isinstance(details, Mapping) else None)
 
 
 class StorageFailed(GaryError):
-    """The disk did not take a write, or cannot be used at all. What was durable before still is, and nothing else."""
+    """Raised when a write to disk fails or the storage cannot be used. Earlier writes stay intact; this one is not
+    stored.
+    """
 
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
@@ -74,7 +82,10 @@ class StorageFailed(GaryError):
 
 @dataclass(frozen=True, slots=True)
 class ConfigProblem:
-    """One thing wrong in the configuration. ``source``: ``--bind``, ``GARY_BIND`` or ``gary.toml: bind``."""
+    """One error in the configuration.
+
+    ``source`` is where it was set: ``--bind``, ``GARY_BIND`` or ``gary.toml: bind``.
+    """
 
     source: str
     reason: str
@@ -84,7 +95,7 @@ class ConfigProblem:
 
 
 class ConfigError(GaryError):
-    """The configuration as a whole is refused; ``problems`` has all of them, in order of the settings."""
+    """Raised for an invalid agent configuration. ``problems`` lists all errors, in the order of the settings."""
 
     def __init__(self, problems: Sequence[ConfigProblem]) -> None:
         super().__init__("\n".join(str(problem) for problem in problems))
@@ -92,4 +103,7 @@ class ConfigError(GaryError):
 
 
 class SocketUnusable(GaryError):
-    """The agent's socket cannot be made where or as it is configured. Nothing was changed there."""
+    """Raised when the agent cannot create its Unix socket with the configured path or ownership.
+
+    Nothing was changed.
+    """

@@ -1,4 +1,4 @@
-"""Questions about files that have the same answer on every Python."""
+"""File system checks that behave the same on every Python version."""
 
 from __future__ import annotations
 
@@ -18,6 +18,6 @@ def exists(path: Path) -> bool:
         if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
             return False
         raise
-    except ValueError:  # No file has a null byte in its name.
+    except ValueError:  # A path with a null byte cannot exist.
         return False
     return True

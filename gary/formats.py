@@ -1,8 +1,8 @@
-"""The format of what Gary writes for others to read, and for its own next start.
+"""Format version numbers for the data that Gary sends to other nodes and stores on disk.
 
-One number counts for documents and for state directories. A node tells its peers the latest that it reads
-(``READS``), and writes what is new in a format only where all can read it who have to. ``docs/internals/formats.md``
-has every format that there is, and how each may change.
+One number covers both deployment documents and state directories. Each node announces the newest format that it can
+read (``READS``). A node writes in a newer format only if all nodes that need the data can read it.
+``docs/internals/formats.md`` describes every format and how it may change.
 """
 
 from __future__ import annotations
@@ -15,20 +15,20 @@ INTRODUCED_IN: Final[Mapping[int, str]] = {
     2: "0.2",
     3: "0.3",
 }
-"""Each format, and the first version of Gary that reads it."""
+"""Maps each format number to the first Gary version that can read it."""
 
 FIRST: Final = min(INTRODUCED_IN)
-"""The format of Gary 0.1, which says nothing of formats."""
+"""The format of Gary 0.1, which does not announce a format number."""
 READS: Final = max(INTRODUCED_IN)
-"""The latest format that this Gary reads."""
+"""The newest format that this version of Gary can read."""
 PINS: Final = 2
-"""The first format in which services have pins and a ``pull_policy``, and in which files are uploaded."""
+"""The first format that supports pinned images, ``pull_policy`` and uploaded files."""
 
 
 def last_version_without(format: int) -> str:
-    """The version of Gary that introduced the format before ``format``, for messages about who cannot read it."""
+    """Return the Gary version that introduced the format before ``format``, for messages about outdated nodes."""
     return INTRODUCED_IN[format - 1]
 
 
 OLDER: Final = last_version_without(READS)
-"""The version before this format. A message about one feature uses ``last_version_without`` and its format."""
+"""The Gary version of the previous format. A message about a specific feature uses ``last_version_without`` instead."""

@@ -1,4 +1,4 @@
-"""Who is who: nodes, deployments, slots, generations, and the one hash that orders nodes without asking anybody."""
+"""Identifiers for nodes, deployments, replica slots and spec versions, and rendezvous hashing to order nodes."""
 
 from __future__ import annotations
 
@@ -8,22 +8,22 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 NodeId = str
-"""32 lowercase hex characters."""
+"""The id of a node: 32 lowercase hex characters."""
 
 DeploymentId = str
-"""32 lowercase hex characters; opaque to everyone who does not know the name and the cluster's secret."""
+"""The id of a deployment: 32 lowercase hex characters. Computing it requires the name and the cluster's secret."""
 
 Pseudonym = str
-"""``~`` and 32 lowercase hex characters: what operators call a deployment towards nodes that need not know its name."""
+"""A hashed deployment name: ``~`` and 32 lowercase hex characters. Clients use it to hide the name from nodes."""
 
 Slot = str
-"""``service/index``; for global services ``service/<NodeId>``; and ``witness/i``."""
+"""The place of one replica: ``service/index``, ``service/<NodeId>`` for a global service, or ``witness/i``."""
 
 NODE_ID_SIZE_BYTES = 16
 WITNESS = "witness"
 PSEUDONYM_MARK = "~"
-_PSEUDONYMS_REMEMBERED_MAX = 4096
-_ORDERS_REMEMBERED_MAX = 256
+_PSEUDONYM_CACHE_SIZE = 4096
+_RENDEZVOUS_CACHE_SIZE = 256
 
 
 def is_node_id(value: object) -> bool:
@@ -31,31 +31,35 @@ def is_node_id(value: object) -> bool:
 
 
 def is_instance(text: str) -> bool:
-    """Whether ``text`` can name a life of a deployment, from its first deploy to its removal."""
+    """Whether ``text`` is a valid instance id, which identifies a deployment from first deploy to removal."""
     return len(text) <= 32 and text.isascii() and text.isalnum()
 
 
 def pseudonym(name: str, cluster: bytes) -> Pseudonym:
-    """The pseudonym of the deployment called ``name`` in the cluster with this id.
+    """Return the hashed form of the deployment name ``name`` in the cluster with the id ``cluster``.
 
-    scrypt (RFC 7914) makes trying names from a dictionary expensive. Costs about 10 ms and 4 MiB, so answers are
-    remembered, but no names.
+    scrypt (RFC 7914) makes dictionary attacks expensive. It costs about 10 ms and 4 MiB, so results are cached. The
+    cache does not hold the names.
     """
     return _pseudonym(hashlib.sha256(name.encode()).digest(), cluster)
 
 
-@lru_cache(_PSEUDONYMS_REMEMBERED_MAX)
+@lru_cache(_PSEUDONYM_CACHE_SIZE)
 def _pseudonym(digest: bytes, cluster: bytes) -> Pseudonym:
     return PSEUDONYM_MARK + hashlib.scrypt(digest, salt=cluster, n=2**12, r=8, p=1, dklen=16).hex()
 
 
 def deployment_id(pseudonym: Pseudonym, secret: bytes) -> DeploymentId:
-    """The opaque id of a deployment in the cluster that shares ``secret``: who does not know that cannot try at all."""
+    """Derive a deployment's id from its hashed name and the cluster's ``secret``. Without the secret, names cannot be
+    guessed.
+    """
     return hashlib.blake2b(pseudonym.encode(), key=secret, digest_size=16).hexdigest()
 
 
 def plain_name(written: str) -> str:
-    """What Gary calls a service or a network that a Compose file calls ``written``."""
+    """Normalize a service or network name from a Compose file: lower case, ``-`` for ``.``, and no leading ``_`` or
+    ``-``.
+    """
     return written.lower().replace(".", "-").lstrip("_-") or written
 
 
@@ -68,20 +72,20 @@ def index_of(slot: Slot) -> str:
 
 
 def slot_order(slot: Slot) -> tuple[str, int, str]:
-    """Sorts slots by service, then by index as a number where it is one."""
+    """Return a sort key that orders replica slots by service and then by index, numerically where possible."""
     service, _, index = slot.partition("/")
     return (service, int(index) if index.isdecimal() else -1, index)
 
 
 def rendezvous(key: str, nodes: Iterable[NodeId]) -> list[NodeId]:
-    """``nodes`` in the order in which they answer for ``key``: highest random weight (Thaler and Ravishankar, 1998).
+    """Sort ``nodes`` by their priority for ``key``, using rendezvous hashing (Thaler and Ravishankar, 1998).
 
-    Every node computes the same order for the same set; taking one node out leaves the order of the others as it was.
+    Every node computes the same order for the same set. Removing a node does not change the order of the others.
     """
     return list(_rendezvous(key, tuple(nodes)))
 
 
-@lru_cache(_ORDERS_REMEMBERED_MAX)
+@lru_cache(_RENDEZVOUS_CACHE_SIZE)
 def _rendezvous(key: str, nodes: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
     weights = {node: hashlib.blake2b(f"{key}\0{node}".encode(), digest_size=8).digest() for node in nodes}
     return tuple(sorted(nodes, key=weights.__getitem__))
@@ -89,11 +93,11 @@ def _rendezvous(key: str, nodes: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Generation:
-    """A version of a deployment's spec.
+    """The identifier of one version of a deployment's spec.
 
-    ``instance`` names the life of the deployment from its first deploy to its removal; ``clock`` is a hybrid logical
-    clock (milliseconds shifted by 16 bits, plus a counter; Kulkarni et al., 2014), so a later generation has a higher
-    one whatever the hosts' clocks say; ``author`` breaks ties.
+    ``instance`` identifies the deployment from its first deploy until its removal. ``clock`` is a hybrid logical clock
+    (milliseconds shifted by 16 bits, plus a counter; Kulkarni et al., 2014), so a later generation has a higher value
+    even if the hosts' clocks are wrong. ``author`` breaks ties.
     """
 
     instance: str
@@ -109,24 +113,26 @@ class Generation:
 
     @staticmethod
     def parse(text: str) -> Generation:
-        """The inverse of ``str``; raises ``ValueError`` for anything else."""
+        """Parse a generation from the string that ``str`` produces. Raises ``ValueError`` for any other string."""
         instance, clock, author = text.split(".")
         if not is_node_id(author) or not is_instance(instance) or len(clock) > 20:
-            raise ValueError("not a generation")
+            raise ValueError("invalid generation: expected INSTANCE.CLOCK.NODE_ID")
         generation = Generation(instance, int(clock, 16), author)
         if str(generation) != text:
-            raise ValueError("not the canonical form of a generation")
+            raise ValueError("invalid generation: not in canonical form")
         return generation
 
 
 def next_clock(wall_s: float, seen: int) -> int:
-    """The hybrid logical clock's next tick: ahead of the wall clock and of everything seen so far."""
+    """Return the next hybrid logical clock value: at least the wall clock time, and higher than the value ``seen``."""
     return max(int(wall_s * 1000) << 16, seen + 1)
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Claim:
-    """The immutable birth mark of a promise; the lower one wins when two nodes hold one slot."""
+    """The fixed Lamport timestamp of a node's promise to run a replica. If two nodes run the same one, the lower claim
+    wins.
+    """
 
     lamport: int
     node: NodeId

@@ -1,4 +1,4 @@
-"""How Gary starts one of its own modules as a process."""
+"""Build the command line that starts one of Gary's modules as a Python subprocess."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from pathlib import Path
 
 
 def module_command(module: str, *arguments: str) -> list[str]:
-    """The command line that runs ``module`` of this very Gary.
+    """Return the command line that runs ``module`` from the same Gary installation as this process.
 
-    ``python -m`` looks in the working directory first, where any folder named ``gary`` would hide the package. ``-P``
-    prevents that. It is left out only where this process has itself found Gary that way, in a checkout.
+    ``python -m`` searches the working directory first, where any folder named ``gary`` would hide the package. ``-P``
+    prevents that. It is omitted only if this process itself imported Gary from the working directory, as in a checkout.
     """
     is_found_here = not sys.flags.safe_path and Path(sys.path[0]).resolve() == Path(__file__).resolve().parents[1]
     return [sys.executable, *([] if is_found_here else ["-P"]), "-m", module, *arguments]

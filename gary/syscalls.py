@@ -1,8 +1,8 @@
-"""Linux calls that Python lacks, in all builds or in some, made through the C library.
+"""ctypes wrappers for Linux system calls that some or all Python builds lack.
 
-Python offers a call only if the C library on the machine that built it had that call. Portable builds, such as those of
-conda-forge and older ones of uv, are made with very old libraries. These functions use the library of the host on every
-build, so there is one code path to test. They need glibc 2.27 or musl 1.1.20, and raise ``OSError`` as ``os`` does.
+Python offers a call only if the C library of its build machine had it. Portable builds, such as those of conda-forge
+and older ones of uv, use very old libraries. These wrappers use the host's C library on every build, so there is one
+code path to test. They need glibc 2.27 or musl 1.1.20, and raise ``OSError`` like the ``os`` module.
 """
 
 from __future__ import annotations
@@ -19,22 +19,24 @@ _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 _IN_ATTRIB: Final = 0x4
 _MFD_CLOEXEC: Final = 1
 _SYS_PIDFD_OPEN: Final = 434
-"""The same on amd64 and arm64. glibc has a function for it only since 2.36."""
+"""The system call number, which is the same on amd64 and arm64. glibc has a wrapper only since 2.36."""
 _POSIX_SPAWN_SETSIGDEF: Final = 0x04
 _POSIX_SPAWN_SETSIGMASK: Final = 0x08
 _POSIX_SPAWN_SETSID: Final = 0x80
 
 _Opaque: Final = ctypes.c_uint64 * 128
-"""Aligned room for a structure that only the C library reads. The largest, ``posix_spawnattr_t``, has 336 bytes."""
+"""An aligned buffer for an opaque C structure. The largest, ``posix_spawnattr_t``, has 336 bytes."""
 
 
 def memfd_create(name: str) -> int:
-    """The descriptor of a new file that exists only in memory. Child processes do not inherit it."""
+    """Create a file that exists only in memory, and return its descriptor. Child processes do not inherit it."""
     return _check_errno(_LIBC.memfd_create(_c_string(name), _MFD_CLOEXEC))
 
 
 def pidfd_open(pid: int) -> int:
-    """A descriptor that becomes readable when the process ends. Raises ``ProcessLookupError`` if there is none."""
+    """Return a descriptor that becomes readable when process ``pid`` exits. Raises ``ProcessLookupError`` if it is
+    gone.
+    """
     return _check_errno(_LIBC.syscall(*map(ctypes.c_long, (_SYS_PIDFD_OPEN, pid, 0))))
 
 
@@ -44,7 +46,7 @@ def setns(descriptor: int, kind: int) -> None:
 
 
 def getsockopt(descriptor: int, level: int, option: int, request: bytes) -> bytes:
-    """Read a socket option that takes input in the buffer for its result, which has the size of ``request``."""
+    """Read a socket option whose result buffer also carries input. The result has the same size as ``request``."""
     buffer, size = ctypes.create_string_buffer(request, len(request)), ctypes.c_uint32(len(request))
     _check_errno(_LIBC.getsockopt(descriptor, level, option, buffer, ctypes.byref(size)))
     return buffer.raw
@@ -56,14 +58,14 @@ def syncfs(descriptor: int) -> None:
 
 
 def open_inotify() -> int:
-    """A non-blocking descriptor for ``watch_attributes``."""
+    """Create a non-blocking inotify instance for ``watch_attributes``, and return its descriptor."""
     return _check_errno(_LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
 
 
 def watch_attributes(inotify: int, directory: Path) -> None:
-    """Make ``inotify`` readable when ``directory`` or one of its entries gets a mode or an owner.
+    """Add an inotify watch that fires when the mode or owner of ``directory`` or one of its entries changes.
 
-    The watch ends when the directory is removed. Adding it twice does no harm.
+    The watch ends when the directory is removed. Adding it twice is harmless.
     """
     _check_errno(_LIBC.inotify_add_watch(inotify, _c_string(directory), _IN_ATTRIB))
 
@@ -91,14 +93,14 @@ def spawn_session(
             _check_result(_LIBC.posix_spawn_file_actions_addclose(actions, descriptor))
         _check_result(_LIBC.posix_spawnattr_init(attributes))
         stack.callback(_LIBC.posix_spawnattr_destroy, attributes)
-        _ask_for_new_session(attributes)
+        _request_new_session(attributes)
         _check_result(
             _LIBC.posix_spawn(ctypes.byref(pid), arguments[0], actions, attributes, arguments, variables), argv[0]
         )
     return pid.value
 
 
-def _ask_for_new_session(attributes: ctypes.Array[ctypes.c_uint64]) -> None:
+def _request_new_session(attributes: ctypes.Array[ctypes.c_uint64]) -> None:
     signals = _Opaque()
     _check_errno(_LIBC.sigemptyset(signals))
     _check_result(_LIBC.posix_spawnattr_setsigmask(attributes, signals))
@@ -120,13 +122,13 @@ def _c_strings(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
 
 
 def _check_errno(result: int) -> int:
-    """For functions that return -1 and set ``errno``."""
+    """Return the result of a C function, or raise ``OSError`` from ``errno`` if the result is negative."""
     if result < 0:
         _check_result(ctypes.get_errno())
     return result
 
 
 def _check_result(number: int, path: str | None = None) -> None:
-    """For functions that return an error number, or 0."""
+    """Raise ``OSError`` if a C function returned an error number instead of 0."""
     if number:
         raise OSError(number, os.strerror(number), path)

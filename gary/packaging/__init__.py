@@ -1,1 +1,1 @@
-"""What makes a wheel and a Debian package of a checkout. No agent and no command imports it."""
+"""Scripts that build a wheel and a Debian package from a checkout. Neither the agent nor the CLI imports this."""

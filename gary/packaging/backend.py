@@ -1,6 +1,6 @@
-"""The build backend (PEP 517): that of setuptools, after a look at the version of Python.
+"""The PEP 517 build backend: it checks the Python version and then delegates to setuptools.
 
-pip runs it before it reads ``requires-python``, and its own refusal does not say what to do.
+pip runs the backend before it checks ``requires-python``, and pip's own error does not suggest a fix.
 """
 
 import sys
@@ -10,7 +10,7 @@ from setuptools import build_meta
 if not (3, 11) <= sys.version_info[:2] < (3, 15):
     sys.exit(
         f"Gary needs Python 3.11 to 3.14, and this is {sys.version_info[0]}.{sys.version_info[1]}.\n"
-        "uv brings one that fits. In a checkout, or with git+URL in place of the dot:\n"
+        "uv can install a supported version. Run this in a checkout, or replace the dot with git+URL:\n"
         "    uv tool install --python 3.12 ."
     )
 

@@ -1,13 +1,13 @@
 #!/bin/sh
-# build.sh wheel|package PYTHON DIRECTORY, at the top of a checkout: what `make wheel` and `make package` run.
-# The package is for the architecture and the C library of this host, and for the minor version of PYTHON.
+# Usage: build.sh wheel|package PYTHON DIRECTORY. `make wheel` and `make package` run it from the checkout's root.
+# The package targets this host's architecture and C library, and the minor version of PYTHON.
 set -eu
 umask 022
 unset PYTHONPATH PYTHONPYCACHEPREFIX
 what=$1 python=$2 dist=$3
 
 if [ "$what" = package ] && ! command -v dpkg-deb >/dev/null; then
-    echo "A Debian package is built on the system that it is for, and dpkg-deb is not here. Try: make wheel" >&2
+    echo "Cannot build a Debian package: dpkg-deb is not installed. Build it on the target system. Try: make wheel" >&2
     exit 1
 fi
 
@@ -28,7 +28,7 @@ make_wheel() {
     "$python" -m venv "$scratch/tools"
     sed -n '/^setuptools==/,/# via/p' requirements.lock > "$scratch/tools.lock"
     pip install --no-compile --require-hashes --requirement "$scratch/tools.lock"
-    # From a copy: setuptools would pack what former builds have left in the checkout.
+    # Build from a copy, because setuptools would include leftovers from earlier builds in the checkout.
     mkdir "$scratch/source"
     cp -R pyproject.toml README.md LICENSE crdt gary gossip simulations "$scratch/source"
     pip wheel --no-deps --no-build-isolation --wheel-dir "$dist" "$scratch/source"
@@ -40,7 +40,7 @@ add_environment() {
     pip --python "$environment/bin/python" install --no-compile --only-binary :all: \
         --require-hashes --requirement requirements-agent.lock
     pip --python "$environment/bin/python" install --no-compile --no-deps --no-index --find-links "$dist" "gary==$version"
-    # Compiled here, so that dpkg knows every file, and users who cannot write there start as quickly as root.
+    # Precompile, so that dpkg tracks every file and Gary starts quickly for users who cannot write bytecode there.
     "$python" -m compileall -q -f -s "$root" -p / "$environment/lib"
 }
 

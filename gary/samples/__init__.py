@@ -1,1 +1,1 @@
-"""Compose files that come with Gary, for ``gary demo``."""
+"""The sample Compose files that ``gary demo`` deploys."""

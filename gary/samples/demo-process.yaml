@@ -1,4 +1,4 @@
-# The same eight replicas as in demo.yaml, as plain programs of the host, for `gary demo` without a container engine.
+# The same eight replicas as in demo.yaml, as plain host processes, for `gary demo` without a container engine.
 name: demo
 
 services:

@@ -84,7 +84,7 @@ def test_all_that_is_wrong_is_said_at_once_with_its_source(tmp_path: Path) -> No
         "GARY_LOG_FORMAT",
         "gary.toml: log_level",
     ]
-    assert "there is no such setting" in str(caught.value)
+    assert "unknown setting" in str(caught.value)
 
 
 @pytest.mark.parametrize(
@@ -93,20 +93,23 @@ def test_all_that_is_wrong_is_said_at_once_with_its_source(tmp_path: Path) -> No
         ({"bind": "127.0.0.1:65535"}, "next port"),
         ({"bind": "::1:7946"}, "brackets"),
         ({"bind": "127.0.0.1:0"}, "from 1 to 65535"),
-        ({"name": "a b"}, "not a node name"),
+        ({"name": "a b"}, "invalid node name"),
         ({"labels": ["a=1", "a=2"]}, "twice"),
         ({"runtimes": ["docker", "docker"]}, "twice"),
-        ({"docker_host": "/var/run/docker.sock"}, "engine's address"),
+        ({"docker_host": "/var/run/docker.sock"}, "invalid Docker host"),
         ({"state_dir": "/" + "long/" * 30}, "107"),
         ({"state_dir": "~nobody-of-this-name/gary"}, "home directory"),
         ({"state_dir": "x" * 300}, "too long"),
-        ({"state_dir": "a\0b"}, "not a path"),
+        ({"state_dir": "a\0b"}, "invalid path"),
         ({"socket": "/run/" + "long/" * 30}, "--socket-path: .* 107"),
-        ({"socket": "/run/x/s", "socket_group": "no-such-group"}, "--socket-group: there is no group 'no-such-group'"),
-        ({"socket": "/run/x/s", "socket_owner": "no-such-user"}, "--socket-owner: there is no user 'no-such-user'"),
-        ({"socket": "/run/x/s", "socket_owner": "9" * 10}, "not the number of a user"),
-        ({"socket_group": os.getegid() + 1}, "--socket-group: nobody but the agent's own user .* --socket-path /run"),
-        ({"socket_owner": os.geteuid() + 1}, "--socket-owner: nobody but the agent's own user"),
+        (
+            {"socket": "/run/x/s", "socket_group": "no-such-group"},
+            "--socket-group: group 'no-such-group' does not exist",
+        ),
+        ({"socket": "/run/x/s", "socket_owner": "no-such-user"}, "--socket-owner: user 'no-such-user' does not exist"),
+        ({"socket": "/run/x/s", "socket_owner": "9" * 10}, "invalid user id"),
+        ({"socket_group": os.getegid() + 1}, "--socket-group: only the agent's user and root .* --socket-path /run"),
+        ({"socket_owner": os.geteuid() + 1}, "--socket-owner: only the agent's user and root"),
         ({"config": "/nowhere/gary.toml"}, "cannot be read"),
     ],
 )
@@ -247,11 +250,11 @@ def test_the_range_and_the_kind_of_private_networks_reach_the_agent(tmp_path: Pa
 @pytest.mark.parametrize(
     ("addresses", "reason"),
     [
-        ("10.0.0.0/21", "at least a /20"),
-        ("172.0.0.0/11", "is not within"),
-        ("100.64.0.0/10", "is not within"),
+        ("10.0.0.0/21", "the minimum is a /20"),
+        ("172.0.0.0/11", "must be within"),
+        ("100.64.0.0/10", "must be within"),
         ("10.0.0.1/16", "host bits"),
-        ("fd00::/8", "no range of IPv4"),
+        ("fd00::/8", "expected an IPv4 range"),
     ],
 )
 def test_a_range_that_cannot_hold_private_networks_is_refused(tmp_path: Path, addresses: str, reason: str) -> None:

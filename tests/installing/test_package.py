@@ -115,7 +115,7 @@ def _is_upgraded_while_containers_run_on(debian: Debian) -> None:
 
 def _goes_back_and_stays_disabled(debian: Debian) -> None:
     debian.run("systemctl disable --now gary; touch /usr/local/bin/gary")
-    assert "/usr/local/bin/gary hides the package's own" in debian.run(f"{INSTALL} /gary.deb")
+    assert "/usr/local/bin/gary hides the file from this package" in debian.run(f"{INSTALL} /gary.deb")
     assert debian.run("! systemctl is-enabled gary") == "disabled"
     debian.run("! systemctl is-active gary")
     debian.run("systemctl enable --now gary")
