@@ -1,1 +1,1 @@
-"""One deployment on one of its members: its document, what follows from that, and what this member does about it."""
+"""A deployment on one of its member nodes: its replicated document, scheduling, containers, networks and updates."""

@@ -1,6 +1,7 @@
-"""Whose claims on the addresses of a deployment's private networks count: the same for all who hold the same changes.
+"""Resolve the nodes' competing claims on IP ranges, subnets and addresses into one allocation.
 
-Of two claims on the same the older one wins. What nodes claim, and why, is in ``networks``.
+The older of two conflicting claims wins, so nodes with the same changes get the same result. ``address_claims`` decides
+what a node claims.
 """
 
 from __future__ import annotations
@@ -24,13 +25,16 @@ from gary.identity import NodeId, Slot
 
 
 def is_occupied(network: IPv4Network, occupied: Iterable[IPv4Network]) -> bool:
-    """Whether some of its addresses mean something else."""
+    """Whether ``network`` overlaps any of the ``occupied`` IP ranges."""
     return any(network.overlaps(other) for other in occupied)
 
 
 @dataclass(frozen=True)
 class Allocation:
-    """``layouts``: of the networks that something is in. The claims are those of nodes that have not left."""
+    """The IP ranges, subnets and addresses that are in effect in a deployment's private networks.
+
+    ``layouts``: the layout of each network that is in use. The claims are those of nodes that have not left.
+    """
 
     layouts: Mapping[str, Layout]
     range_claims: tuple[RangeClaim, ...] = ()
@@ -40,7 +44,7 @@ class Allocation:
 
     @cached_property
     def standing_ranges(self) -> Mapping[str, RangeClaim]:
-        """The claim that counts on the range of each network, whether another one has the same or not."""
+        """The winning range claim of each network, even if it overlaps the range of another network."""
         found: dict[str, RangeClaim] = {}
         for claim in sorted(self.range_claims, key=lambda claim: (-claim.turn, claim.since, claim.node)):
             found.setdefault(claim.network, claim)
@@ -48,9 +52,9 @@ class Allocation:
 
     @cached_property
     def ranges(self) -> Mapping[str, IPv4Network]:
-        """The addresses of each network that has some. No two have the same."""
+        """The IP range of each network that has one. No two networks have the same range."""
         found = {network: layout.chosen for network, layout in self.layouts.items() if layout.chosen is not None}
-        # Two sides of a broken network may have claimed the same range for two networks.
+        # Two sides of a network partition may have claimed the same range for different networks.
         for claim in sorted(self.standing_ranges.values(), key=lambda claim: (claim.since, claim.turn, claim.network)):
             if claim.network in self.layouts and not is_occupied(claim.addresses, found.values()):
                 found.setdefault(claim.network, claim.addresses)
@@ -58,7 +62,7 @@ class Allocation:
 
     @cached_property
     def owners(self) -> Mapping[tuple[str, int], NodeId]:
-        """Whose each subnet of each network is."""
+        """The node that owns each subnet, by network name and subnet number."""
         owners: dict[tuple[str, int], NodeId] = {}
         for claim in sorted(self.subnet_claims, key=lambda claim: (claim.lamport, claim.node)):
             if claim.network in self.layouts and claim.subnet in self.layouts[claim.network].member_subnets:
@@ -66,11 +70,11 @@ class Allocation:
         return owners
 
     def is_full_for(self, node: NodeId, network: str) -> bool:
-        """Whether others have all subnets of that network."""
+        """Whether other nodes own all subnets of ``network``, so that none is left for ``node``."""
         return all(self.owners.get((network, subnet), node) != node for subnet in self.layouts[network].member_subnets)
 
     def subnets(self, network: str) -> Mapping[NodeId, tuple[str, ...]]:
-        """The subnets of each member that has any in that network, the one with its gateway first."""
+        """Return each member's subnets in ``network``. A member's first subnet contains its gateway."""
         return self._subnets.get(network, {})
 
     @cached_property
@@ -78,31 +82,39 @@ class Allocation:
         found: dict[str, dict[NodeId, tuple[str, ...]]] = {}
         for claim in self.subnet_claims:
             if claim.network in self.ranges and self.owners.get((claim.network, claim.subnet)) == claim.node:
-                subnet, those = subnet_at(self.ranges[claim.network], claim.subnet), found.setdefault(claim.network, {})
-                those[claim.node] = (*those.get(claim.node, ()), subnet)
+                subnet, by_node = (
+                    subnet_at(self.ranges[claim.network], claim.subnet),
+                    found.setdefault(claim.network, {}),
+                )
+                by_node[claim.node] = (*by_node.get(claim.node, ()), subnet)
         return found
 
     def addresses(self, network: str) -> Mapping[tuple[NodeId, Slot], str]:
-        """The address in that network of what each node keeps on each slot, where that has one and has not lost it."""
+        """Return each container's IP address in ``network``, by node and slot. Lost subnets are ignored."""
         return self._addresses.get(network, {})
 
     @cached_property
     def _addresses(self) -> Mapping[str, Mapping[tuple[NodeId, Slot], str]]:
         found: dict[str, dict[tuple[NodeId, Slot], str]] = {}
-        for one in self.slot_addresses:
-            if one.network in self.ranges and self.owners.get((one.network, subnet_of(one.offset))) == one.node:
-                address = address_at(self.ranges[one.network], one.offset)
-                found.setdefault(one.network, {})[one.node, one.slot] = address
+        for entry in self.slot_addresses:
+            if entry.network in self.ranges and self.owners.get((entry.network, subnet_of(entry.offset))) == entry.node:
+                address = address_at(self.ranges[entry.network], entry.offset)
+                found.setdefault(entry.network, {})[entry.node, entry.slot] = address
         return found
 
     def virtual_offsets(self, network: str) -> Mapping[str, int]:
-        """Each service's oldest claim on an address of that network that no other service has claimed before.
+        """Return the offset of each service's virtual IP address: its oldest claim that no other service made first.
 
-        So a clash of two services never moves a third one. An address that the spec names comes before any claim.
+        So a conflict between two services never changes the address of a third. A static address in the spec wins over
+        any claim.
         """
         layout = self.layouts.get(network, Layout())
-        said = (one for one in self.virtual_claims if one.network == network and one.offset in layout.virtual_offsets)
-        stated = sorted(said, key=lambda claim: (claim.since, claim.node, claim.service))
+        usable = (
+            claim
+            for claim in self.virtual_claims
+            if claim.network == network and claim.offset in layout.virtual_offsets
+        )
+        stated = sorted(usable, key=lambda claim: (claim.since, claim.node, claim.service))
         owners: dict[int, str] = {}
         for claim in stated:
             owners.setdefault(claim.offset, claim.service)

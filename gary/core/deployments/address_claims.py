@@ -1,19 +1,19 @@
-"""The private networks of a deployment: who has which of their addresses, as one node sees it.
+"""IP address management (IPAM): decide which ranges, subnets and addresses this node claims in private networks.
 
-Nobody hands out addresses. For each network each node claims what it needs, and says so in the document:
+There is no central allocator. In each network, every node claims what it needs and records that in the document:
 
-- The first caller (``assignment.callers``) with a host that can have private networks claims the range, and an address
-  for each service.
-- A member that keeps slots claims subnets, and gives each slot an address in them.
+- The first-ranked member (``assignment.callers``) whose host supports private networks claims the network's range, and
+  a virtual IP address for each service.
+- Each member that runs slots claims subnets, and assigns each slot an address in them.
 
-Two that did not hear of each other may claim the same. Then the older claim wins, which is the same one for all who
-hold the same changes, and the other node claims something else. So that this is rare, each begins to look in a place of
-its own: members by their rank among all nodes. For a service and for the range all begin in the same place, where both
-sides of a broken network claim alike.
+Two nodes that have not synced may claim the same thing. All nodes then agree that the older claim wins, and the loser
+claims something else. To make that rare, each member starts its search for subnets at a different position, given by
+its rank among all nodes. For ranges and service addresses all nodes start at the same position, so both sides of a
+network partition make the same claim.
 
-The address of a service is claimed, and not derived from its name: there are too few for names that hash alike to be
-rare, and to tell such names apart by what else is in the spec would change addresses with the spec. A claim on a
-service's address is never given back, so the address is the same for as long as there is the deployment.
+A service's address is claimed rather than derived from its name. There are too few addresses to avoid hash collisions,
+and resolving collisions from the rest of the spec would change addresses whenever the spec changes. The claim is never
+released, so the address is stable for the lifetime of the deployment.
 """
 
 from __future__ import annotations
@@ -46,13 +46,14 @@ from gary.identity import NodeId, Slot, service_of, slot_order
 from gary.spec import Service
 
 NETWORKS_SINCE = 2
-"""The format of documents that has private networks."""
+"""The first document format that supports private networks."""
 
 
 @dataclass(frozen=True, slots=True)
 class Claims:
-    """What a node has to state now; empty: nothing. ``subnets``: if any of a network, all that it has there from now
-    on.
+    """The new IP ranges, subnets and addresses that a node must record in the document.
+
+    If ``subnets`` has any entry for a network, it lists all of the node's subnets in that network.
     """
 
     ranges: tuple[RangeClaim, ...] = ()
@@ -69,30 +70,30 @@ def claims(
     lacking: Collection[NodeId] = (),
     space: IPv4Network = SPACE,
 ) -> Claims:
-    """What this node has to claim, so that each of ``slots`` has an address in each of its networks.
+    """Return what this node must claim so that each of ``slots`` has an IP address in each of its networks.
 
-    ``slots``: all that it keeps, is about to start, or still has a container of. ``occupied``: addresses that mean
-    something else on this host, such as the ranges of other deployments. ``lacking``: members whose hosts have no
-    private networks, and that claim nothing. ``space``: from where this node draws ranges.
+    ``slots``: all slots that the node runs, is about to start or still has a container for. ``occupied``: ranges that
+    this host uses for something else, such as other deployments. ``lacking``: members without private networks, which
+    claim nothing. ``space``: the pool for new ranges.
     """
     if state.format < NETWORKS_SINCE or not state.networks:
         return Claims()
     is_first = next((caller for caller in callers(state, view, "") if caller not in lacking), "") == view.node
-    seated = (address_key for slot in slots for address_key in address_keys(state, view.node, slot))
-    order, ranges = sorted(seated, key=slot_order), dict(state.allocation.ranges)
+    keys = (address_key for slot in slots for address_key in address_keys(state, view.node, slot))
+    order, ranges = sorted(keys, key=slot_order), dict(state.allocation.ranges)
     due = Claims()
     for network in state.networks:
-        said = _said(state, view.node, network)
-        connected = [slot for slot in order if said.get(slot) or _is_in(state, slot, network)]
+        recorded = _recorded_offsets(state, view.node, network)
+        connected = [slot for slot in order if recorded.get(slot) or _is_in(state, slot, network)]
         others = (*occupied, *(addresses for name, addresses in ranges.items() if name != network))
-        # Other applications are in a shared network, too: one host does not give all of them other addresses.
+        # Other applications use a shared network too, so a conflict on one host must not renumber it.
         may_move = bool(connected) and not state.is_network and state.allocation.layouts[network].chosen is None
         present = ranges.get(network)
         is_due = is_first if present is None else may_move and is_occupied(present, others)
         range = _range(state, network, view.node, others, space) if is_due else None
         if range is not None:
             ranges[network] = range.addresses
-        subnets = _subnets(state, network, view, len(connected) or _is_entered(state, view, network, occupied))
+        subnets = _subnets(state, network, view, len(connected) or _forwards_ports(state, view, network, occupied))
         due = Claims(
             ranges=(*due.ranges, *([] if range is None else [range])),
             virtuals=(*due.virtuals, *(_virtuals(state, network, view.node) if is_first else ())),
@@ -103,6 +104,7 @@ def claims(
 
 
 def state_claims(draft: Draft, due: Claims) -> None:
+    """Add the ranges, subnets and addresses in ``due`` to ``draft``."""
     for range in due.ranges:
         draft.claim_range(range)
     for network in dict.fromkeys(claim.network for claim in due.subnets):
@@ -113,11 +115,11 @@ def state_claims(draft: Draft, due: Claims) -> None:
         draft.give_address(address)
 
 
-# Which networks
+# Network selection
 
 
 def in_order(state: State, service: Service | None) -> list[str]:
-    """The networks of ``service``, those with a way out first: its containers take that of the first one."""
+    """Return the service's networks, non-internal ones first. The first one provides the container's default route."""
     return sorted(networks_of(service), key=lambda network: (is_internal(state, network), network))
 
 
@@ -127,19 +129,19 @@ def _is_in(state: State, slot: Slot, network: str) -> bool:
 
 def _services_in(state: State, network: str) -> Iterable[str]:
     if state.is_network:
-        return dict.fromkeys(service_of(guest.slot) for guest in state.guests)
+        return dict.fromkeys(service_of(endpoint.slot) for endpoint in state.guests)
     return [name for name, service in state.services.items() if network in networks_of(service)]
 
 
 def is_internal(state: State, network: str) -> bool:
-    said = () if state.spec is None else state.spec.networks
-    return any(one.name == network and one.internal for one in said)
+    networks = () if state.spec is None else state.spec.networks
+    return any(candidate.name == network and candidate.internal for candidate in networks)
 
 
 def ingress_network(state: State, view: ClusterView, service: Service) -> str:
-    """The network through which the ports of this node lead to ``service``; empty: there are none.
+    """Return the network through which this node forwards the service's published ports; empty if it forwards none.
 
-    Not all members have a part in networks that are shared with other applications.
+    Shared networks are not used for this, because not every member is attached to them.
     """
     own = [network for network in in_order(state, service) if network in state.networks]
     is_entry = not service.entries or view.node in view.entries.get(service.name, ())
@@ -152,27 +154,27 @@ def ingress_network(state: State, view: ClusterView, service: Service) -> str:
 def _range(
     state: State, network: str, node: NodeId, occupied: Collection[IPv4Network], space: IPv4Network
 ) -> RangeClaim | None:
-    """A claim on a new range for that network; None: none is free."""
-    standing = state.allocation.standing_ranges.get(network)
+    """Return a claim on a free address range for the network, or None if no range is free."""
+    current = state.allocation.standing_ranges.get(network)
     assert state.effective is not None
-    turn = 0 if standing is None else standing.turn + 1
+    turn = 0 if current is None else current.turn + 1
     ranges = _ranges(f"{state.effective.instance}/{network}/{turn}", space)
     free = next((addresses for addresses in ranges if not is_occupied(addresses, occupied)), None)
     return None if free is None else RangeClaim(node, network, turn, state.clock, free)
 
 
 def _ranges(seed: str, space: IPv4Network) -> Iterator[IPv4Network]:
-    """All ranges that there are, from one that ``seed`` names."""
+    """Yield every possible address range in ``space``, starting at a position derived from ``seed``."""
     size, count = 1 << (space.max_prefixlen - RANGE_PREFIX), 1 << (RANGE_PREFIX - space.prefixlen)
     first = int(space.network_address)
-    return (IPv4Network((first + number * size, RANGE_PREFIX)) for number in _from(_hash(seed), range(count)))
+    return (IPv4Network((first + number * size, RANGE_PREFIX)) for number in _rotated(_hash(seed), range(count)))
 
 
 # Subnets
 
 
-def _is_entered(state: State, view: ClusterView, network: str, occupied: Collection[IPv4Network]) -> bool:
-    """Whether a host without containers there has a part in it, too, because its ports lead there."""
+def _forwards_ports(state: State, view: ClusterView, network: str, occupied: Collection[IPv4Network]) -> bool:
+    """Whether this host needs a subnet in the network to forward published ports, even without containers in it."""
     addresses = state.allocation.ranges.get(network)
     leads_there = any(ingress_network(state, view, service) == network for service in state.services.values())
     return leads_there and addresses is not None and not is_occupied(addresses, occupied)
@@ -183,7 +185,7 @@ def _claimed_by(state: State, network: str, node: NodeId) -> tuple[SubnetClaim, 
 
 
 def _subnets(state: State, network: str, view: ClusterView, containers: int) -> tuple[SubnetClaim, ...]:
-    """What this node is to have: what it has, without what it has lost, and as much more as it needs."""
+    """Return the subnets that this node should have: those that it still owns, plus enough new ones for its needs."""
     node, owners = view.node, state.allocation.owners
     kept = tuple(claim for claim in _claimed_by(state, network, node) if owners.get((network, claim.subnet)) == node)
     missing = -(-containers // CONTAINERS_PER_SUBNET) - len(kept)
@@ -192,22 +194,22 @@ def _subnets(state: State, network: str, view: ClusterView, containers: int) -> 
     stated = [claim for claim in state.subnets if claim.network == network]
     claimed = {claim.subnet for claim in stated}
     order = list(_by_rank(node, {node, *view.alive, *state.members}, state.allocation.layouts[network].member_subnets))
-    given_back = [one for one in order if one in claimed and (network, one) not in owners]
-    # Who was forgotten may come back. So what nobody has ever claimed comes first.
-    free = chain((one for one in order if one not in claimed), given_back)
+    given_back = [subnet for subnet in order if subnet in claimed and (network, subnet) not in owners]
+    # A removed member may come back, so prefer subnets that were never claimed.
+    free = chain((subnet for subnet in order if subnet not in claimed), given_back)
     lamport = 1 + max((claim.lamport for claim in stated), default=0)
     return (*kept, *(SubnetClaim(node, network, lamport, subnet) for subnet in islice(free, missing)))
 
 
 def _by_rank(node: NodeId, known: Collection[NodeId], subnets: Sequence[int]) -> Iterator[int]:
-    """All subnets for members, in the order in which ``node`` takes them.
+    """Yield all subnets in the order in which ``node`` tries to claim them.
 
-    It begins at its rank among those that are known, and goes on in steps of their number. So they do not meet, however
-    many subnets each needs, until there are none left in its steps.
+    The node starts at its rank among the known nodes and advances in steps of their number. So nodes do not collide,
+    however many subnets each needs, until a node has used up its share.
     """
     rank = sum(other < node for other in known)
     steps = subnets[rank :: len(known)]
-    return chain(steps, (subnet for subnet in _from(rank, subnets) if subnet not in steps))
+    return chain(steps, (subnet for subnet in _rotated(rank, subnets) if subnet not in steps))
 
 
 # Addresses of containers
@@ -216,51 +218,55 @@ def _by_rank(node: NodeId, known: Collection[NodeId], subnets: Sequence[int]) ->
 def _addresses(
     state: State, network: str, node: NodeId, slots: Sequence[Slot], subnets: Iterable[SubnetClaim]
 ) -> tuple[SlotAddress, ...]:
-    """An address for each of ``slots`` that has none in ``subnets``, which are this node's."""
-    said = _said(state, node, network)
+    """Assign an IP address from this node's ``subnets`` to each of ``slots`` that does not have one there yet."""
+    recorded = _recorded_offsets(state, node, network)
     usable = {offset: None for claim in subnets for offset in container_offsets(claim.subnet)}
     kept: dict[int, Slot] = {}
     for slot in slots:
-        if said.get(slot) in usable:
-            kept.setdefault(said[slot], slot)
+        if recorded.get(slot) in usable:
+            kept.setdefault(recorded[slot], slot)
     missing = sorted({*slots} - {*kept.values()}, key=slot_order)
-    former = {slot: said[slot] for slot in said.keys() - {*slots}}
-    # Some clients remember an address for long. So those that nobody had before come first.
+    former = {slot: recorded[slot] for slot in recorded.keys() - {*slots}}
+    # Some clients cache an address for a long time, so prefer addresses that were never used.
     free = sorted((offset for offset in usable if offset not in kept), key={*former.values()}.__contains__)
     given = dict(zip(missing, free, strict=False))
-    # A slot that comes back is not to find its former address, which is another one's now.
+    # Clear a former slot's address when it is reassigned, so the slot does not get it back if it returns.
     taken = {slot: NOWHERE for slot in sorted(former) if former[slot] in given.values()}
     return tuple(SlotAddress(node, network, slot, offset) for slot, offset in {**given, **taken}.items())
 
 
-def _said(state: State, node: NodeId, network: str) -> dict[Slot, int]:
-    return {one.slot: one.offset for one in state.addresses if (one.node, one.network) == (node, network)}
+def _recorded_offsets(state: State, node: NodeId, network: str) -> dict[Slot, int]:
+    return {
+        address.slot: address.offset
+        for address in state.addresses
+        if (address.node, address.network) == (node, network)
+    }
 
 
 # Addresses of services
 
 
 def _virtuals(state: State, network: str, node: NodeId) -> tuple[VirtualClaim, ...]:
-    """A claim for each service that has no address. Without a free one, its name stands for its replicas."""
+    """Claim a virtual IP address for each service without one. If none is free, DNS returns the service's replicas."""
     known, offsets = state.allocation.virtual_offsets(network), state.allocation.layouts[network].virtual_offsets
     claimed = {claim.offset for claim in state.virtuals if claim.network == network}
     found = []
     for name in _services_in(state, network):
         if name not in known:
-            offset = next((one for one in _from(_hash(name), offsets) if one not in claimed), None)
+            offset = next((candidate for candidate in _rotated(_hash(name), offsets) if candidate not in claimed), None)
             if offset is not None:
                 claimed.add(offset)
                 found.append(VirtualClaim(node, network, name, state.clock, offset))
     return tuple(found)
 
 
-# Where to begin
+# Starting positions
 
 
 def _hash(text: str) -> int:
     return int.from_bytes(hashlib.blake2b(text.encode(), digest_size=8).digest(), "big")
 
 
-def _from(start: int, numbers: Sequence[int]) -> Iterator[int]:
-    """All ``numbers``, from one of them on and round to it."""
+def _rotated(start: int, numbers: Sequence[int]) -> Iterator[int]:
+    """Yield all ``numbers``, beginning at index ``start`` and wrapping around."""
     return (numbers[(start + step) % len(numbers)] for step in range(len(numbers)))

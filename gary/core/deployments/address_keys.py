@@ -1,7 +1,7 @@
-"""Under which name a container has its addresses: its *seat*.
+"""The key under which a container's IP addresses are recorded in the deployment's document.
 
-That is its slot. But where the new container starts first, two of one slot run at a time. Then each version has a seat
-of its own, ``web/1@3fa9c2``, and the promise says which of them others connect to.
+Normally the key is the slot, such as ``web/1``. With ``order: start-first``, two containers of one slot run at the same
+time. Each version then has its own key, such as ``web/1@3fa9c2``, and the promise determines which gets traffic.
 """
 
 from __future__ import annotations
@@ -28,15 +28,17 @@ def slot_at(address_key: Slot) -> Slot:
 
 
 def may_overlap(service: Service) -> bool:
-    return any(one is not None and one.order is Order.START_FIRST for one in (service.update, service.rollback))
+    return any(
+        settings is not None and settings.order is Order.START_FIRST for settings in (service.update, service.rollback)
+    )
 
 
 def address_keys(state: State, node: NodeId, slot: Slot) -> dict[Slot, Service | None]:
-    """Those that ``node`` needs for ``slot``: of the promised container, of the one before it, and of the next."""
-    promise, trial = state.promise(node, slot), state.trial(node, slot)
+    """Return the address keys that ``node`` needs for ``slot``: for its current, previous and next container."""
+    promise, status = state.promise(node, slot), state.trial(node, slot)
     versions = []
-    if trial is not None and trial.stage is not Stage.OVER and trial.replaces in state.specs:
-        versions.append(state.specs[trial.replaces].service(service_of(slot)))
+    if status is not None and status.stage is not Stage.OVER and status.replaces in state.specs:
+        versions.append(state.specs[status.replaces].service(service_of(slot)))
     if promise is None or promise.state is PromiseState.WITHDRAWN or not state.is_current(promise):
         versions.append(state.service(slot))
     if promise is not None:
@@ -46,5 +48,5 @@ def address_keys(state: State, node: NodeId, slot: Slot) -> dict[Slot, Service |
 
 @lru_cache(_VERSIONS_REMEMBERED_MAX)
 def version(service: Service) -> str:
-    """The first characters of the service's fingerprint."""
+    """Return the first characters of the service's configuration hash."""
     return specs.fingerprint(service)[:6]

@@ -1,16 +1,15 @@
-"""The addresses of a deployment's private networks: what nodes state of them, and where each lies in its range.
+"""The IP address layout of a deployment's private networks, and the records with which nodes claim addresses.
 
-An application may have several networks; each claim names its own. A network has a *range* of 4,096 addresses. It is
-divided into 256 *subnets* of 16. A member that runs containers claims subnets, and gives their addresses to its
-containers without asking anybody. An *offset* says where in the range an address lies, so it stays the same when the
-range is replaced.
+An application may have several networks, and each claim names one. A network has a *range* of 4,096 addresses, divided
+into 256 *subnets* of 16. A member that runs containers claims subnets and assigns their addresses to its containers on
+its own. An *offset* is an address's position in the range, so it stays the same when the range is replaced.
 
-    subnet 0            nobody's: the first address of a range cannot be used
-    subnets 1 to 223    of members: in each the engine's gateway, the host's router and 14 containers
-    subnets 224 to 255  virtual addresses of services, but for the last one, to which the range broadcasts
+  subnet 0            unused, because the first address of a range cannot be assigned
+  subnets 1 to 223    for members: each has the engine's gateway, the host's router and 14 containers
+  subnets 224 to 255  virtual addresses of services, except the last address, which is the broadcast address
 
-A range that a Compose file chooses may have another size. A smaller one is divided in the same proportions; of a larger
-one the first 4,096 addresses are divided.
+A range set in a Compose file may have a different size. A smaller one is divided in the same proportions. Of a larger
+one, only the first 4,096 addresses are used.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from gary.spec import DEFAULT_NETWORK, RuntimeName, Service, Spec
 from gary.spec.networks import PRIVATE
 
 SPACE: Final = IPv4Network("10.128.0.0/9")
-"""From here ranges are drawn. Few networks of companies, and none of Docker's own, lie there."""
+"""The default pool for network ranges. Few corporate networks, and none of Docker's defaults, use it."""
 RANGE_PREFIX: Final = 20
 SUBNET_PREFIX: Final = 28
 SUBNET_SIZE: Final = 16
@@ -34,15 +33,16 @@ CONTAINERS_PER_SUBNET: Final = SUBNET_SIZE - 2
 MEMBER_SUBNETS: Final = range(1, 224)
 OFFSETS: Final = range(256 * SUBNET_SIZE)
 NOWHERE: Final = 0
-"""In place of the offset of a slot that has no address any more."""
+"""The offset that marks a slot as no longer having an IP address."""
 GUEST_ID_LENGTH: Final = 16
-"""So much of an application's id tells it from others in a network that they share."""
+"""How many characters of an application's id identify the application in a shared network."""
 
 
 @dataclass(frozen=True)
 class Layout:
-    """How a network's range is divided. ``chosen``: the range, if the spec names it. ``fixed``: the offsets of the
-    services whose addresses the spec names.
+    """The division of a network's address range into node subnets and virtual service addresses.
+
+    ``chosen``: the range, if the spec sets one. ``fixed``: the offsets of the services with a static IP address.
     """
 
     chosen: IPv4Network | None = None
@@ -66,18 +66,25 @@ def _without(numbers: range, taken: Collection[int]) -> Sequence[int]:
 
 
 def layout_of(spec: Spec, network: str) -> Layout:
-    chosen = next((IPv4Network(one.subnet) for one in spec.networks if one.name == network and one.subnet), None)
+    chosen = next((IPv4Network(item.subnet) for item in spec.networks if item.name == network and item.subnet), None)
     if chosen is None:
         return Layout()
-    said = {one.name: IPv4Address(at) for one in spec.services for there, at in one.addresses if there == network}
-    return Layout(chosen, {name: int(at) - int(chosen[0]) for name, at in said.items() if at in chosen})
+    static = {
+        item.name: IPv4Address(address)
+        for item in spec.services
+        for name_there, address in item.addresses
+        if name_there == network
+    }
+    return Layout(
+        chosen, {name: int(address) - int(chosen[0]) for name, address in static.items() if address in chosen}
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class RangeClaim:
-    """A node's own statement: "These are the addresses of that network".
+    """A node's claim of an IP address range for a private network.
 
-    ``turn``: how many ranges the network has had before. ``since``: the deployment's clock when this one was claimed.
+    ``turn``: how many ranges the network had before. ``since``: the deployment's clock at the time of the claim.
     """
 
     node: NodeId
@@ -89,7 +96,7 @@ class RangeClaim:
 
 @dataclass(frozen=True, slots=True)
 class SubnetClaim:
-    """A node's own statement: "This subnet is mine". ``lamport``: higher than that of all claims it knew of."""
+    """A node's claim of a subnet for its containers. ``lamport`` is higher than in all claims that the node knew."""
 
     node: NodeId
     network: str
@@ -99,7 +106,7 @@ class SubnetClaim:
 
 @dataclass(frozen=True, slots=True)
 class VirtualClaim:
-    """A node's statement: "This address stands for that service". ``since``: the deployment's clock at that time."""
+    """A node's claim of a virtual IP address for a service. ``since``: the deployment's clock at that time."""
 
     node: NodeId
     network: str
@@ -110,7 +117,7 @@ class VirtualClaim:
 
 @dataclass(frozen=True, slots=True)
 class SlotAddress:
-    """A node's own statement: "What I keep on this slot has that address"."""
+    """A node's record of the IP address that its container for a slot has in a network."""
 
     node: NodeId
     network: str
@@ -120,12 +127,11 @@ class SlotAddress:
 
 @dataclass(frozen=True, slots=True)
 class SharedEndpoint:
-    """A node's own statement about a network that applications share: "This container of one of them is there".
+    """A node's record that one of its containers is attached to a network that several applications share.
 
-    ``slot``: see ``guest_slot``. ``service`` and ``aliases``: how others may call it. ``has_virtual``: its service's
-    name stands for an address that never changes. ``application``: the name of its application. ``host_name``: its
-    hostname, unless that is among the aliases. ``boot_epoch``: that of its promise. Nodes before Gary 0.4 state none
-    of these three.
+    ``slot``: see ``guest_slot``. ``service`` and ``aliases``: its DNS names. ``has_virtual``: the service name resolves
+    to a stable virtual IP address. ``application``: its application's name. ``host_name``: its hostname, unless that is
+    one of the aliases. ``boot_epoch``: that of its promise. Nodes before Gary 0.4 do not record the last three.
     """
 
     node: NodeId
@@ -140,27 +146,27 @@ class SharedEndpoint:
 
     @property
     def application_id(self) -> str:
-        """The first characters of its application's id."""
+        """The prefix of the id of the application that the container belongs to."""
         return self.slot.partition(".")[0]
 
 
 def guest_slot(application: DeploymentId, slot: Slot) -> Slot:
-    """What a slot of that application is called in networks that it shares with others."""
+    """Return the name of an application's slot in a shared network: the slot, prefixed with the application's id."""
     return f"{application[:GUEST_ID_LENGTH]}.{slot}"
 
 
 def networks_of(service: Service | None) -> tuple[str, ...]:
-    """The private networks that the containers of ``service`` are in."""
+    """Return the names of the private networks that the containers of ``service`` are attached to."""
     if service is None or service.network_mode != "bridge" or service.runtime is RuntimeName.PROCESS:
         return ()
     return service.networks or (DEFAULT_NETWORK,)
 
 
 def parse_range(text: str) -> IPv4Network:
-    """The range that ``text`` names; raises ``ValueError`` for what can be no private network's."""
+    """Parse a private network's address range in CIDR notation. Raise ``ValueError`` if it is not a valid one."""
     found = IPv4Network(text)
     if found.prefixlen != RANGE_PREFIX or str(found) != text or not any(map(found.subnet_of, PRIVATE)):
-        raise ValueError("not the range of a private network")
+        raise ValueError(f"invalid network range {text!r}: expected a private IPv4 /{RANGE_PREFIX} network")
     return found
 
 
@@ -169,9 +175,9 @@ def subnet_of(offset: int) -> int:
 
 
 def container_offsets(subnet: int) -> range:
-    """Those that containers may have.
+    """Return the offsets of the addresses in ``subnet`` that can be assigned to containers.
 
-    Any subnet may become its node's first, so each has room for the gateway and the router.
+    Any subnet may become its node's first, so each reserves addresses for the gateway and the router.
     """
     return range((subnet + 1) * SUBNET_SIZE - CONTAINERS_PER_SUBNET, (subnet + 1) * SUBNET_SIZE)
 
@@ -181,5 +187,5 @@ def address_at(network: IPv4Network, offset: int) -> str:
 
 
 def subnet_at(network: IPv4Network, subnet: int) -> str:
-    """As ``10.130.16.16/28``."""
+    """Return subnet number ``subnet`` of ``network`` in CIDR notation, such as ``10.130.16.16/28``."""
     return f"{network[subnet * SUBNET_SIZE]}/{SUBNET_PREFIX}"

@@ -1,14 +1,14 @@
-"""Who keeps which slot: pure functions of a document's state and of who is alive, as one node sees both.
+"""Decide which node runs which slot, from the deployment's document and this node's view of the cluster. No IO.
 
-Every member evaluates the same functions on what it knows; nobody plans for all. Two rules keep that safe:
+There is no central scheduler. Every member evaluates these functions on its own information. Two rules make that safe:
 
-*Precedence* orders the promises on one slot: the node that has the slot's data (``homes``) first, then the higher
-generation, then the lower claim. A promise's place in that order falls by an operator's word alone (its claim is
-immutable, its generation only rises), so two nodes with old news of each other can both believe that they win, but
-never both that they lose: the last holder does not withdraw.
+*Precedence* orders competing promises on one slot: first the node that has the slot's data (see ``home_nodes``), then
+the higher generation, then the lower claim. Only an operator command can move a promise down in that order, because its
+claim is immutable and its generation only rises. So two nodes with stale information can both believe that they win,
+but never both that they lose, and the last node that runs a slot does not withdraw.
 
-*Positive knowledge*: only a promise of a live node, or the spec itself, takes a slot from its holder (rule 5). A node
-that cannot be seen loses nothing that it keeps; it only stops counting for those who cannot see it.
+*Positive knowledge*: only a live node's promise, or the spec itself, takes a slot away from a node (rule 5). An
+unreachable node keeps its slots. The nodes that cannot reach it merely stop counting its promises.
 """
 
 from __future__ import annotations
@@ -25,23 +25,24 @@ from gary.core.deployments.home_nodes import (
     reserved_for,
     stated_homes,
 )
+from gary.core.deployments.placement import DATA_ELSEWHERE
 from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import WITNESS, NodeId, Slot, index_of, rendezvous, service_of, slot_order
 from gary.spec import Mode, is_choosy
 
-FAILURES_THAT_TOUR_MAX = 2
-"""A slot that failed for good on this many nodes stays where it is: a bad image does not tour the cluster."""
+FAILED_NODES_MAX = 2
+"""A slot that has failed permanently on this many nodes is not moved again, so a bad image is not tried everywhere."""
 
 
 @dataclass(frozen=True, slots=True)
 class SlotAssignment:
-    """A slot that the spec wants, and who keeps it.
+    """A slot that the spec requires, and the node that runs it.
 
-    ``holder``: of the promises of live nodes the one that takes precedence. ``lost``: nodes that promised the slot and
-    are not alive. ``places``: the only nodes that may take it, alive or not, because its data are there; empty: any
-    may. ``held``: the nodes in ``places`` are away, and the slot waits for them. ``replaceable``: the holder yields,
-    and somebody else should try. ``awaited``: one of the lost nodes was healthy on this slot, and only its agent has
-    gone: the container runs on.
+    ``holder``: the winning promise among those of live nodes. ``lost``: nodes that promised the slot and are down.
+    ``places``: the only nodes that may run it, up or down, because its data is there; empty means any node. ``held``:
+    the slot waits for the nodes in ``places``. ``replaceable``: the holder has offered the slot to others, and another
+    node should try it. ``awaited``: the slot was healthy on a lost node where only the agent is down, so its container
+    still runs.
     """
 
     slot: Slot
@@ -54,20 +55,22 @@ class SlotAssignment:
 
     @property
     def is_needed(self) -> bool:
+        """Whether a node must be found to run this slot."""
         return self.replaceable or (self.holder is None and not self.held and not self.awaited)
 
 
 def wanted_slots(state: State, view: ClusterView) -> tuple[Slot, ...]:
-    """The slots that the effective spec asks for, in the fixed order in which updates visit them."""
+    """Return the slots that the current spec requires, in the fixed order in which rolling updates visit them."""
     return _with_global_slots(state.replicas, state, view)
 
 
 def current_slots(state: State, view: ClusterView) -> tuple[Slot, ...]:
-    """The wanted slots about which there is something to decide now: see ``State.current_replicas``."""
+    """Return the required slots, with a limit on the unassigned ones per service (see ``State.current_replicas``)."""
     return _with_global_slots(state.current_replicas, state, view)
 
 
 def is_wanted(state: State, view: ClusterView, slot: Slot) -> bool:
+    """Whether the current spec requires ``slot``. For a global service, the slot's node must be eligible."""
     service = state.service(slot)
     if service is not None and service.mode is Mode.GLOBAL:
         return index_of(slot) in view.eligible.get(service.name, ())
@@ -83,10 +86,10 @@ def _with_global_slots(replicas: tuple[Slot, ...], state: State, view: ClusterVi
 
 
 def live_promises(state: State, view: ClusterView, slot: Slot) -> list[Promise]:
-    """The promises on ``slot`` of live nodes, withdrawn ones left out, the winner first.
+    """Return the active promises of live nodes to run ``slot``, the winner first.
 
-    A live node that was forgotten has no part in this. It may have lost the document, and then it does not know what it
-    promised. It counts again once it has promised anew.
+    A live node that was removed from the members is ignored, because it may have lost the document and with it the
+    record of its promises. It counts again once it makes a new promise.
     """
     return [
         promise
@@ -96,33 +99,34 @@ def live_promises(state: State, view: ClusterView, slot: Slot) -> list[Promise]:
 
 
 def is_believed_healthy(promise: Promise, view: ClusterView) -> bool:
-    """Healthy by its promiser's word since the promiser's last start; older words are no evidence."""
+    """Whether a live node has reported the slot healthy since its agent last started. Older reports do not count."""
     return promise.state is PromiseState.HEALTHY and view.alive.get(promise.node) == promise.boot_epoch
 
 
 def keeping(state: State, view: ClusterView, slot: Slot) -> SlotAssignment:
+    """Return which node runs ``slot``, or what the slot waits for if no live node runs it."""
     live, where = live_promises(state, view, slot), places(state, view, slot)
     if live:
         working = [promise for promise in live if not promise.yielding]
         is_bound = any(promise.node in where for promise in live)
-        replaceable = not working and not is_bound and _may_fare_better(state, slot)
+        replaceable = not working and not is_bound and _may_try_another_node(state, slot)
         return SlotAssignment(slot, (working or live)[0], places=where, replaceable=replaceable)
     lost = [promise for promise in state.standing.get(slot, ()) if promise.node not in view.alive]
     where = where or reserved_for(state, view, slot)
-    # Who has data from before says first of which slots they are.
+    # A node with data from an earlier deploy must first report which slots the data belongs to.
     held = bool(where) and (where == view.owners or not any(node in view.alive for node in where))
-    awaited = any(promise.node in view.awaited and _runs_on(state, promise) for promise in lost)
+    awaited = any(promise.node in view.awaited and _is_still_running(state, promise) for promise in lost)
     return SlotAssignment(slot, None, tuple(promise.node for promise in lost), where, held, awaited=awaited)
 
 
-def _may_fare_better(state: State, slot: Slot) -> bool:
-    """Whether it is worth a try on one more node. A service that needs what only some hosts have may try all."""
+def _may_try_another_node(state: State, slot: Slot) -> bool:
+    """Whether a failing slot should be tried on another node. A service with host-specific needs may try all nodes."""
     service = state.service(slot)
-    return len(state.failed_at(slot)) < FAILURES_THAT_TOUR_MAX or (service is not None and is_choosy(service))
+    return len(state.failed_at(slot)) < FAILED_NODES_MAX or (service is not None and is_choosy(service))
 
 
-def _runs_on(state: State, promise: Promise) -> bool:
-    """Whether the container is there, and is to stay, by the last word of a node whose agent has gone."""
+def _is_still_running(state: State, promise: Promise) -> bool:
+    """Whether the last report of a node whose agent is down shows a healthy container that should stay there."""
     moved = state.turns.get(promise.slot)
     has_moved = moved is not None and moved.to != promise.node and promise.slot not in state.at_home
     is_released = has_moved or (promise.node, promise.slot) in state.releases
@@ -130,7 +134,7 @@ def _runs_on(state: State, promise: Promise) -> bool:
 
 
 def assignments(state: State, view: ClusterView) -> dict[Slot, SlotAssignment]:
-    """Every wanted slot, in order."""
+    """Return the assignment of every slot that the spec requires, in order."""
     return {slot: keeping(state, view, slot) for slot in wanted_slots(state, view)}
 
 
@@ -140,153 +144,162 @@ def current_assignments(state: State, view: ClusterView) -> dict[Slot, SlotAssig
 
 @dataclass(frozen=True, slots=True)
 class Withdrawal:
-    """Why a promise ends; ``keeper``: the node that keeps the slot instead, if it is kept at all."""
+    """The reason why a node stops running a slot. ``other_node`` is the node that runs it instead, if there is one."""
 
     reason: str
-    keeper: NodeId = ""
+    other_node: NodeId = ""
 
 
-def reason_to_withdraw(state: State, view: ClusterView, mine: Promise) -> Withdrawal | None:
-    """Why the promiser ought to withdraw ``mine``; None to go on keeping it.
+def reason_to_withdraw(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
+    """Return why this node should stop running the slot of its promise, or None if it should continue.
 
-    Needs positive knowledge: the effective spec does not want the slot, or a live node is known to keep it. Which slots
-    a service has that only a later Gary understands is not known.
+    A node withdraws only on positive knowledge: the current spec no longer has the slot, or another live node is known
+    to run it. The slots of a service that only a newer Gary understands are unknown, so they never count as removed.
     """
-    if state.is_understood(mine.slot) and not is_wanted(state, view, mine.slot):
-        return Withdrawal("no longer wanted")
-    if (partner := _partner_elsewhere(state, view, mine)) is not None:
+    if state.is_understood(own.slot) and not is_wanted(state, view, own.slot):
+        return Withdrawal("no longer part of the deployment")
+    if (partner := _partner_elsewhere(state, view, own)) is not None:
         return partner
-    for rival in live_promises(state, view, mine.slot):
-        if rival.node == mine.node:
+    for rival in live_promises(state, view, own.slot):
+        if rival.node == own.node:
             continue
-        replaced = mine.yielding and mine.node in rival.instead_of and not rival.yielding
-        if replaced and (mine.state is not PromiseState.HEALTHY or is_believed_healthy(rival, view)):
-            return Withdrawal("handed over", rival.node)
-        # Of two sidecars the one stays whose owner does, whichever takes precedence.
-        is_first = state.precedence(rival) < state.precedence(mine) and not follows_owner(state, mine.slot)
+        replaced = own.yielding and own.node in rival.instead_of and not rival.yielding
+        if replaced and (own.state is not PromiseState.HEALTHY or is_believed_healthy(rival, view)):
+            return Withdrawal("handed over to another node", rival.node)
+        # Of two sidecars, the one next to the container whose network it uses stays, regardless of precedence.
+        is_first = state.precedence(rival) < state.precedence(own) and not follows_owner(state, own.slot)
         if is_first and not rival.yielding and is_believed_healthy(rival, view):
-            return Withdrawal("kept elsewhere", rival.node)
-    if state.has_data(mine.slot):
-        return _data_elsewhere(state, view, mine)
-    if service_of(mine.slot) not in state.sharing or mine.once_healthy or mine.state is PromiseState.HEALTHY:
+            return Withdrawal("the replica runs on another node", rival.node)
+    if state.has_data(own.slot):
+        return _data_elsewhere(state, view, own)
+    if service_of(own.slot) not in state.sharing or own.once_healthy or own.state is PromiseState.HEALTHY:
         return None
-    if follows_owner(state, mine.slot):
+    if follows_owner(state, own.slot):
         return None
-    # What it is to read is written elsewhere: it is not started here.
-    writers = [node for node in sorted(places(state, view, mine.slot)) if node in view.alive]
-    return Withdrawal("its data are elsewhere", writers[0]) if writers and mine.node not in writers else None
+    # The data that the slot reads is written on another node, so the slot must not start here.
+    writers = [node for node in sorted(places(state, view, own.slot)) if node in view.alive]
+    return Withdrawal(DATA_ELSEWHERE, writers[0]) if writers and own.node not in writers else None
 
 
-def _partner_elsewhere(state: State, view: ClusterView, mine: Promise) -> Withdrawal | None:
-    """Why a slot cannot stay here: one with which it shares a container's network is on another node.
+def _partner_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
+    """Return a withdrawal if the slot shares a network namespace with a container on another node.
 
-    A sidecar goes to the owner of its network. If it has data and the owner has none, the owner comes to it.
+    A sidecar moves to the container whose network it uses. If only the sidecar has data, that container moves instead.
     """
-    if follows_owner(state, mine.slot):
-        owner = network_owner(state, mine.slot, state.service(mine.slot))
+    if follows_owner(state, own.slot):
+        owner = network_owner(state, own.slot, state.service(own.slot))
         nodes = [promise.node for promise in live_promises(state, view, owner)]
-        return Withdrawal(f"{owner} is elsewhere", nodes[0]) if nodes and mine.node not in nodes else None
-    if service_of(mine.slot) not in state.network_owners or home_of(state, mine.slot):
+        return (
+            Withdrawal(f"the replica uses the network of {owner}, which runs on another node", nodes[0])
+            if nodes and own.node not in nodes
+            else None
+        )
+    if service_of(own.slot) not in state.network_owners or home_of(state, own.slot):
         return None
-    homes = sorted(node for node in stated_homes(state, mine.slot) if node in view.alive)
-    return Withdrawal("what uses its network is elsewhere", homes[0]) if homes and mine.node not in homes else None
+    homes = sorted(node for node in stated_homes(state, own.slot) if node in view.alive)
+    return (
+        Withdrawal("a container that uses this replica's network has its data on another node", homes[0])
+        if homes and own.node not in homes
+        else None
+    )
 
 
-def _data_elsewhere(state: State, view: ClusterView, mine: Promise) -> Withdrawal | None:
-    """Why a slot with data is not kept here: the data are on another node.
+def _data_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
+    """Return a withdrawal if a stateful slot's data is on another node.
 
-    If it has run here it has data here, too, and what runs goes on. It ends only when an operator has moved it, and the
-    node to which it was moved is alive.
+    A slot that has already run on this node has data here too, so it keeps running. It is withdrawn only when an
+    operator has moved it and the target node is up.
     """
-    home, moved = state.at_home.get(mine.slot), state.turns.get(mine.slot)
-    if home is None and moved is not None and moved.to not in ("", mine.node) and moved.to in view.alive:
-        return Withdrawal("moved by an operator", moved.to)
-    has_run = mine.once_healthy or mine.state is PromiseState.HEALTHY or mine.slot in state.data_at(mine.node)
-    if home is not None and home.node != mine.node and not has_run:
-        return Withdrawal("its data are elsewhere", home.node)
+    home, moved = state.at_home.get(own.slot), state.turns.get(own.slot)
+    if home is None and moved is not None and moved.to not in ("", own.node) and moved.to in view.alive:
+        return Withdrawal("an operator moved the replica to another node", moved.to)
+    has_run = own.once_healthy or own.state is PromiseState.HEALTHY or own.slot in state.data_at(own.node)
+    if home is not None and home.node != own.node and not has_run:
+        return Withdrawal(DATA_ELSEWHERE, home.node)
     return None
 
 
-def reason_not_to_start(state: State, view: ClusterView, mine: Promise) -> Withdrawal | None:
-    """Why the promiser ought to withdraw ``mine`` instead of starting a container; None: it may start one.
+def reason_not_to_start(state: State, view: ClusterView, own: Promise) -> Withdrawal | None:
+    """Return a withdrawal if this node must not start the slot's container because the data is on another node.
 
-    What runs beside a second set of data may go on; what is started anew starts at home.
+    A container that already runs on a second copy of the data may continue, but new starts happen on the home node.
     """
-    homes = stated_homes(state, mine.slot)
-    if not homes or mine.node in homes | places(state, view, mine.slot):
+    homes = stated_homes(state, own.slot)
+    if not homes or own.node in homes | places(state, view, own.slot):
         return None
-    return Withdrawal("its data are elsewhere", min(homes))
+    return Withdrawal(DATA_ELSEWHERE, min(homes))
 
 
-def is_left_behind(state: State, view: ClusterView, mine: Promise) -> bool:
-    """Whether ``mine`` only reads what others write, and all of these are on other nodes by now, which are alive."""
-    elsewhere = None if state.has_data(mine.slot) else reason_not_to_start(state, view, mine)
-    if elsewhere is None or elsewhere.keeper not in view.alive:
+def is_left_behind(state: State, view: ClusterView, own: Promise) -> bool:
+    """Whether the slot only reads other services' data, and those services have all moved to other live nodes."""
+    elsewhere = None if state.has_data(own.slot) else reason_not_to_start(state, view, own)
+    if elsewhere is None or elsewhere.other_node not in view.alive:
         return False
-    writers = {slot for slot in companions(state, mine.slot) if state.has_data(slot)}
-    return not any(promise.slot in writers for promise in state.promises_of(mine.node))
+    writers = {slot for slot in companions(state, own.slot) if state.has_data(slot)}
+    return not any(promise.slot in writers for promise in state.promises_of(own.node))
 
 
-def relieved(state: State, view: ClusterView, mine: Promise) -> tuple[NodeId, ...]:
-    """The nodes that the promiser replaces on this slot. Some may have begun to yield after it had claimed the slot.
+def relieved(state: State, view: ClusterView, own: Promise) -> tuple[NodeId, ...]:
+    """Return the nodes from which this node takes over the slot, including those that offered it after the claim.
 
-    A yielding node that takes precedence on the slot withdraws only once it is named here. Then it knows that the other
-    one does not withdraw in its favour, so one of the two goes on.
+    A node that has offered the slot but has precedence withdraws only once it is listed here. It then knows that the
+    other node will not withdraw as well, so one of the two keeps running the slot.
     """
-    if mine.yielding:
-        return mine.instead_of
-    yielding = (p.node for p in live_promises(state, view, mine.slot) if p.yielding and p.node != mine.node)
-    return tuple(dict.fromkeys((*mine.instead_of, *yielding)))
+    if own.yielding:
+        return own.instead_of
+    yielding = (p.node for p in live_promises(state, view, own.slot) if p.yielding and p.node != own.node)
+    return tuple(dict.fromkeys((*own.instead_of, *yielding)))
 
 
 def live_members(state: State, view: ClusterView) -> tuple[NodeId, ...]:
-    """The live nodes that hold the document by their own word, sorted."""
+    """Return the live nodes that have confirmed that they store the deployment's document, sorted."""
     return tuple(node for node in state.holders if node in view.alive and state.members[node].role is Role.MEMBER)
 
 
 def staying_members(state: State, view: ClusterView) -> tuple[NodeId, ...]:
-    """The live members that are not about to leave."""
+    """Return the deployment's live members that are not draining."""
     return tuple(node for node in live_members(state, view) if node not in view.draining)
 
 
 def resilience(state: State, view: ClusterView) -> int:
-    """How many live members there should be: as many as the spec says, or all nodes that can where there are fewer."""
+    """Return how many nodes should store the deployment's document: the spec's number, limited to the usable nodes."""
     staying = len(view.alive) - sum(node in view.alive for node in view.draining | view.behind)
     return 0 if state.spec is None else min(state.spec.resilience, staying)
 
 
 def depends_on_all(state: State, alive: BootEpochs) -> bool:
-    """Whether any node of the cluster that comes or goes may change what is to be done, even one that holds nothing.
+    """Whether the deployment must be evaluated when any node joins or leaves the cluster, even a non-member.
 
-    So it is if a service has a slot on each node, or says which nodes answer at its ports. And so it is if there are so
-    few nodes that they limit how many members there should be.
+    This is the case if a service is global or selects the nodes that publish its ports, or if the cluster is so small
+    that its size limits the number of members.
     """
     few = state.spec is not None and len(alive) <= 2 * state.spec.resilience
     return few or any(service.mode is Mode.GLOBAL or service.entries for service in state.services.values())
 
 
 def witnesses_needed(state: State, view: ClusterView) -> tuple[Slot, ...]:
-    """``witness/i`` for every member that is missing; a witness guards the document and runs nothing."""
+    """Return a ``witness/i`` slot for each missing member. A witness stores the document but runs no container."""
     missing = resilience(state, view) - len(staying_members(state, view))
     return tuple(f"{WITNESS}/{index}" for index in range(1, missing + 1))
 
 
 def is_dispensable(state: State, view: ClusterView) -> bool:
-    """Whether this node may leave: it keeps no slot, is no entry, and enough others hold the document."""
+    """Whether this node may leave the deployment: it runs no slot, publishes no port, and enough members remain."""
     entries = view.entry_nodes
     if state.runs_on(view.node) or view.node in entries:
         return False
     members = staying_members(state, view)
     runners = [node for node in members if state.runs_on(node) or node in entries]
     idle = [node for node in members if node not in runners]
-    guards = max(0, resilience(state, view) - len(runners))
-    return view.node in rendezvous(WITNESS, idle)[guards:]
+    witnesses = max(0, resilience(state, view) - len(runners))
+    return view.node in rendezvous(WITNESS, idle)[witnesses:]
 
 
 def callers(state: State, view: ClusterView, missing: NodeId) -> list[NodeId]:
-    """The live members in the order in which they call for replacements of ``missing``'s slots.
+    """Return the live members in the order in which they look for replacements for the slots of node ``missing``.
 
-    ``missing`` empty: slots that nobody has kept yet; the author of the generation comes first, since it knows first.
+    An empty ``missing`` stands for new slots. Then the node that received the deploy comes first, because it is the
+    first to know about them.
     """
     members = live_members(state, view)
     order = rendezvous(missing or str(state.effective), members)

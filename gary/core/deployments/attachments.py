@@ -1,7 +1,7 @@
-"""How one container of this node is connected: to private networks, or to the network of another container.
+"""Decide how a container on this node is connected: to private networks, or to another container's network.
 
-An engine fixes that when it creates the container. So the container carries a label that says how it was connected, and
-is replaced when that is no longer right.
+The engine fixes this when it creates the container. So the container gets a label with a hash of its attachments, and
+is replaced when the label no longer matches.
 """
 
 from __future__ import annotations
@@ -26,7 +26,11 @@ from gary.spec import DEFAULT_NETWORK, Mode, RuntimeName, Service, needs_network
 
 @dataclass(frozen=True, slots=True)
 class NetworkAttachments:
-    """``owner``: the container whose network is used. ``missing``: what it has to wait for; empty: nothing."""
+    """The networks that a container must be attached to.
+
+    ``owner``: the container whose network namespace it joins, if any. ``missing``: why it cannot be connected yet;
+    empty if it can.
+    """
 
     attachments: tuple[Attachment, ...] = ()
     owner: Container | None = None
@@ -34,14 +38,17 @@ class NetworkAttachments:
 
     @property
     def label(self) -> str:
-        """Empty: it is connected as its service alone says."""
-        parts = sorted(f"{one.network} {one.addresses} {one.address} {one.is_internal}" for one in self.attachments)
+        """A hash of the attachments, stored as a container label. Empty if Gary attaches the container to nothing."""
+        parts = sorted(
+            f"{attachment.network} {attachment.addresses} {attachment.address} {attachment.is_internal}"
+            for attachment in self.attachments
+        )
         if self.owner is not None:  # Each run of a container has a new network namespace.
             parts.append(f"{self.owner.id} {self.owner.started_at_s}")
         return hashlib.blake2b(",".join(parts).encode(), digest_size=8).hexdigest() if parts else ""
 
     def outdates(self, container: Container) -> bool:
-        """Whether ``container`` is known to be connected otherwise."""
+        """Whether ``container`` was created with different network attachments, so that it must be replaced."""
         return container.labels.wiring != "" and self.label not in ("", container.labels.wiring)
 
     def applied_to(self, request: StartRequest) -> StartRequest:
@@ -51,8 +58,10 @@ class NetworkAttachments:
         return replace(request, labels=labels, service=service, attachments=self.attachments)
 
 
-def wiring(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service) -> NetworkAttachments:
-    """How the container ought to be connected that runs ``service`` on ``slot`` here."""
+def network_attachments(
+    id: DeploymentId, here: MemberNode, state: State, slot: Slot, service: Service
+) -> NetworkAttachments:
+    """Return the network attachments for this node's container on ``slot``, or the reason why they are not ready."""
     if objection := _objection(here, service):
         return NetworkAttachments(missing=objection)
     if owner := network_owner(state, slot, service):
@@ -65,23 +74,25 @@ def wiring(id: DeploymentId, here: MemberNode, state: State, slot: Slot, service
     networks = here.networks
     if not networks.are_on or state.format < NETWORKS_SINCE:
         return NetworkAttachments(missing=NO_NETWORKS if needs_network(service) else "")
-    if reason := _occupied(id, here, state, service, may_move=True):
+    if reason := _range_conflict(id, here, state, service, may_move=True):
         return NetworkAttachments(missing=reason)
     shared = networks.shared(state)
     places = attachments(id, state, here.node, slot, service, networks.mtu, shared)
     if len(places) < len(networks_of(service)):
-        return NetworkAttachments(missing=waiting_for("an address in each of its networks"))
+        return NetworkAttachments(missing=waiting_for("an IP address in each of its networks"))
     if not shared:
         return NetworkAttachments(places)
-    ids, own = {network_id(one.id, DEFAULT_NETWORK) for one in shared.values()}, tuple(sorted(short_names(state)))
-    return NetworkAttachments(tuple(replace(one, reserved_names=own) if one.network in ids else one for one in places))
+    ids, own = {network_id(item.id, DEFAULT_NETWORK) for item in shared.values()}, tuple(sorted(short_names(state)))
+    return NetworkAttachments(
+        tuple(replace(item, reserved_names=own) if item.network in ids else item for item in places)
+    )
 
 
 def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service: Service, *, is_bound: bool) -> str:
-    """Why this host does not run a container of ``service``, or cannot connect it; empty: nothing is in the way.
+    """Return why this host cannot run or connect a container of ``service``; empty if it can.
 
-    ``is_bound``: the slot has to be here. Then a network whose range is in the way gets another one. So it does where
-    no other node fits the service.
+    ``is_bound``: the slot must run on this host. A network whose range conflicts with this host is then no obstacle,
+    because it gets a new range. The same applies if no other node suits the service.
     """
     if objection := _objection(here, service):
         return objection
@@ -89,9 +100,13 @@ def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service:
         return NO_NETWORKS if needs_network(service) else ""
     for network in networks_of(service):
         if network in state.networks and state.allocation.is_full_for(here.node, network):
-            return f"the subnet of the network {network} has no room for another host"
-    reason = _occupied(id, here, state, service, may_move=is_bound)
-    return _occupied(id, here, state, service, may_move=True) if reason and _fits_here_alone(here, service) else reason
+            return f"the address range of network {network} is too small for another host"
+    reason = _range_conflict(id, here, state, service, may_move=is_bound)
+    return (
+        _range_conflict(id, here, state, service, may_move=True)
+        if reason and _fits_here_alone(here, service)
+        else reason
+    )
 
 
 def _objection(here: MemberNode, service: Service) -> str:
@@ -107,10 +122,10 @@ def _fits_here_alone(here: MemberNode, service: Service) -> bool:
     return service.mode is Mode.GLOBAL or all(room and not suits(service, room, is_kept=False) for room in rooms)
 
 
-def _occupied(id: DeploymentId, here: MemberNode, state: State, service: Service, *, may_move: bool) -> str:
-    """Which of the service's ranges this host cannot have, in words.
+def _range_conflict(id: DeploymentId, here: MemberNode, state: State, service: Service, *, may_move: bool) -> str:
+    """Return a message if the IP range of one of the service's networks conflicts with this host; otherwise "".
 
-    One that the spec names never moves, nor does that of a network which applications share.
+    With ``may_move``, only ranges that cannot be replaced count: those set in the spec, and those of shared networks.
     """
     shared = here.networks.shared(state)
     for network in networks_of(service):
@@ -121,5 +136,5 @@ def _occupied(id: DeploymentId, here: MemberNode, state: State, service: Service
         else:
             document, range = id, state.allocation.ranges.get(network)
         if range is not None and is_occupied(range, here.networks.occupied(document)):
-            return f"the addresses of its network mean something else on this host: {range}"
+            return f"the network's address range {range} is already in use on this host"
     return ""

@@ -1,8 +1,10 @@
-"""The DNS answers that depend on which container asks. They come before those of its networks, in this order:
+"""Build the DNS answers that depend on which container sends the query.
 
-1. Its links.
+They take priority over the records of the container's networks, in this order:
+
+1. The container's ``links``.
 2. Its own names, which resolve to its own address first, so that a server can bind to them.
-3. If it is in a shared network, all names of its own application. So another application cannot take them over.
+3. If it is in a shared network, all names of its own application, so that another application cannot hijack them.
 """
 
 from __future__ import annotations
@@ -32,12 +34,12 @@ from gary.spec import DEFAULT_NETWORK, Service
 from gary.spec.name_clashes import qualified_name
 
 OWN_NAME_ADDRESSES_MAX: Final = 16
-"""A container's own service name has at most so many addresses, since each container has its own list."""
+"""The most addresses returned when a container looks up its own service name. Each container has its own list."""
 
 
 @dataclass(frozen=True, slots=True)
 class _OwnPart:
-    """An application's part of one network."""
+    """An application's own services and container addresses in one network."""
 
     network: str
     domain: str
@@ -46,9 +48,9 @@ class _OwnPart:
 
 
 class ClientNames:
-    """The answers for one application's containers on ``view.node``.
+    """Builds the per-container DNS records for one application's containers on this node.
 
-    ``shared``: the documents of its shared networks, by the names that it has for them.
+    ``shared``: the state of each shared network, by the name that the application uses for it.
     """
 
     def __init__(self, id: DeploymentId, state: State, view: ClusterView, shared: Mapping[str, State]) -> None:
@@ -60,8 +62,8 @@ class ClientNames:
         self._application_names: dict[tuple[str, ...], Names] = {}
 
     def of(self, slot: Slot, service: Service) -> tuple[tuple[str, tuple[str, ...]], ...]:
-        """``Client.names`` for the container that runs ``service`` on ``slot``."""
-        # Private networks come first: their virtual addresses also lead to starting replicas.
+        """Return the DNS records that apply only to the container that runs ``service`` on ``slot``."""
+        # Private networks come first, because their virtual addresses also lead to starting replicas.
         networks = sorted(in_order(self._state, service), key=self._shared.__contains__)
         place = self._view.node, address_key(slot, service)
         parts = [part for part in map(self._part, networks) if part is not None and place in part.addresses]
@@ -72,7 +74,7 @@ class ClientNames:
         return tuple(names.items())
 
     def _part(self, network: str) -> _OwnPart | None:
-        """None while the network has no range."""
+        """Return the application's services and addresses in ``network``; None if it has no IP range yet."""
         if network not in self._parts:
             self._parts[network] = (
                 self._shared_part(network) if network in self._shared else self._private_part(network)
@@ -94,25 +96,27 @@ class ClientNames:
         return _OwnPart(network, domain_of(shared, DEFAULT_NETWORK), own_addresses_in(self._id, shared), services)
 
     def _of_container(self, part: _OwnPart, slot: Slot, service: Service, address: str) -> Names:
-        """The container's own names in one network. As under Compose they list its peers, healthy or not."""
+        """Return the DNS records for a container's own names. As in Compose, they include its peers, healthy or not."""
         application, connected = self._state.name, part.services.get(service.name)
         peers = () if connected is None else (*connected.healthy, *connected.starting)
-        everybody = (address, *(peer for peer in peers if peer != address))
+        addresses = (address, *(peer for peer in peers if peer != address))
         own = (service.name, qualified_name(application, service.name))
         aliases = (alias for alias in aliases_of(service, part.network) if alias not in self._state.services)
-        first = everybody[:OWN_NAME_ADDRESSES_MAX]
+        first = addresses[:OWN_NAME_ADDRESSES_MAX]
         names = dict.fromkeys(own, first)
         for alias in aliases:
-            others = (one for name, one in part.services.items() if name != service.name and one.service.aliases)
-            bearers = (one for one in others if alias in aliases_of(one.service, part.network))
-            names[alias] = (*first, *(peer for one in bearers for peer in one.available))[:OWN_NAME_ADDRESSES_MAX]
+            others = (other for name, other in part.services.items() if name != service.name and other.service.aliases)
+            alias_owners = (other for other in others if alias in aliases_of(other.service, part.network))
+            names[alias] = (*first, *(peer for other in alias_owners for peer in other.available))[
+                :OWN_NAME_ADDRESSES_MAX
+            ]
         names |= dict.fromkeys((numbered_name(service.name, slot), compose_name(application, slot)), (address,))
-        if connected is None or len(everybody) != len(connected.available):
-            names |= {f"tasks.{name}": everybody for name in own}
+        if connected is None or len(addresses) != len(connected.available):
+            names |= {f"tasks.{name}": addresses for name in own}
         return with_domain(names, part.domain)
 
     def _of_application(self, parts: Sequence[_OwnPart]) -> Names:
-        """The application's names in these networks. Of two networks that have a name, the first one counts."""
+        """Return the application's DNS records in these networks. If several have a name, the first one wins."""
         key = tuple(part.network for part in parts)
         if key not in self._application_names:
             names: dict[str, tuple[str, ...]] = dict.fromkeys(self._contested, ())
@@ -124,29 +128,33 @@ class ClientNames:
 
     @cached_property
     def _contested(self) -> Sequence[str]:
-        """The application's names that guests of its shared networks have too.
+        """The application's DNS names that containers in its shared networks also use.
 
-        A container that shares no network with its application's ``db`` gets no address for it, rather than another
-        application's.
+        A container that shares no network with its own application's ``db`` then gets no address for that name, rather
+        than the address of another application's ``db``.
         """
         own = short_names(self._state)
         found: list[str] = []
-        for guest in (guest for shared in self._shared.values() for guest in shared.guests):
-            found += (name for alias in (*guest.aliases, guest.host_name) if (name := alias.lower()) in own)
-            if guest.service in own:
-                found += (guest.service, f"tasks.{guest.service}", numbered_name(guest.service, slot_at(guest.slot)))
+        for endpoint in (endpoint for shared in self._shared.values() for endpoint in shared.guests):
+            found += (name for alias in (*endpoint.aliases, endpoint.host_name) if (name := alias.lower()) in own)
+            if endpoint.service in own:
+                found += (
+                    endpoint.service,
+                    f"tasks.{endpoint.service}",
+                    numbered_name(endpoint.service, slot_at(endpoint.slot)),
+                )
         return found
 
 
 def short_names(state: State) -> set[str]:
-    """The names of an application's services and their aliases, which other applications may have too."""
+    """Return the names and aliases of an application's services, which may clash with those of other applications."""
     aliases = (alias.name.lower() for service in state.services.values() for alias in service.aliases)
     return {*state.services, *aliases}
 
 
 def _links(service: Service, parts: Sequence[_OwnPart]) -> Iterator[tuple[str, tuple[str, ...]]]:
-    """Each link resolves in the first network that its target is in too."""
+    """Yield the DNS records for the service's ``links``. Each resolves in the first network shared with its target."""
     for name, target in service.links:
-        there = next((part.services[target] for part in parts if target in part.services), None)
-        if there is not None:
-            yield name.lower(), there.named
+        linked = next((part.services[target] for part in parts if target in part.services), None)
+        if linked is not None:
+            yield name.lower(), linked.named

@@ -1,4 +1,4 @@
-"""What one node believes about the cluster, as far as the decisions about a deployment depend on it."""
+"""One node's view of the cluster, limited to what decisions about a deployment need."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from gary.identity import NodeId
 
 
 class BootEpochs(Protocol):
-    """The boot epoch of each of some nodes, in no order that means anything: a dict, or ``gossip.Layered``."""
+    """A read-only, unordered mapping from node id to boot epoch: a dict or a ``gossip.Layered``."""
 
     def __len__(self) -> int: ...
 
@@ -25,16 +25,18 @@ class BootEpochs(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """What one node believes about the cluster.
+    """One node's view of which nodes are up, and of their roles for one deployment.
 
-    ``alive``: the boot epoch of every node it holds alive, itself included. ``left``: nodes that said they left.
-    ``eligible``: for each global service the live nodes that satisfy its constraints, sorted. ``draining``: live nodes
-    that are about to leave. ``behind``: live nodes whose Gary cannot read the document. ``owners``: nodes, alive or
-    not, that have data of the deployment from before, and have not said in the document of which slots. ``awaited``:
-    nodes that are not alive, while their hosts are: their containers run on, and their agents may be back soon.
-    ``entries``: for each service that says which nodes are to answer at its ports, the live ones that are, sorted.
-    ``node_names``: the names of the nodes that keep slots, if a hostname of the deployment has a template.
-    ``host_epoch(node)``: a node's first boot epoch since its host booted; 0: no reboot is known.
+    - ``alive``: the boot epoch of each node that is considered up, including this one.
+    - ``left``: nodes that announced that they left the cluster.
+    - ``eligible``: for each global service, the sorted live nodes that satisfy its constraints.
+    - ``draining``: live nodes that are about to leave.
+    - ``behind``: live nodes whose Gary version cannot read the document.
+    - ``owners``: nodes, up or down, that have data from an earlier deploy and have not recorded for which slots.
+    - ``awaited``: nodes whose agent is down while the host is up. Their containers still run.
+    - ``entries``: for each service that selects the nodes that publish its ports, the sorted live ones.
+    - ``node_names``: the names of the nodes that run slots, if a hostname in the deployment uses a template.
+    - ``host_epoch(node)``: the node's first boot epoch since its host booted, or 0 if no reboot is known.
     """
 
     node: NodeId

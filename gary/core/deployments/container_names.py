@@ -1,6 +1,6 @@
-"""The names of one container: what its engine calls it, and its hostname.
+"""Build a container's name in the engine, and its hostname.
 
-Both follow from the document. So every member knows a container's hostname before the container starts.
+Both are derived from the deployment's document, so every member knows a hostname before the container starts.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ from gary.spec.limits import HOST_NAME
 
 
 def compose_name(application: str, slot: Slot) -> str:
-    """The name that Compose would give the container of ``slot``, as ``shop-web-1``."""
+    """Return the name that Docker Compose would give the container of ``slot``, such as ``shop-web-1``."""
     return f"{application}-{service_of(slot)}-{index_of(slot)[:12]}"
 
 
 def container_name(application: str, slot: Slot, node: NodeId, fingerprint: str) -> str:
-    """The name in the engine. It differs between nodes, and between versions of the service."""
+    """Return the container's name in the engine. It differs between nodes and between versions of the service."""
     return f"{compose_name(application, slot)}-{node[:6]}-{fingerprint[:6]}"
 
 
 def host_name(application: str, slot: Slot, node: NodeId, service: Service, fingerprint: str, view: ClusterView) -> str:
-    """The hostname of that container alone, in lower case.
+    """Return the hostname that identifies this one container, in lower case.
 
-    Empty if it has none: a hostname without a template is an alias of the whole service, and ``uts: host`` gives a
-    container the hostname of its node.
+    Return an empty string if there is none. A ``hostname`` without a template is an alias of the whole service, and
+    ``uts: host`` gives the container its node's hostname.
     """
     if not service.hostname:
         return "" if service.uts_mode else default_host_name(container_name(application, slot, node, fingerprint))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from gary import spec as specs
-from gary.core.deployments.attachments import NetworkAttachments, wiring
+from gary.core.deployments.attachments import NetworkAttachments, network_attachments
 from gary.core.deployments.container_names import container_name
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.reconciler import (
@@ -54,7 +54,7 @@ class ContainerOperations:
                 self._node.engines.stop_container(self._id, container.labels.slot, container, grace_s)
 
     def create_first(self, state: State, start: Start) -> None:
-        """Create the container without starting it: then this node says that the slot's data are here."""
+        """Create a stateful slot's first container without starting it, so that the home node can be recorded first."""
         promise, runtime = state.promise(self._node.node, start.slot), self._node.engines.runtime_for(start.service)
         if promise is not None and runtime is not None:
             self.busy.add(start.slot)
@@ -84,14 +84,16 @@ class ContainerOperations:
         self.without_data &= slots
         self._stopped = {slot: run for slot, run in self._stopped.items() if slot in slots}
 
-    def may_start(self, service: Service, wired: NetworkAttachments) -> bool:
-        """Whether this host has the container's image and files, and answers its first DNS query."""
-        return self._node.supply.check(self._id, service) and self._node.networks.check(self._id, wired.attachments)
+    def may_start(self, service: Service, attached: NetworkAttachments) -> bool:
+        """Whether this host has the container's image and files, and its network and DNS are ready."""
+        return self._node.supply.check(self._id, service) and self._node.networks.check(self._id, attached.attachments)
 
     def attachments(self, state: State, slot: Slot, service: Service) -> NetworkAttachments:
-        return wiring(self._id, self._node, state, slot, service)
+        """Return how the container of ``slot`` must be connected to networks on this host."""
+        return network_attachments(self._id, self._node, state, slot, service)
 
     def request(self, state: State, slot: Slot, service: Service, generation: Generation) -> StartRequest:
+        """Build the engine's start request for ``slot``, with the container's name, labels and networks."""
         fingerprint = specs.fingerprint(service)
         labels = Labels(self._id, slot, str(generation), fingerprint, self._node.node)
         name = container_name(state.name, slot, self._node.node, fingerprint)
@@ -102,7 +104,7 @@ class ContainerOperations:
 
 
 def stop_grace_period_s(state: State, container: Container) -> float:
-    """How long a container may take to end, by the spec that it was started from; Compose's default if that is lost."""
+    """Return the ``stop_grace_period`` that the container was started with, or Compose's default if that is unknown."""
     for generation, spec in state.specs.items():
         if str(generation) == container.labels.generation:
             service = spec.service(service_of(container.labels.slot))

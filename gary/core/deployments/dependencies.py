@@ -1,4 +1,4 @@
-"""What a slot waits for before it first starts at a generation: pure functions of the promises that all members see."""
+"""Evaluate ``depends_on``: decide which other slots a slot must wait for before it starts or is updated. No IO."""
 
 from __future__ import annotations
 
@@ -10,11 +10,18 @@ from gary.reasons import ReasonCode, waiting_for
 from gary.spec import Condition, Dependency
 
 _HAS_STARTED = (ReasonCode.STARTED, ReasonCode.EXITED, ReasonCode.UNHEALTHY)
-_AIMS = {Condition.STARTED: "to start", Condition.HEALTHY: "to be healthy", Condition.COMPLETED: "to complete"}
+_CONDITION_TEXTS = {
+    Condition.STARTED: "to start",
+    Condition.HEALTHY: "to be healthy",
+    Condition.COMPLETED: "to complete",
+}
 
 
 def awaited(state: State, view: ClusterView, slot: Slot) -> str:
-    """What the effective spec has ``slot`` wait for, in words; empty: nothing. What goes back waits for nobody."""
+    """Return a message about the first unmet ``depends_on`` condition of ``slot``; empty if all are met.
+
+    A service that is being rolled back does not wait for its dependencies.
+    """
     service = state.service(slot)
     for dependency in () if service is None or service.name in state.gone_back else service.depends_on:
         for other in current_slots(state, view):
@@ -23,34 +30,41 @@ def awaited(state: State, view: ClusterView, slot: Slot) -> str:
     return ""
 
 
-def awaited_before_start(state: State, view: ClusterView, mine: Promise) -> str:
-    """Likewise for a start without an update. What has run well, here or on a host that is lost, waits for nobody."""
-    for promise in state.by_slot.get(mine.slot, ()):
+def awaited_before_start(state: State, view: ClusterView, own: Promise) -> str:
+    """Return the unmet ``depends_on`` condition that blocks a container start; empty if there is none.
+
+    A slot that has already been healthy, on this node or on a lost one, restarts without waiting.
+    """
+    for promise in state.by_slot.get(own.slot, ()):
         if promise.once_healthy and (state.is_current(promise) or promise.state is not PromiseState.WITHDRAWN):
             return ""
-    return awaited(state, view, mine.slot)
+    return awaited(state, view, own.slot)
 
 
 def is_start_awaited(state: State, slot: Slot) -> bool:
-    dependencies = (one for service in state.services.values() for one in service.depends_on)
-    return any(one.service == service_of(slot) and one.condition is Condition.STARTED for one in dependencies)
+    """Whether another service depends on the slot's service with the condition ``service_started``."""
+    dependencies = (dependency for service in state.services.values() for dependency in service.depends_on)
+    return any(
+        dependency.service == service_of(slot) and dependency.condition is Condition.STARTED
+        for dependency in dependencies
+    )
 
 
 def _unmet(state: State, view: ClusterView, dependency: Dependency, slot: Slot) -> str:
-    situation = keeping(state, view, slot)
-    holder = situation.holder if situation.holder is not None and state.is_current(situation.holder) else None
-    ending = state.last_endings.get(slot)
-    if ending is not None and state.has_completed(slot, ending.node):
+    assignment = keeping(state, view, slot)
+    holder = assignment.holder if assignment.holder is not None and state.is_current(assignment.holder) else None
+    status = state.last_endings.get(slot)
+    if status is not None and state.has_completed(slot, status.node):
         return ""
     if holder is not None and _has_reached(holder, view, dependency.condition):
         return ""
-    if situation.held:
-        trouble = ", which is held until the host with its data is back"
+    if assignment.held:
+        awaited_slot = f"{slot}, which cannot start until the host with its data is back"
     elif holder is not None and holder.state is PromiseState.FAILING:
-        trouble = ", which fails: 'gary logs' may say why"
+        awaited_slot = f"{slot}, which is failing: see 'gary logs'"
     else:
-        return waiting_for(f"{slot} {_AIMS[dependency.condition]}")
-    return waiting_for(f"{slot}{trouble}") if dependency.required else ""
+        return waiting_for(f"{slot} {_CONDITION_TEXTS[dependency.condition]}")
+    return waiting_for(awaited_slot) if dependency.required else ""
 
 
 def _has_reached(promise: Promise, view: ClusterView, condition: Condition) -> bool:

@@ -1,12 +1,12 @@
-"""One deployment on one of its members.
+"""Manage one deployment on one of its member nodes.
 
-``Replication`` has the document, ``SlotSupervisor`` this node's promises and containers, and ``Recruitment`` the search
-for
-nodes that keep what nobody keeps. ``Deployment`` gives them what comes in, and brings them together in ``evaluate``.
+``Replication`` stores and syncs the deployment's document, ``SlotSupervisor`` runs this node's containers, and
+``Recruitment`` finds nodes for unassigned slots. ``Deployment`` passes inputs to them and combines them in
+``evaluate``.
 
-``evaluate`` is level-triggered. Whatever happened, it looks at the state anew, decides with the pure functions of
-``assignment``, ``rollout`` and ``reconciler``, writes what this node now has to state, and asks for what follows. It
-can be called at any time. Calling it twice does what calling it once does.
+``evaluate`` is level-triggered. After any input it reads the whole state again, decides with the functions in
+``assignment``, ``rollout`` and ``reconciler``, writes this node's changes and requests the resulting effects. It is
+idempotent and can be called at any time.
 """
 
 from __future__ import annotations
@@ -57,20 +57,20 @@ from gary.identity import DeploymentId, NodeId, Slot, rendezvous, service_of
 from gary.runtime.base import Container
 
 IDLE_MEMBER_S = 30.0
-"""How long a member that is not needed stays, in case it is needed again."""
-LOOK_S = 60.0
-"""A deployment looks at everything anew when something has changed or is due, and after so long in any case."""
+"""How long a node that is no longer needed stays a member of a deployment, in case it is needed again."""
+EVALUATION_INTERVAL_S = 60.0
+"""A deployment is evaluated after every change, and at least this often."""
 FORGET_AFTER_S = 7 * 24 * 3600.0
-GIVE_AGAIN_S = 5.0
-"""A member that does not hold the document is given it again at most once in so long."""
+RESEND_INTERVAL_S = 5.0
+"""The minimum interval between resending the document to a member that has lost it."""
 UNHEARD_S = 30.0
-"""How long news of who has left, and an invitation, take at most to arrive."""
+"""The longest expected time for an invitation, or the news that a member has left, to arrive."""
 
 
 class Deployment:
-    """What one member does for one deployment. All inputs take ``now`` (monotonic seconds).
+    """One deployment on one member node. All inputs take ``now`` in monotonic seconds.
 
-    ``pending_deploy``: a spec that was deployed here, and that some holders of the document cannot read yet.
+    ``pending_deploy``: a spec that was deployed on this node and waits until all members are upgraded to read it.
     """
 
     def __init__(
@@ -95,20 +95,20 @@ class Deployment:
         self._propagation = SecretPropagation(here)
         self._network_state = NetworkState()
         self._removed_at: float | None = None
-        """When this agent heard of the removal."""
+        """When this agent learned that the deployment was removed."""
         self._alarm_at = 0.0
         self._alarm_token = 0
-        self._look_at = now
+        self._evaluate_at = now
         self._idle_since: float | None = None
-        self._is_telling_of_data = False
-        self._given_at: dict[NodeId, float] = {}
-        """When members that had lost the document were given it again."""
+        self._is_reporting_data = False
+        self._resent_at: dict[NodeId, float] = {}
+        """When the document was last resent to each member that had lost it."""
         self._without_since: dict[NodeId, float] = {}
-        """Since when members say that they do not hold the document."""
+        """When each member first reported that it does not have the deployment's document."""
         self._without_document: set[NodeId] = set()
-        """Members by the document that hold it no longer: if this node leaves, it does not wait for them."""
+        """Listed members that no longer have the document. When this node leaves, it does not wait for them."""
         self._is_dropped = False
-        """The document is held here no longer. The input that led to that may go on to look at it."""
+        """This node has deleted the document. The input that caused this may still call ``evaluate``."""
 
     @property
     def document(self) -> Document:
@@ -124,27 +124,31 @@ class Deployment:
 
     @property
     def unwritten(self) -> int:
-        """How many writes are not durable yet. Simulations ask it of released versions, too, so the name stays."""
+        """The number of writes that are not on disk yet. The simulator reads this name in released versions too."""
         return self.replication.unwritten
 
     @property
     def network_state(self) -> State:
-        """The state from which this host's networks are made: see ``stopping``."""
+        """The state used to configure this host's networks. It also includes containers that are still stopping."""
         here = self._node
         containers = (*here.engines.containers(self.id), *here.engines.living(self.id))
         return self._network_state.of(self.state, here.node, here.boot_epoch, containers)
 
     def view(self) -> ClusterView:
+        """Return this node's view of the cluster, limited to what decisions about this deployment need."""
         cluster, members, unheard = self._node.cluster, self.state.members, self.state.unheard
         view, owners = cluster.view(self.state.before_removal), cluster.owners(self.id)
         if not owners and not unheard:
             return view
-        # Who has been a member has said in the document what it has.
-        told_of = {node for node in owners if node not in members or members[node].role is Role.INVITED}
-        return replace(view, owners=unheard - view.left | told_of)
+        # A node that has been a member has already recorded its data in the document.
+        reported = {node for node in owners if node not in members or members[node].role is Role.INVITED}
+        return replace(view, owners=unheard - view.left | reported)
 
     def write(self, draft: Draft, now: float, after: After | None = None) -> bytes:
-        """Commit, make durable, then tell the fellows and call ``after``. Returns the change's hash, or nothing."""
+        """Commit ``draft`` and write it to disk, then send it to the other members and call ``after``.
+
+        Return the hash of the change, or empty bytes if nothing changed.
+        """
         return self.replication.write(draft, now, after)
 
     # Messages about the document
@@ -153,38 +157,42 @@ class Deployment:
         if self.replication.received_sync(sender, sync, now):
             self.evaluate(now)
 
-    def received_snapshot(self, sender: NodeId, told: Snapshot, now: float) -> None:
-        if self.replication.received_snapshot(sender, told, now):
+    def received_snapshot(self, sender: NodeId, message: Snapshot, now: float) -> None:
+        if self.replication.received_snapshot(sender, message, now):
             self.evaluate(now)
 
-    def received_dismissed(self, sender: NodeId, told: Dismissed, now: float) -> None:
-        if self.replication.received_dismissed(sender, told):
-            self._part()
+    def received_dismissed(self, sender: NodeId, message: Dismissed, now: float) -> None:
+        if self.replication.received_dismissed(sender, message):
+            self._drop_document()
         else:
             self.evaluate(now)
 
-    def received_gone(self, sender: NodeId, told: Gone, now: float) -> None:
-        """``sender`` knows some instances to be removed, and holds no document.
+    def received_gone(self, sender: NodeId, message: Gone, now: float) -> None:
+        """Handle a report that instances of the deployment were removed, from a node that no longer has the document.
 
-        A fellow may say so. So may a node that this document does not name, if it shows that it knows the instance: it
-        became a member after the last change that is known here.
+        The report is accepted from a member. It is also accepted from an unlisted node that proves that it knows the
+        instance, because that node may have joined after the last change that this node received.
         """
         own = sorted({generation.instance for generation in self.state.specs})
-        removed = [instance for instance in own if digest(instance) in told.digests]
+        removed = [instance for instance in own if digest(instance) in message.digests]
         if not self.replication.is_peer(sender):
             is_named, here = sender in self.state.members, self._node.node
-            known = [one for one in removed if not is_named and proof_of_instance(one, sender, here) in told.proofs]
+            known = [
+                instance
+                for instance in removed
+                if not is_named and proof_of_instance(instance, sender, here) in message.proofs
+            ]
             if not known:
                 self.replication.refuse(sender, now)
                 return
             removed = known
         self.remove(removed, now)
         if not self.state.is_removed:
-            # Of the instance that lives on it cannot know: it has no document to read that in.
-            self._consider_giving_again(sender, now, has_left=False)
+            # The sender has no document, so it cannot know about the instance that still exists.
+            self._consider_resending(sender, now, has_left=False)
 
     def remove(self, instances: Sequence[str], now: float) -> None:
-        """Somebody is known to have removed these instances, so this node removes them, too."""
+        """Mark the given instances of the deployment as removed, after learning that another node removed them."""
         draft = self.document.draft()
         for instance in sorted({generation.instance for generation in self.state.specs} & set(instances)):
             if instance not in self.state.removed:
@@ -193,25 +201,28 @@ class Deployment:
             self.write(draft, now)
             self.evaluate(now)
 
-    def received_without(self, sender: NodeId, told: Without, now: float) -> None:
-        self._consider_giving_again(sender, now, has_left=told.has_left)
+    def received_without(self, sender: NodeId, message: Without, now: float) -> None:
+        self._consider_resending(sender, now, has_left=message.has_left)
         if not self.replication.is_synced_with_all:
             self.evaluate(now)
 
-    def _consider_giving_again(self, node: NodeId, now: float, *, has_left: bool) -> None:
-        """``node`` does not hold the document. If it ought to, it is given the document again.
+    def _consider_resending(self, node: NodeId, now: float, *, has_left: bool) -> None:
+        """Resend the deployment's document to ``node``, which has reported that it lacks it, if the node should have
+        it.
 
         - A member that has not left has lost the document with its disk. It gets the document at once.
-        - A member that has left has told others, and this node is to hear of it soon. If it does not, the others' disks
-          have lost that. Then the member gets the document, and leaves once more.
-        - A node that was invited again may have promised something before. Its invitation is to arrive soon. If it does
-          not, the node gets the document, and reads there what it promised.
+        - A member that has left has told other members, and that news should arrive soon. If it does not, their disks
+          have lost it. The member then gets the document and leaves again.
+        - A node that was invited again may have earlier promises. Its invitation should arrive soon. If it does not,
+          the node gets the document and reads its promises there.
         """
         self.replication.forget_proof(node)
         state, view = self.state, self.view()
         members = live_members(state, view)
         invited = [holder for holder in state.holders if holder in view.alive and state.promises_of(holder)]
-        self._without_since = {one: at for one, at in self._without_since.items() if one in (*members, *invited)}
+        self._without_since = {
+            member: at for member, at in self._without_since.items() if member in (*members, *invited)
+        }
         if node not in members and node not in invited:
             return
         if has_left or self.replication.is_leaving:
@@ -221,14 +232,14 @@ class Deployment:
             return
         has_lost_it = node in members and not has_left
         if has_lost_it or now >= self._without_since.setdefault(node, now) + UNHEARD_S:
-            self._give_again(node, now)
+            self._resend_document(node, now)
 
-    def _give_again(self, member: NodeId, now: float) -> None:
-        """Send ``member`` the document, in which it reads what it promised."""
-        if now - self._given_at.get(member, -math.inf) < GIVE_AGAIN_S:
+    def _resend_document(self, member: NodeId, now: float) -> None:
+        """Send the deployment's document to a member that has lost it, so it can see which slots it must run."""
+        if now - self._resent_at.get(member, -math.inf) < RESEND_INTERVAL_S:
             self._node.counters["given_again_refused"] += 1
         elif not self.replication.unwritten and not self.replication.refuse_if_too_old(member):
-            self._given_at[member] = now
+            self._resent_at[member] = now
             snapshot, waits_begun = self.replication.snapshot()
             invitation = Invitation(self._node.next_number(), self.id, (), snapshot)
             self.replication.snapshot_sent(invitation.id, member, waits_begun)
@@ -237,7 +248,7 @@ class Deployment:
     # Messages about slots
 
     def received_invitation(self, sender: NodeId, invitation: Invitation, now: float) -> None:
-        """Take on what can be taken on, say so in the document, and answer once that is durable."""
+        """Accept the offered slots that this node can run, record them, and reply once the record is on disk."""
         if not self.replication.is_peer(sender):
             self.replication.refuse(sender, now)
             self.evaluate(now)
@@ -249,7 +260,7 @@ class Deployment:
         membership = state.members.get(self._node.node)
         if membership is None or membership.role is not Role.MEMBER:
             draft.stay(sender)
-        self._state_retained_data(draft)
+        self._record_retained_data(draft)
         for slot in invitation.slots:
             reason, room = self.keeper.consider(state, view, slot, room, len(accepted))
             if reason is None:
@@ -272,17 +283,17 @@ class Deployment:
         self.replication.received_acceptance(sender, answer)
         self.evaluate(now)
 
-    def received_orphans(self, sender: NodeId, asked: OrphanQuery, now: float) -> None:
-        """``sender`` runs containers on ``asked.slots``, and has no document that says why.
+    def received_orphans(self, sender: NodeId, query: OrphanQuery, now: float) -> None:
+        """Answer a node that runs containers of this deployment but does not have the deployment's document.
 
-        It is told which of them it may stop: those that are kept elsewhere, or not wanted. If others are left it is
-        invited, to read in the document what it promised.
+        The node is told that it may stop the containers that are healthy elsewhere or no longer in the spec. If others
+        remain, it is invited to become a member, so that it can read its promises in the document.
         """
-        state, view, slots = self.state, self.view(), asked.slots
+        state, view, slots = self.state, self.view(), query.slots
         if sender in live_members(state, view):
-            self._consider_giving_again(sender, now, has_left=False)
+            self._consider_resending(sender, now, has_left=False)
             return
-        if not is_proven(state, asked.proofs, sender, self._node.node):
+        if not is_proven(state, query.proofs, sender, self._node.node):
             self._node.counters["strangers_refused"] += 1
             return
         vacant = [
@@ -294,31 +305,31 @@ class Deployment:
         released = tuple(slot for slot in slots if slot not in vacant)
         if released:
             self._node.outbox.send(sender, Released(self.id, released, proofs(state, self._node.node, sender)))
-        # It shows that an application of its own may use this network or secret.
-        is_guest = state.takes_guests and not slots
-        if not (vacant or is_guest) or self.replication.unwritten or self.replication.refuse_if_too_old(sender):
+        # The sender has proved that one of its applications may use this shared network or external secret.
+        is_user = state.takes_guests and not slots
+        if not (vacant or is_user) or self.replication.unwritten or self.replication.refuse_if_too_old(sender):
             return
         draft = self.document.draft()
         if sender not in state.holders:
             draft.invite(sender)
         self._write_and_invite(draft, Placement(invited={sender: ()}), now)
 
-    # What happens on this host and in the cluster
+    # Changes on this host and in the cluster
 
     def operated(self, slot: Slot, container: Container | None, error: str, now: float) -> None:
-        """An operation on ``slot`` has ended. ``error`` empty: it worked."""
+        """Handle the result of starting or stopping the container of ``slot``. ``error`` is empty on success."""
         self.keeper.operated(self.state, slot, error, now)
         self.evaluate(now)
 
     def created(self, slot: Slot, error: str, now: float) -> None:
-        """The container that is to replace the one on ``slot`` was created, or that failed (``error``)."""
+        """Handle the result of creating a container for ``slot`` without starting it. ``error`` is empty on success."""
         self.keeper.created(self.state, slot, error, now)
         self.evaluate(now)
 
     def members_changed(self, node: NodeId, change: NodeChange, now: float) -> bool:
-        """The cluster has changed. Returns whether the deployment has to be evaluated.
+        """Handle a node joining, leaving or changing. Return whether the deployment must be evaluated.
 
-        A fellow that came (back) is asked what it knows.
+        A member that joins or comes back is asked for its changes.
         """
         state = self.state
         if change is NodeChange.CAME:
@@ -333,22 +344,22 @@ class Deployment:
         if token != self._alarm_token:
             return
         self._alarm_at = 0.0
-        if now < self._look_at:
-            self._set_alarm(min(self.replication.compare_if_due(now), self._look_at), now)
+        if now < self._evaluate_at:
+            self._set_alarm(min(self.replication.compare_if_due(now), self._evaluate_at), now)
         else:
             self.evaluate(now)
 
     # Deciding
 
     def evaluate(self, now: float) -> None:
-        """Look at everything anew and do what is due."""
+        """Reconcile the deployment: read its whole state again, and do all the work that is due."""
         if self._is_dropped:
             return
-        wake_up = WakeUp(now + LOOK_S)
+        wake_up = WakeUp(now + EVALUATION_INTERVAL_S)
         state = self.state
         self._notices.consider(self.document)
         if not state.is_removed:
-            self._removed_at = None  # The name may have been deployed anew.
+            self._removed_at = None  # The deployment may have been deployed again under the same name.
         compare_at = self.replication.compare_if_due(now)
         if state.is_removed:
             self._finish_removal(now, wake_up)
@@ -357,16 +368,16 @@ class Deployment:
             self._finish_leaving(now)
         elif state.spec is not None:
             self._hand_over_retained_data(now)
-            self._deploy_what_waited(now)
-            self._go_back(now)
-            self._take_up_secrets(now, wake_up)
+            self._apply_pending_deploy(now)
+            self._roll_back(now)
+            self._propagate_secrets(now, wake_up)
             self._reconcile(self.state, now, wake_up)
-            if self._go_back(now):
+            if self._roll_back(now):
                 wake_up.by(now)
             self.replication.consider_next_epoch(live_members(state, self.view()), now)
         self.replication.check_waiting()
-        self._look_at = wake_up.at
-        self._set_alarm(min(self._look_at, compare_at), now)
+        self._evaluate_at = wake_up.at
+        self._set_alarm(min(self._evaluate_at, compare_at), now)
         self._node.networks.look_soon()
         self._node.secrets.look_soon()
         self._node.supply.look_soon(self.id)
@@ -379,14 +390,14 @@ class Deployment:
             self._node.emit([SetAlarm(Alarm("deployment", self.id, self._alarm_token), at - now)])
 
     def _reconcile(self, state: State, now: float, wake_up: WakeUp) -> None:
-        """State in one change what this node has to state, then invite whom it needs and operate its containers."""
+        """Write this node's changes, invite nodes for unassigned slots, then start and stop containers."""
         view, draft, containers = self.view(), self.document.draft(), self.keeper.containers()
         self.replication.check_synced(now, wake_up)
         self.replication.check_synced_with_all(now, wake_up)
-        self._state_membership(state, draft)
-        self._state_promises(state, view, containers, draft, now, wake_up)
-        self._state_guests(state, draft)
-        self._forget_the_long_gone(state, view, draft, now)
+        self._record_membership(state, draft)
+        self._record_promises(state, view, containers, draft, now, wake_up)
+        self._record_shared_endpoints(state, draft)
+        self._forget_lost_members(state, view, draft, now)
         self._raise_format(state, view, draft)
         placement = self._recruit(state, view, draft, now, wake_up)
         for slot in placement.own:
@@ -396,55 +407,54 @@ class Deployment:
         self._operate(containers, now, wake_up)
         self._consider_leaving(view, containers, now, wake_up)
 
-    def _state_membership(self, state: State, draft: Draft) -> None:
-        """Say that this node is a member, if the document does not say so."""
+    def _record_membership(self, state: State, draft: Draft) -> None:
+        """Record that this node is a member of the deployment, if the document does not show it yet."""
         membership = state.members.get(self._node.node)
         if membership is None:
-            # It was named under another id: this host has a new one since its disk lost the former.
+            # The document lists this host's previous node id, which was lost with its disk.
             draft.stay(self._node.node)
         elif membership.role is Role.INVITED:
-            # Two have invited this node. It answered the first, and then the second one's word replaced its own.
+            # Two members invited this node, and the second invitation overwrote its reply to the first.
             draft.stay(membership.inviter)
 
-    def _state_promises(
+    def _record_promises(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
     ) -> None:
-        keeper = self.keeper
-        keeper.observe_containers(state, containers, now, wake_up)
+        self.keeper.observe_containers(state, containers, now, wake_up)
         if self.replication.is_synced:
-            keeper.restate(state, view, containers, draft, now, wake_up)
+            self.keeper.restate(state, view, containers, draft, now, wake_up)
             inherit_homes(self._node, state, containers, draft)
-            for slot in keeper.adoptable(state, view, containers):
-                keeper.claim(draft, state, view, slot)
+            for slot in self.keeper.adoptable(state, view, containers):
+                self.keeper.claim(draft, state, view, slot)
 
-    def _state_guests(self, state: State, draft: Draft) -> None:
-        """If this is a network or a secret that applications share, say who uses it here."""
+    def _record_shared_endpoints(self, state: State, draft: Draft) -> None:
+        """For a shared network or an external secret, record which containers or applications on this node use it."""
         if not state.takes_guests or not self.replication.is_synced:
             return
         shared = self._node.networks if state.is_network else self._node.secrets
-        present = {guest.slot: guest for guest in shared.guests(self.id)}
-        said = {guest.slot: guest for guest in state.guests if guest.node == self._node.node}
-        for slot, guest in present.items():
-            if guest != said.get(slot):
-                draft.connect(guest)
-        for slot in said.keys() - present.keys():
+        present = {endpoint.slot: endpoint for endpoint in shared.guests(self.id)}
+        recorded = {endpoint.slot: endpoint for endpoint in state.guests if endpoint.node == self._node.node}
+        for slot, endpoint in present.items():
+            if endpoint != recorded.get(slot):
+                draft.connect(endpoint)
+        for slot in recorded.keys() - present.keys():
             draft.disconnect(slot)
 
     def _claim_addresses(self, state: State, view: ClusterView, promised: Sequence[Slot], draft: Draft) -> None:
-        """Claim addresses for all that this node keeps. ``promised``: the slots that it promises in this ``draft``."""
+        """Claim IP addresses for all slots on this node. ``promised``: the slots that are newly added in ``draft``."""
         networks = self._node.networks
         if not networks.are_on or state.format < NETWORKS_SINCE or not self.replication.is_synced:
             return
         if self._node.is_expelled:
-            return  # No claim of it counts, so it would make one after the other.
-        kept = {promise.slot for promise in state.promises_of(self._node.node)}
-        guests = (guest.slot for guest in networks.guests(self.id)) if state.is_network else ()
-        slots = kept.union(promised, self.keeper.slots_here(state), guests)
+            return  # The claims of an expelled node never count, so it would keep making new ones.
+        own_slots = {promise.slot for promise in state.promises_of(self._node.node)}
+        shared_slots = (endpoint.slot for endpoint in networks.guests(self.id)) if state.is_network else ()
+        slots = own_slots.union(promised, self.keeper.slots_here(state), shared_slots)
         lacking = networks.lacking(state.holders)
         state_claims(draft, claims(state, view, slots, networks.occupied(self.id), lacking, networks.space))
 
     def _recruit(self, state: State, view: ClusterView, draft: Draft, now: float, wake_up: WakeUp) -> Placement:
-        """Look for nodes that keep what nobody keeps, unless nothing could come of it."""
+        """Look for nodes to run the unassigned slots, unless this node is expelled or cannot write to its disk."""
         if self._node.is_expelled or self.replication.failure:
             return Placement()
         placement, look_at = self.recruitment.step(state, view, current_assignments(state, view), draft, now)
@@ -456,7 +466,7 @@ class Deployment:
         return placement
 
     def _write_and_invite(self, draft: Draft, placement: Placement, now: float) -> None:
-        """Write the draft. Once that is durable, send the invitations of ``placement``."""
+        """Write ``draft`` to the document, and send the invitations of ``placement`` once it is on disk."""
         if not placement.invited:
             if draft and self.write(draft, now):
                 self._node.advertising.publish_soon()
@@ -475,7 +485,7 @@ class Deployment:
                 self._node.outbox.send(node, invitation)
 
         self.write(draft, now, invite)
-        # The document as it is now. When this is durable the document may have later changes that are not.
+        # Take the snapshot now. By the time this write is on disk, the document may have newer changes that are not.
         snapshot, waits_begun = self.replication.snapshot()
         epoch = self.document.epoch
         self._node.advertising.publish_soon()
@@ -483,14 +493,14 @@ class Deployment:
     def _operate(self, containers: Containers, now: float, wake_up: WakeUp) -> None:
         state, view, replication = self.state, self.view(), self.replication
         if not replication.is_synced:
-            return  # What is to start here may have started elsewhere.
+            return  # Another node may have started these slots meanwhile.
         unwanted = frozenset(slot for slot in containers if self.keeper.is_elsewhere(state, view, slot))
         self.keeper.operate(
             state, view, containers, replication.durable_promises, replication.durable_homes, unwanted, now, wake_up
         )
 
-    def _forget_the_long_gone(self, state: State, view: ClusterView, draft: Draft, now: float) -> None:
-        """Strike off the holders that do not come back. One member does it for all."""
+    def _forget_lost_members(self, state: State, view: ClusterView, draft: Draft, now: float) -> None:
+        """Remove members that were expelled or have been down too long. One chosen member writes each removal."""
         for node in state.holders:
             is_long_gone = node not in view.alive and now - self._node.cluster.missing_since(node) >= FORGET_AFTER_S
             is_expelled = node in self._node.cluster.expelled
@@ -500,15 +510,15 @@ class Deployment:
                 draft.forget(node, is_unheard=node in view.owners and not is_expelled)
         for node in sorted(state.unheard - view.owners):
             if rendezvous(node, live_members(state, view))[:1] == [self._node.node]:
-                draft.forget(node)  # It has left or was expelled, and what it has with it.
+                draft.forget(node)  # The node has left or was expelled, so its data is gone too.
         for node in self._node.enrolment.former:
-            if node in state.holders:  # Nobody else knows that it never comes back.
+            if node in state.holders:  # Only this host knows that its previous id will never return.
                 draft.forget(node)
 
     # Updates
 
-    def _go_back(self, now: float) -> bool:
-        """Write the generation in which services whose update has failed are as before. Whether that was due."""
+    def _roll_back(self, now: float) -> bool:
+        """Write a generation that rolls back the services whose update has failed. Return whether one was written."""
         state = self.state
         may_be_due = (state.failed_trials or state.gone_back) and self.replication.is_synced
         due = rollback_plan(state, self.view()) if may_be_due and not self._node.is_expelled else None
@@ -518,13 +528,16 @@ class Deployment:
         draft.deploy(due.generation, due.spec, state.format)
         for rollback in due.rollbacks:
             draft.roll_back(rollback)
-            words = f"{rollback.service} goes back to generation {state.number(rollback.before)}: {rollback.reason}"
-            self._node.events.tell("deploy", words, deployment=self.name)
+            message = (
+                f"rolling back service {rollback.service} to generation {state.number(rollback.before)}: "
+                f"{rollback.reason}"
+            )
+            self._node.events.tell("deploy", message, deployment=self.name)
         self.write(draft, now)
         return True
 
-    def _take_up_secrets(self, now: float, wake_up: WakeUp) -> None:
-        """Write the generation that has the changed values of external secrets, if that is due."""
+    def _propagate_secrets(self, now: float, wake_up: WakeUp) -> None:
+        """Write a new generation with the changed values of external secrets, if one is due."""
         if not self.state.secrets or not self.replication.is_synced or self._node.is_expelled:
             return
         draft = self.document.draft()
@@ -538,25 +551,28 @@ class Deployment:
         return self.when_heard(until_s), *self._node.networks.announce(self.network_state, until_s)
 
     def when_heard(self, until_s: float) -> Wait:
-        """Wait, no longer than ``until_s``, for all live members to hold what the document says now."""
-        unheard = set(self.document.replica.heads())
-        for head in sorted(unheard):
+        """Return a function that tells whether all live members have stored the current document.
+
+        The wait is abandoned at ``until_s``.
+        """
+        unconfirmed = set(self.document.replica.heads())
+        for head in sorted(unconfirmed):
 
             def heard(nodes: tuple[NodeId, ...], head: bytes = head) -> None:
-                unheard.discard(head)
+                unconfirmed.discard(head)
 
             self.replication.when_durable(head, lambda: len(live_members(self.state, self.view())), heard)
             self._node.clock.after(until_s - self._node.clock.now, partial(self._give_up_waiting, heard))
         self.replication.check_waiting()
-        return lambda: not unheard
+        return lambda: not unconfirmed
 
     def _give_up_waiting(self, done: Callable[[tuple[NodeId, ...]], None], now: float) -> None:
         self.replication.wait_no_longer(done)
 
-    # Data from before
+    # Data from an earlier deploy
 
-    def _state_retained_data(self, draft: Draft) -> None:
-        """Say which slots have data here from when this node held the document last, or one of the same name."""
+    def _record_retained_data(self, draft: Draft) -> None:
+        """Record which slots have data on this node from an earlier membership or deployment of this name."""
         state, here = self.state, self._node.node
         if state.format < HOMES_SINCE:
             return
@@ -573,15 +589,15 @@ class Deployment:
             draft.move(Move(slot, HEARSAY, here))
 
     def _hand_over_retained_data(self, now: float) -> None:
-        """Write into the document which data are here from before. This node forgets its own record of them once all
-        members hold that change.
+        """Record this node's leftover data in the document, and drop the local record once all members have stored
+        that.
         """
-        if self._is_telling_of_data or self.state.format < HOMES_SINCE or not self._node.retained_data.of(self.id):
+        if self._is_reporting_data or self.state.format < HOMES_SINCE or not self._node.retained_data.of(self.id):
             return
         draft = self.document.draft()
-        self._state_retained_data(draft)
+        self._record_retained_data(draft)
         change = self.write(draft, now) if draft else self.document.replica.heads()[0]
-        self._is_telling_of_data = True
+        self._is_reporting_data = True
         self.replication.when_durable(
             change,
             lambda: len(live_members(self.state, self.view())),
@@ -591,7 +607,7 @@ class Deployment:
     # Members that run an older Gary
 
     def _raise_format(self, state: State, view: ClusterView, draft: Draft) -> None:
-        """Once the cluster's upgrade has ended, and all holders can read the new format, write the document in it."""
+        """Switch the document to the new format once the cluster upgrade is finished and all members can read it."""
         settled = self._node.upgrade.settled
         if state.format >= settled or self.unable_to_read(settled):
             return
@@ -599,16 +615,16 @@ class Deployment:
             draft.raise_format(settled)
 
     def unable_to_read(self, format: int) -> tuple[NodeId, ...]:
-        """Who holds the document and cannot read ``format``, as far as is known here."""
+        """Return the members whose Gary version is not known to read document format ``format``."""
         holders = self.state.holders if format > self.state.format else ()
         return tuple(node for node in holders if self._node.cluster.reads(node) < format)
 
     def defer(self, pending_deploy: PendingDeploy, after: After) -> None:
-        """Deploy it as soon as all who hold the document can read it. ``after`` it is durable here."""
+        """Save a deploy until all members are upgraded and can read it. Call ``after`` once it is on disk."""
         self.pending_deploy = pending_deploy
         self.replication.write_aside((pending_deploy.write(self.id),), after)
 
-    def _deploy_what_waited(self, now: float) -> None:
+    def _apply_pending_deploy(self, now: float) -> None:
         state, pending = self.state, self.pending_deploy
         if pending is None or state.effective is None:
             return
@@ -618,24 +634,24 @@ class Deployment:
             draft = self.document.draft()
             draft.deploy(pending.generation, pending.spec, state.format)
             self.write(draft, now)
-            words = "all that hold it can read by now what waited for them: it is deployed"
+            message = "the pending deploy was applied: all nodes of the deployment now support it"
         else:
-            words = "what waited for nodes to be upgraded was given up: something else was deployed meanwhile"
-        self._node.events.tell("deploy", words, deployment=self.name)
-        # The disk takes writes in order. So it has the spec in the document before it drops the one that waited.
+            message = "the deploy that was waiting for node upgrades was dropped: a newer deploy replaced it"
+        self._node.events.tell("deploy", message, deployment=self.name)
+        # Writes reach the disk in order, so the spec is in the document before the pending record is deleted.
         self.replication.write_aside((records.drop_waiting(self.id),))
         self.pending_deploy = None
 
-    # Endings
+    # Removal and leaving
 
     def removal(self) -> Removal:
-        """How far the removal has come."""
+        """Return the progress of stopping the containers of this removed deployment."""
         cluster, state = self._node.cluster, self.state.before_removal
         holders = {node for node in cluster.responsible(self.id) if node in cluster.alive}
         return Removal(state, holders, self._node.node, self.keeper.slots_here(state))
 
     def _finish_removal(self, now: float, wake_up: WakeUp) -> None:
-        """Removed: stop what runs, in the order of ``removal``, then leave nothing but a tombstone."""
+        """Stop a removed deployment's containers in reverse dependency order, then keep only a tombstone."""
         if self._removed_at is None:
             self._removed_at = now
         draft, waited_s = self.document.draft(), now - self._removed_at
@@ -646,9 +662,10 @@ class Deployment:
         state, removal = self.state, self.removal()
 
         def has_to_wait(slot: Slot) -> bool:
-            if not removal.awaited(service_of(slot)) or waited_s >= removal.patience_s(service_of(slot)):
+            if not removal.awaited(service_of(slot)) or waited_s >= removal.wait_limit_s(service_of(slot)):
                 return False
-            wake_up.by(now + LOOK_AGAIN_S)  # No evaluation follows when a member drops the document.
+            # Poll, because nothing triggers an evaluation when a member drops the document.
+            wake_up.by(now + LOOK_AGAIN_S)
             return True
 
         nothing_is_left = self.keeper.stop_all(state, has_to_wait)
@@ -658,9 +675,9 @@ class Deployment:
             self._node.bury(self.id, sorted({g.instance for g in state.specs} | set(state.removed)))
 
     def _consider_leaving(self, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp) -> None:
-        """Leave after a while without a purpose: nothing is kept here, and enough others hold the document.
+        """Leave the deployment after this node has run none of its containers for a while, if enough members remain.
 
-        A node that is draining leaves as soon as it has handed everything over.
+        A draining node leaves as soon as it has handed everything over.
         """
         is_draining = self._node.advertising.is_draining
         is_in_use = bool(containers) or self.keeper.is_busy or self.replication.is_awaited or self.pending_deploy
@@ -677,14 +694,14 @@ class Deployment:
             self.leave(now)
 
     def is_handed_over(self, view: ClusterView | None = None) -> bool:
-        """Nothing is kept here, and enough others hold the document."""
+        """Whether this node runs nothing of the deployment any more, and enough other members store its document."""
         state, view = self.state, view or self.view()
         others = [node for node in staying_members(state, view) if node != self._node.node]
-        keeps = state.runs_on(self._node.node) or bool(self.keeper.containers()) or self.keeper.is_busy
-        return not keeps and len(others) >= max(1, resilience(state, view))
+        is_in_use = state.runs_on(self._node.node) or bool(self.keeper.containers()) or self.keeper.is_busy
+        return not is_in_use and len(others) >= max(1, resilience(state, view))
 
     def leave(self, now: float) -> None:
-        """Say that this node holds the document no longer; drop it once the others know."""
+        """Record that this node leaves the deployment. The document is deleted once the other members know."""
         if not self.replication.is_leaving:
             draft = self.document.draft()
             draft.leave()
@@ -692,17 +709,17 @@ class Deployment:
             self.replication.begin_leaving(now)
 
     def _is_gone(self, state: State) -> bool:
-        """Whether the document says that this node has left or was struck off.
+        """Whether the document shows that this node has left the deployment or was removed from its members.
 
-        It may hold the document all the same. It was away when it was struck off, and has come back. Or it has deployed
-        that name anew where nobody knew of the former document, and the two have merged since. The others have by now
-        all that it knew, so it leaves. An expelled node stays: nobody would tell it what they have.
+        The node may still have the document. It may have been down when it was removed. Or it deployed the same name
+        again where the old document was unknown, and the two documents have since merged. The other members now have
+        all its information, so it leaves. An expelled node stays, because no member would confirm its departure.
         """
         membership = state.members.get(self._node.node)
         return membership is not None and membership.role in GONE and not self._node.is_expelled
 
     def _finish_leaving(self, now: float) -> None:
-        """Drop the document once enough of those that stay know that this node leaves; stay if nobody else is there."""
+        """Delete the document once enough members know that this node is leaving. Stay if no other member is left."""
         state, view = self.state, self.view()
         staying = (node for node in staying_members(state, view) if node != self._node.node)
         others = [node for node in staying if node not in self._without_document]
@@ -716,18 +733,18 @@ class Deployment:
         knowing = self.replication.knowing_of_leaving().intersection(others)
         needed = min(len(others), max(1, resilience(state, view)))
         if not self.replication.unwritten and others and len(knowing) >= needed:
-            self._part()
+            self._drop_document()
 
-    def _part(self) -> None:
+    def _drop_document(self) -> None:
         self._is_dropped = True
         self._node.part_with(self.id)
 
-    # What others are told
+    # Queries
 
     def services_kept(self) -> list[specs.Service]:
-        """The service of every slot that this node promises, once for each slot."""
-        kept = (self.state.promised(promise) for promise in self.state.promises_of(self._node.node))
-        return [service for service in kept if service is not None]
+        """Return the service of each slot that this node runs, with one entry per slot."""
+        services = (self.state.promised(promise) for promise in self.state.promises_of(self._node.node))
+        return [service for service in services if service is not None]
 
     def situation(self) -> dict[Slot, SlotAssignment]:
         return current_assignments(self.state, self.view())

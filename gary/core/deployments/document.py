@@ -1,33 +1,33 @@
-"""A deployment's document: which facts it holds, how they are written, and the state they add up to.
+"""Read and write a deployment's document: the replicated record of its specs, members and running replicas.
 
-The document is a ``crdt.Replica`` with one register per fact. Every fact has one kind of author (rule 1); ``Draft`` has
-no method that would write a fact of somebody else's, and ``permission`` refuses such a fact when it comes from the
-network. What the facts add up to is a ``state.State``.
+The document is a ``crdt.Replica`` with one register per fact. Each kind of fact has one kind of author (rule 1).
+``Draft`` has no method that writes another node's fact, and ``write_permissions`` rejects such a fact from the network.
+The facts are decoded into a ``state.State``.
 
-    meta/epoch                             which of the documents of this deployment it is; absent in the first one
-    specs/<generation>                     canonical spec, immutable, by the generation's author; later epochs have
-                                           nothing in place of those that nobody needs any more
-    removed/<instance>                     immutable; kills that instance for ever; by any member: whether it removed
-                                           that itself, or has heard that somebody did
-    members/<node>                         role; first by the inviter, then by the node itself alone
-    promises/<node>/<slot>                 by <node> alone
-    verdicts/<generation>/<node>/<slot>    grow-only "failed here", by <node> alone
-    calling/<dead node>                    who calls for replacements of that node's slots; by any member
-    releases/<node>/<slot>                 an operator gave up the reservation of a node that is away; by any member
-    operators/<instance>/<key>             who may command that instance through nodes that are no members; by any
-                                           member, which names itself
-    breaks/<node>, carried/<node>/...      see ``facts``; by <node> alone
-    formats/<node>                         up to which format <node> has found that all holders read; by <node> alone
-    homes/<node>/<slot>                    the data of that slot are at <node>; by <node> alone
-    moves/<node>/<slot>                    an operator moved the slot's home; by <node>, which was told so, alone
-    endings/<node>/<slot>                  what <node> kept there has ended for good; by <node> alone
-    trials/<node>/<slot>                   how the update of that slot goes at <node>; by <node> alone
-    rollbacks/<node>/<service>             that service has gone back, and why; by <node>, which found so, alone
-    guests/<node>/<slot>                   who uses a shared network or an external secret there; by <node> alone
-    ranges/<node>/<network>, subnets/<node>/<network>, addresses/<node>/<network>/<slot>,
-    virtuals/<node>/<network>/<service>    see ``addresses``; by <node> alone
+  meta/epoch                             how often the document was compacted; absent in the first epoch
+  specs/<generation>                     the canonical spec; immutable; by the generation's author. Later epochs
+                                         store an empty value for specs that are no longer needed.
+  removed/<instance>                     removes the instance permanently; immutable; by any member. The value
+                                         tells whether that member removed it or learned of the removal.
+  members/<node>                         the role; first by the inviter, then only by the node itself
+  promises/<node>/<slot>                 only by <node>
+  verdicts/<generation>/<node>/<slot>    the slot failed permanently on <node>; grow-only; only by <node>
+  calling/<dead node>                    the member that looks for replacements for that node; by any member
+  releases/<node>/<slot>                 an operator released a slot reserved for a down node; by any member
+  operators/<instance>/<key>             an operator that may manage the instance through non-member nodes; by
+                                         any member, which records its own id
+  breaks/<node>, carried/<node>/...      see ``facts``; only by <node>
+  formats/<node>                         the format that <node> found all members can read; only by <node>
+  homes/<node>/<slot>                    the slot's data is on <node>; only by <node>
+  moves/<node>/<slot>                    an operator moved the slot; only by <node>, which received the command
+  endings/<node>/<slot>                  the slot's container has exited permanently; only by <node>
+  trials/<node>/<slot>                   the status of the slot's update; only by <node>
+  rollbacks/<node>/<service>             the service was rolled back, and why; only by <node>, which decided it
+  guests/<node>/<slot>                   a user of a shared network or an external secret; only by <node>
+  ranges/<node>/<network>, subnets/<node>/<network>, addresses/<node>/<network>/<slot>,
+  virtuals/<node>/<network>/<service>    see ``addresses``; only by <node>
 
-A reader keeps, passes on and respects what it does not know: further fields of a value, states, roles, kinds of facts.
+For forward compatibility, a reader preserves and passes on unknown fields, states, roles and kinds of facts.
 """
 
 from __future__ import annotations
@@ -111,23 +111,26 @@ REASON_LENGTH_MAX = 300
 WRITES_PER_CHANGE = 512
 CHANGE_SIZE_BYTES = 256 * 1024
 GONE_GUEST = b""
-"""In place of what was said of a guest that is gone."""
+"""The value that marks a container's entry in a shared network as deleted."""
 _DEPTH_MAX = 256
-"""Of a fact. All members must refuse the same facts, and where ``RecursionError`` comes depends on their Python."""
+"""The nesting limit of a value. All members must reject the same values, and Python's recursion limit varies."""
 _UNREADABLE = (ValueError, TypeError, LookupError, RecursionError, specs.SpecError, msgpack.UnpackException)
-"""What reading a value raises that is no fact."""
+"""The exceptions that decoding a malformed value can raise."""
 
 T = TypeVar("T")
 
 
 class Draft:
-    """Facts that one node is about to write, in one change. It can only state what that node may state."""
+    """A batch of writes that one node will commit to the document as a single change.
+
+    It only offers the writes that this node is allowed to make.
+    """
 
     def __init__(self, node: NodeId, breaks: int = 0) -> None:
-        """``breaks``: how often the node has broken with what it promised before.
+        """Create an empty draft. ``breaks``: how often the node has invalidated its earlier promises.
 
-        Its subnets, addresses and guests end with that number. Else one that is void could not be stated again, since
-        to write the value that a register has changes nothing.
+        That number is appended to the node's subnets, addresses and shared endpoints. Without it an invalidated value
+        could not be written again, because writing a register's current value changes nothing.
         """
         self._node = node
         self._breaks = breaks
@@ -141,22 +144,21 @@ class Draft:
         return self._writes
 
     def begin(self, epoch: int) -> None:
-        """This is the first change of the document of ``epoch``."""
+        """Record the epoch number as the first change of a newly compacted document."""
         self._writes[META, EPOCH] = _pack(epoch)
 
     def raise_format(self, format: int) -> None:
-        """All that hold the document read ``format``, so from now on it may be written in that."""
+        """Record that all members can read format version ``format``, so the document may use it from now on."""
         self._writes[FORMATS, self._node] = _pack(format)
 
     def break_off(self) -> None:
-        """What this node has promised so far is void, unless it is stated anew, now or later."""
+        """Invalidate all earlier promises of this node. Promises written in this change or later are valid."""
         self._writes[BREAKS, self._node] = _pack(self._breaks + 1)
 
     def state_again(self, facts: Facts, slots: Container[Slot] = ()) -> None:
-        """Make void what this node has promised, and state again what still counts: its membership and what it keeps,
-        with the addresses of that.
+        """Invalidate this node's earlier promises, and rewrite its membership, active promises and IP addresses.
 
-        Of the promises that it has withdrawn, only those on ``slots`` are stated again.
+        Withdrawn promises are rewritten only for ``slots``.
         """
         self.break_off()
         for place, fact in facts.items():
@@ -166,22 +168,22 @@ class Draft:
             if place[0] == ADDRESSES:
                 slot = slot.partition("/")[2]
                 if slot != slot_at(slot) and _is_nowhere(place, fact):
-                    continue  # The seat of a former version.
+                    continue  # The address key of an old version of the service.
             promise = (PROMISES, f"{owner}/{slot_at(slot)}")
             promised = facts.get(promise) if place[0] in (ADDRESSES, PROMISES) else None
             is_kept = promised is not None and (slot_at(slot) in slots or not is_withdrawn(promise, promised))
-            guest = facts.get((GUESTS, f"{owner}/{slot}")) if place[0] in (ADDRESSES, GUESTS) else None
-            is_kept = is_kept or (guest is not None and guest.value != GONE_GUEST)
+            endpoint = facts.get((GUESTS, f"{owner}/{slot}")) if place[0] in (ADDRESSES, GUESTS) else None
+            is_kept = is_kept or (endpoint is not None and endpoint.value != GONE_GUEST)
             is_member = place[0] == MEMBERS and role_in(place[1], fact.value) in (Role.MEMBER, Role.LEFT)
             if is_kept or is_member or place[0] == SUBNETS:
                 self._writes[place] = fact.value
 
     def carry(self, place: Place, fact: Fact) -> None:
-        """Take along what somebody had stated in another document."""
+        """Copy a fact from an earlier epoch of the document into this one."""
         self._writes[CARRIED, f"{self._node}/{place[0]}/{place[1]}"] = encode_carried(fact)
 
     def deploy(self, generation: Generation, spec: Spec, format: int = formats.FIRST) -> None:
-        """``format``: that of the document, which is raised if the spec needs a later one."""
+        """Add a new generation with ``spec``. The document's ``format`` is raised if the spec needs a newer one."""
         assert generation.author == self._node
         self._writes[SPECS, str(generation)] = specs.encode(spec)
         needed = specs.needed_format(spec)
@@ -189,11 +191,14 @@ class Draft:
             self.raise_format(needed)
 
     def remove(self, instance: str, *, is_hearsay: bool = False) -> None:
-        """``is_hearsay``: somebody else has removed it, in a document that is gone."""
+        """Mark an instance of the deployment as removed.
+
+        ``is_hearsay``: another node removed it, in a document that no longer exists.
+        """
         self._writes[REMOVED, instance] = _pack(not is_hearsay)
 
     def stay(self, inviter: NodeId) -> None:
-        """This node holds the document."""
+        """Record that this node is a member of the deployment and stores its document."""
         self._writes[MEMBERS, self._node] = _pack([Role.MEMBER, inviter])
 
     def leave(self) -> None:
@@ -204,11 +209,11 @@ class Draft:
         self._writes[MEMBERS, node] = _pack([Role.INVITED, self._node])
 
     def invite_owner(self, node: NodeId) -> None:
-        """That node has data of the deployment from before, and is to say of which slots: see ``State.unheard``."""
+        """Invite a node that has data from an earlier deploy, so that it reports the slots (see ``State.unheard``)."""
         self._writes[MEMBERS, node] = _pack([Role.INVITED, node])
 
     def forget(self, node: NodeId, *, is_unheard: bool = False) -> None:
-        """That node has been away for longer than anybody waits. ``is_unheard``: what it has is waited for."""
+        """Remove a member that has been down too long. ``is_unheard``: slots still wait for its data."""
         self._writes[MEMBERS, node] = _pack([Role.FORGOTTEN, node if is_unheard else self._node])
 
     def promise(self, promise: Promise) -> None:
@@ -229,29 +234,30 @@ class Draft:
         )
 
     def settle(self, home: Home) -> None:
-        """The data of a slot are here."""
+        """Record that a slot's data is on this node."""
         assert home.node == self._node
         self._writes[HOMES, f"{home.node}/{home.slot}"] = _pack([home.turn, home.since, list(home.sources), home.host])
 
     def move(self, move: Move) -> None:
         self._writes[MOVES, f"{self._node}/{move.slot}"] = _pack([move.turn, move.to])
 
-    def end(self, ending: TerminalStatus) -> None:
-        """What this node kept on a slot has ended for good, or that counts no more."""
-        assert ending.node == self._node
-        reason = ending.reason[:REASON_LENGTH_MAX]
-        self._writes[ENDINGS, f"{ending.node}/{ending.slot}"] = _pack([ending.turn, ending.fingerprint, reason])
+    def end(self, status: TerminalStatus) -> None:
+        """Record that a slot's container on this node has exited permanently, or clear that record."""
+        assert status.node == self._node
+        reason = status.reason[:REASON_LENGTH_MAX]
+        self._writes[ENDINGS, f"{status.node}/{status.slot}"] = _pack([status.turn, status.fingerprint, reason])
 
-    def try_out(self, trial: UpdateStatus) -> None:
-        assert trial.node == self._node
-        generations = map(str, (trial.generation, trial.replaces, trial.before))
-        said = [*generations, trial.stage, trial.reason[:REASON_LENGTH_MAX]]
-        self._writes[TRIALS, f"{trial.node}/{trial.slot}"] = _pack(said)
+    def try_out(self, status: UpdateStatus) -> None:
+        """Record the status of a slot's update on this node."""
+        assert status.node == self._node
+        generations = map(str, (status.generation, status.replaces, status.before))
+        fields = [*generations, status.stage, status.reason[:REASON_LENGTH_MAX]]
+        self._writes[TRIALS, f"{status.node}/{status.slot}"] = _pack(fields)
 
     def roll_back(self, rollback: Rollback) -> None:
         assert rollback.node == self._node
-        said = [str(rollback.origin), str(rollback.before), rollback.reason[:REASON_LENGTH_MAX]]
-        self._writes[ROLLBACKS, f"{rollback.node}/{rollback.service}"] = _pack(said)
+        fields = [str(rollback.origin), str(rollback.before), rollback.reason[:REASON_LENGTH_MAX]]
+        self._writes[ROLLBACKS, f"{rollback.node}/{rollback.service}"] = _pack(fields)
 
     def claim_range(self, claim: RangeClaim) -> None:
         assert claim.node == self._node
@@ -259,7 +265,7 @@ class Draft:
         self._writes[place] = _pack([claim.turn, claim.since, str(claim.addresses)])
 
     def claim_subnets(self, network: str, claims: Sequence[SubnetClaim]) -> None:
-        """These are all that this node claims in ``network``, the one with its gateway first."""
+        """Record all subnets that this node claims in ``network``. The first one contains its gateway."""
         assert all((claim.node, claim.network) == (self._node, network) for claim in claims)
         self._writes[SUBNETS, f"{self._node}/{network}"] = _pack(
             [[claim.lamport, claim.subnet, self._breaks] for claim in claims]
@@ -273,29 +279,31 @@ class Draft:
         assert given.node == self._node
         self._writes[ADDRESSES, f"{given.node}/{given.network}/{given.slot}"] = _pack([given.offset, self._breaks])
 
-    def connect(self, guest: SharedEndpoint) -> None:
-        assert guest.node == self._node
-        said = [guest.service, list(guest.aliases), guest.is_healthy, guest.has_virtual, self._breaks]
-        if guest.application:
-            said += [guest.application, guest.host_name, guest.boot_epoch]
-        self._writes[GUESTS, f"{guest.node}/{guest.slot}"] = _pack(said)
+    def connect(self, endpoint: SharedEndpoint) -> None:
+        """Record that a container on this node uses this shared network, or an application uses this secret."""
+        assert endpoint.node == self._node
+        fields = [endpoint.service, list(endpoint.aliases), endpoint.is_healthy, endpoint.has_virtual, self._breaks]
+        if endpoint.application:
+            fields += [endpoint.application, endpoint.host_name, endpoint.boot_epoch]
+        self._writes[GUESTS, f"{endpoint.node}/{endpoint.slot}"] = _pack(fields)
 
     def disconnect(self, slot: Slot) -> None:
-        """That guest is here no more."""
+        """Record that ``slot`` on this node no longer uses this shared network or external secret."""
         self._writes[GUESTS, f"{self._node}/{slot}"] = GONE_GUEST
 
     def judge(self, generation: Generation, slot: Slot) -> None:
-        """``slot`` failed for good here at ``generation``."""
+        """Record that ``slot`` has failed permanently on this node at ``generation``."""
         self._writes[VERDICTS, f"{generation}/{self._node}/{slot}"] = _pack(True)
 
     def call(self, missing: NodeId) -> None:
+        """Record that this node is looking for replacements for the slots of the unreachable node ``missing``."""
         self._writes[CALLING, missing or NOBODY] = _pack(self._node)
 
     def release(self, node: NodeId, slot: Slot) -> None:
         self._writes[RELEASES, f"{node}/{slot}"] = _pack(self._node)
 
     def grant(self, instance: str, key: bytes, watchword: bytes) -> None:
-        """The operator with this public key may command that instance, and knows its members by ``watchword``."""
+        """Allow the operator with public key ``key`` to manage the instance. It verifies members with ``watchword``."""
         self._writes[OPERATORS, f"{instance}/{key.hex()}"] = _pack([True, self._node, watchword])
 
     def revoke(self, instance: str, key: bytes) -> None:
@@ -303,7 +311,7 @@ class Draft:
 
 
 class Document:
-    """A replica read as a ``State`` and written through ``Draft``s."""
+    """A deployment's replicated document. It is read as a ``State`` and written by committing a ``Draft``."""
 
     def __init__(self, replica: Replica, node: NodeId) -> None:
         self.replica = replica
@@ -314,14 +322,14 @@ class Document:
         self._decoded: dict[tuple[str, str, bytes], Any] = {}
 
     def draft(self) -> Draft:
-        said = self.facts.get((BREAKS, self.node))
-        return Draft(self.node, 0 if said is None else decode_number(said.value) or 0)
+        breaks = self.facts.get((BREAKS, self.node))
+        return Draft(self.node, 0 if breaks is None else decode_number(breaks.value) or 0)
 
     def commit(self, draft: Draft) -> bytes:
-        """Write the draft. Returns the new change, or nothing if all of it was there already.
+        """Apply ``draft`` to the document. Return the new change, or empty bytes if the draft changed nothing.
 
-        Others may have entered this epoch before this node, and carried its facts along. With its first change there it
-        states them itself.
+        Other members may have compacted the document and copied this node's facts. With its first change in the new
+        epoch, this node writes those facts itself.
         """
         has_entered = not self.epoch or self.replica.get(BREAKS, self.node) is not None
         if draft and not has_entered and (BREAKS, self.node) not in draft.writes:
@@ -329,16 +337,16 @@ class Document:
         return self._put(draft.writes)
 
     def commit_all(self, draft: Draft) -> list[bytes]:
-        """Write a draft of any size, as it is; the new changes, in order."""
+        """Apply a draft of any size unmodified, split into several changes if needed. Return the changes in order."""
         pieces: list[dict[Place, bytes]] = [{}]
-        room = CHANGE_SIZE_BYTES
+        free_bytes = CHANGE_SIZE_BYTES
         for place, value in sorted(draft.writes.items()):
             size = len(place[1].encode()) + len(value)
-            if pieces[-1] and (size > room or len(pieces[-1]) >= WRITES_PER_CHANGE):
+            if pieces[-1] and (size > free_bytes or len(pieces[-1]) >= WRITES_PER_CHANGE):
                 pieces.append({})
-                room = CHANGE_SIZE_BYTES
+                free_bytes = CHANGE_SIZE_BYTES
             pieces[-1][place] = value
-            room -= size
+            free_bytes -= size
         return [change for piece in pieces if (change := self._put(piece))]
 
     def _put(self, writes: Mapping[Place, bytes]) -> bytes:
@@ -350,35 +358,35 @@ class Document:
 
     @property
     def state(self) -> State:
-        self._look()
+        self._refresh()
         return self._state
 
     @property
     def facts(self) -> Facts:
-        self._look()
+        self._refresh()
         return self._facts
 
     def knew(self, later: Place, earlier: Place) -> bool:
-        """Whether the author of ``later`` knew of ``earlier`` when it wrote that, or a node that has carried it did."""
-        tellings = [(new, old) for new in self._tellings(later) for old in self._tellings(earlier)]
-        return any(self.replica.knew(new, old) for new, old in tellings)
+        """Whether the node that wrote or copied the fact ``later`` had already received the fact ``earlier``."""
+        pairs = [(new, old) for new in self._copies(later) for old in self._copies(earlier)]
+        return any(self.replica.knew(new, old) for new, old in pairs)
 
     def is_hearsay(self, instance: str) -> bool:
-        """Whether ``instance`` was removed by somebody in another document: what that one knew cannot be told."""
+        """Whether the removal of ``instance`` is second-hand, so it is unknown which deploys the remover had seen."""
         return self.facts[REMOVED, instance].value == _pack(False)
 
-    def _tellings(self, place: Place) -> list[Place]:
-        """The registers that state ``place``: its own, and those of who took it along."""
+    def _copies(self, place: Place) -> list[Place]:
+        """Return the keys that store the fact at ``place``: its own key, and those of copies made during compaction."""
         carried = [(CARRIED, key) for key in self.replica.stamped(CARRIED) if key.partition("/")[2] == "/".join(place)]
         return carried if self.replica.get(*place) is None else [place, *carried]
 
     def _void_promises(self, facts: Facts) -> Iterator[bytes]:
-        """Those that their promisers have broken with. To write one of them once more would change nothing."""
+        """Yield the encoded promises that their nodes have invalidated. Writing the same value again has no effect."""
         for key, (_, raw) in self.replica.stamped(PROMISES).items():
             if (PROMISES, key) not in facts:
                 yield raw
 
-    def _look(self) -> None:
+    def _refresh(self) -> None:
         heads = self.replica.heads()
         if heads != self._heads:
             self._state, self._facts = self._read()
@@ -411,7 +419,7 @@ class Document:
             return values
 
         members = dict(registers(MEMBERS, _membership))
-        # Who comes back with an old document may promise something before it hears that it has left.
+        # A node that returns with an old document may make a promise before it learns that it has left.
         left = {node for node, membership in members.items() if membership.role is Role.LEFT}
         promises = (promise for promise in registers(PROMISES, _promise) if promise.node not in left)
         known = dict(registers(SPECS, _spec))
@@ -421,18 +429,18 @@ class Document:
             superseded=frozenset(generation for generation, spec in known.items() if spec is None),
             homes=tuple(registers(HOMES, _home)),
             moves=tuple(registers(MOVES, _move)),
-            endings=tuple(registers(ENDINGS, _ending)),
-            trials=tuple(registers(TRIALS, _trial)),
+            endings=tuple(registers(ENDINGS, _terminal_status)),
+            trials=tuple(registers(TRIALS, _update_status)),
             rollbacks=tuple(registers(ROLLBACKS, _rollback)),
             ranges=tuple(registers(RANGES, _range)),
             subnets=tuple(claim for claims in registers(SUBNETS, _subnets) for claim in claims),
             virtuals=tuple(registers(VIRTUALS, _virtual)),
             addresses=tuple(registers(ADDRESSES, _address)),
-            guests=tuple(guest for found in registers(GUESTS, _guests) for guest in found),
+            guests=tuple(endpoint for found in registers(GUESTS, _shared_endpoints) for endpoint in found),
             removed=frozenset(registers(REMOVED, _removed)),
             members=members,
             promises=tuple(sorted(promises, key=lambda p: (slot_order(p.slot), p.node))),
-            verdicts=frozenset(registers(VERDICTS, _verdict)),
+            verdicts=frozenset(registers(VERDICTS, _failure_record)),
             calling=dict(registers(CALLING, _calling)),
             releases=frozenset(registers(RELEASES, _release)),
             grants=dict(registers(OPERATORS, _grant)),
@@ -445,7 +453,7 @@ class Document:
 
 
 def lamport_in(raw: bytes) -> int:
-    """The claim that a promise makes; 0 of what is none."""
+    """Return the claim number (Lamport clock) of an encoded promise, or 0 if it is malformed."""
     try:
         return _count(_unpack(raw)[0])
     except _UNREADABLE:
@@ -453,7 +461,7 @@ def lamport_in(raw: bytes) -> int:
 
 
 def role_in(node: NodeId, raw: bytes) -> Role | None:
-    """The role that a membership says; None for what is none."""
+    """Return the role in an encoded membership entry, or None if it is malformed."""
     try:
         return _membership(node, raw)[1].role
     except _UNREADABLE:
@@ -461,7 +469,7 @@ def role_in(node: NodeId, raw: bytes) -> Role | None:
 
 
 def granter_of(key: str, raw: bytes) -> NodeId | None:
-    """The node that says who may command; None for what says nothing of the kind."""
+    """Return the node that granted or revoked an operator's access, or None if the entry is malformed."""
     try:
         return _grant(key, raw)[1].by
     except _UNREADABLE:
@@ -469,7 +477,7 @@ def granter_of(key: str, raw: bytes) -> NodeId | None:
 
 
 def generation_in(place: Place, fact: Fact) -> Generation | None:
-    """The generation that a spec is, or that a promise is at; None for anything else."""
+    """Return the generation of a spec entry or a promise entry, or None for any other entry."""
     try:
         match place[0]:
             case "specs":
@@ -482,10 +490,10 @@ def generation_in(place: Place, fact: Fact) -> Generation | None:
 
 
 def ways_back_in(place: Place, fact: Fact) -> tuple[Generation, ...]:
-    """The earlier generations whose specs a trial or a rollback needs; none for anything else."""
+    """Return the older generations whose specs an unfinished update or a rollback entry needs; empty for others."""
     try:
-        if place[0] == TRIALS and (trial := _trial(place[1], fact.value)).stage is not Stage.OVER:
-            return trial.replaces, trial.before
+        if place[0] == TRIALS and (status := _update_status(place[1], fact.value)).stage is not Stage.OVER:
+            return status.replaces, status.before
         return (_rollback(place[1], fact.value).before,) if place[0] == ROLLBACKS else ()
     except _UNREADABLE:
         return ()
@@ -499,7 +507,7 @@ def _is_nowhere(place: Place, fact: Fact) -> bool:
 
 
 def is_withdrawn(place: Place, fact: Fact) -> bool:
-    """Whether it is a promise that its promiser withdrew."""
+    """Whether the entry is a promise that its node has withdrawn."""
     try:
         return _promise(place[1], fact.value).state is PromiseState.WITHDRAWN
     except _UNREADABLE:
@@ -514,16 +522,16 @@ def _pack(value: object) -> bytes:
 def _unpack(raw: bytes) -> Any:
     value = msgpack.unpackb(raw, strict_map_key=True)
     if len(raw) > _DEPTH_MAX and _depth(value) > _DEPTH_MAX:  # Each level takes a byte at least.
-        raise ValueError("nested too deeply")
+        raise ValueError(f"invalid document entry: nested deeper than {_DEPTH_MAX} levels")
     return value
 
 
 def _depth(value: object) -> int:
-    """How many lists and maps are nested in each other."""
+    """Return the nesting depth of the lists and maps in ``value``."""
     depth, level = 0, [value]
-    while containers := [one for one in level if isinstance(one, list | dict)]:
+    while containers := [item for item in level if isinstance(item, list | dict)]:
         depth += 1
-        level = [inner for one in containers for inner in (one.values() if isinstance(one, dict) else one)]
+        level = [inner for item in containers for inner in (item.values() if isinstance(item, dict) else item)]
     return depth
 
 
@@ -533,22 +541,22 @@ def _spec(key: str, raw: bytes) -> tuple[Generation, Spec | None]:
 
 def _removed(key: str, raw: bytes) -> str:
     if not is_instance(key):
-        raise ValueError("not an instance")
+        raise ValueError("invalid deployment instance id")
     return key
 
 
 def _format(key: str, raw: bytes) -> int:
     format = decode_number(raw)
     if format is None:
-        raise ValueError("not a format")
+        raise ValueError("invalid document format version: expected a positive integer")
     return format
 
 
 def _membership(key: str, raw: bytes) -> tuple[NodeId, DocumentMember]:
     role, inviter, *_ = _unpack(raw)
     if not isinstance(role, str):
-        raise TypeError("not a role")
-    # Whoever is something that this Gary does not know holds the document.
+        raise TypeError("invalid member role: expected a string")
+    # A node with a role that this Gary version does not know counts as a member.
     return _node(key), DocumentMember(Role(role) if role in set(Role) else Role.MEMBER, _node(inviter))
 
 
@@ -556,7 +564,7 @@ def _promise(key: str, raw: bytes) -> Promise:
     node, _, slot = key.partition("/")
     lamport, generation, epoch, state, once_healthy, yielding, instead_of, reason, *further = _unpack(raw)
     if not isinstance(generation, str) or not isinstance(state, str):
-        raise TypeError("not a generation or not a state")
+        raise TypeError("invalid promise: the generation and the state must be strings")
     is_familiar = state in set(PromiseState)
     return Promise(
         node=_node(node),
@@ -568,7 +576,9 @@ def _promise(key: str, raw: bytes) -> Promise:
         once_healthy=once_healthy is True,
         yielding=yielding is True,
         instead_of=tuple(_node(other) for other in instead_of),
-        reason=str(reason if is_familiar or reason else f"a later Gary calls it {state}")[:REASON_LENGTH_MAX],
+        reason=str(reason if is_familiar or reason else f"unknown state {state}, reported by a newer Gary version")[
+            :REASON_LENGTH_MAX
+        ],
         further=_pack(further) if further else b"",
     )
 
@@ -579,16 +589,16 @@ def _home(key: str, raw: bytes) -> Home:
     return Home(_node(node), _slot(slot), _count(turn), _count(since), tuple(map(str, sources)), str(host))
 
 
-def _ending(key: str, raw: bytes) -> TerminalStatus:
+def _terminal_status(key: str, raw: bytes) -> TerminalStatus:
     node, _, slot = key.partition("/")
     turn, fingerprint, reason, *_ = _unpack(raw)
     return TerminalStatus(_node(node), _slot(slot), _count(turn), str(fingerprint), str(reason))
 
 
-def _trial(key: str, raw: bytes) -> UpdateStatus:
+def _update_status(key: str, raw: bytes) -> UpdateStatus:
     node, _, slot = key.partition("/")
     generation, replaces, before, stage, reason, *_ = _unpack(raw)
-    generation, replaces, before = (Generation.parse(str(one)) for one in (generation, replaces, before))
+    generation, replaces, before = (Generation.parse(str(text)) for text in (generation, replaces, before))
     return UpdateStatus(
         _node(node), _slot(slot), generation, replaces, before, Stage(stage), str(reason)[:REASON_LENGTH_MAX]
     )
@@ -597,7 +607,7 @@ def _trial(key: str, raw: bytes) -> UpdateStatus:
 def _rollback(key: str, raw: bytes) -> Rollback:
     node, _, service = key.partition("/")
     origin, before, reason, *_ = _unpack(raw)
-    origin, before = (Generation.parse(str(one)) for one in (origin, before))
+    origin, before = (Generation.parse(str(text)) for text in (origin, before))
     return Rollback(_node(node), service, origin, before, str(reason)[:REASON_LENGTH_MAX])
 
 
@@ -633,41 +643,45 @@ def _address(key: str, raw: bytes) -> SlotAddress:
     return SlotAddress(node, network, _slot(slot), _one_of(OFFSETS, offset))
 
 
-def _guests(key: str, raw: bytes) -> tuple[SharedEndpoint, ...]:
-    """One, or none any more."""
+def _shared_endpoints(key: str, raw: bytes) -> tuple[SharedEndpoint, ...]:
+    """Decode a container's entry in a shared network. Return an empty tuple if the entry was deleted."""
     node, _, slot = key.partition("/")
     if raw == GONE_GUEST:
         return ()
     service, aliases, is_healthy, has_virtual, *further = _unpack(raw)
     names = (_network_name(service), tuple(_network_name(alias) for alias in aliases))
-    application, host_name, epoch = [*further[1:], "", "", ""][:3]  # The first is the number of the node's breaks.
-    later = (_name_or_nothing(application, NAME), _name_or_nothing(host_name, HOST_NAME).lower())
+    application, host_name, epoch = [*further[1:], "", "", ""][:3]  # The first item is the ``breaks`` counter.
+    later = (_name_or_empty(application, NAME), _name_or_empty(host_name, HOST_NAME).lower())
     boot_epoch = epoch if isinstance(epoch, int) else 0
     return (
         SharedEndpoint(_node(node), _slot(slot), *names, is_healthy is True, has_virtual is True, *later, boot_epoch),
     )
 
 
-def _name_or_nothing(value: object, pattern: re.Pattern[str]) -> str:
-    """For a field that older nodes do not read: if it made a fact unreadable, members would disagree on the fact."""
+def _name_or_empty(value: object, pattern: re.Pattern[str]) -> str:
+    """Return ``value`` if it is a valid name, or else an empty string.
+
+    Older nodes ignore this field. If an invalid value made the entry unreadable, members would disagree about the
+    entry.
+    """
     return value if isinstance(value, str) and pattern.fullmatch(value) else ""
 
 
 def _network_name(value: object) -> str:
     if not isinstance(value, str) or not HOST_NAME.fullmatch(value):
-        raise ValueError("not a name in a network")
+        raise ValueError("invalid service name or alias: expected a hostname")
     return value
 
 
 def _in_network(key: str) -> tuple[NodeId, str, str]:
-    """The node, the network, and what of that the rest of the key is about."""
+    """Split a document key into the node id, the network name and the remainder."""
     node, network, about = [*key.split("/", 2), ""][:3]
     if not NAME.fullmatch(network):
-        raise ValueError("not the name of a network")
+        raise ValueError("invalid network name")
     return _node(node), network, about
 
 
-def _verdict(key: str, raw: bytes) -> tuple[Generation, NodeId, Slot]:
+def _failure_record(key: str, raw: bytes) -> tuple[Generation, NodeId, Slot]:
     generation, node, slot = key.split("/", 2)
     return Generation.parse(generation), _node(node), _slot(slot)
 
@@ -686,34 +700,34 @@ def _grant(key: str, raw: bytes) -> tuple[tuple[str, bytes], Grant]:
     is_granted, by, watchword, *_ = _unpack(raw)
     public = bytes.fromhex(operator)
     if not instance or len(public) != KEY_SIZE_BYTES or public.hex() != operator:
-        raise ValueError("not an operator")
+        raise ValueError("invalid operator entry: expected an instance id and a public key in hex")
     if not isinstance(watchword, bytes) or len(watchword) != (
         VERIFICATION_SECRET_SIZE_BYTES if is_granted is True else 0
     ):
-        raise ValueError("not a watchword")
+        raise ValueError("invalid operator verification secret: wrong type or length")
     return (instance, public), Grant(is_granted is True, _node(by), watchword)
 
 
 def _node(value: object) -> NodeId:
     if not is_node_id(value):
-        raise ValueError("not a node id")
+        raise ValueError("invalid node id")
     return str(value)
 
 
 def _slot(value: str) -> Slot:
     service, _, index = value.partition("/")
     if not service or not index or len(value) > 128:
-        raise ValueError("not a slot")
+        raise ValueError("invalid slot: expected SERVICE/INDEX of at most 128 characters")
     return value
 
 
 def _count(value: object) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < 2**63:
-        raise ValueError("not a count")
+        raise ValueError("invalid counter: expected a non-negative 64-bit integer")
     return value
 
 
 def _one_of(known: range, value: object) -> int:
     if _count(value) not in known:
-        raise ValueError("out of range")
+        raise ValueError(f"invalid subnet or address offset: expected {known.start} to {known.stop - 1}")
     return _count(value)

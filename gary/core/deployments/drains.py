@@ -1,8 +1,9 @@
-"""Taking a container out of service before a planned stop.
+"""Connection draining: take a container out of service before a planned stop.
 
-Its promise has moved on or was withdrawn, so no name, service address or ingress port leads to it any more. Hosts need
-time to act on that. The stop signal waits until all live members have heard of it and this host has changed its rules,
-and then a little longer. It does not wait if no other replica serves: that would only make the outage longer.
+The container's promise has moved on or was withdrawn, so DNS names, service addresses and ingress ports no longer lead
+to it. Hosts need time to apply that. The stop signal is delayed until all live members have received the change and
+this host has updated its firewall rules, and then a little longer. There is no delay if no other replica is serving,
+because that would only lengthen the outage.
 """
 
 from __future__ import annotations
@@ -20,27 +21,31 @@ from gary.identity import Slot, service_of
 from gary.runtime.base import Container, ContainerState, Health
 
 DRAIN_S = 2.0
-"""How long a container runs on after all have heard: other hosts change their rules, and DNS answers expire (1 s)."""
+"""How long a container keeps running after all members know of its stop, so rules change and DNS expires (1 s)."""
 OVERLAP_DRAIN_S = 5.0
-"""Likewise if its successor already serves. No replica is missing meanwhile, so requests get more time to end."""
+"""The drain time if the replacement already serves. No replica is missing, so requests get longer to finish."""
 HEARING_S_MAX = 10.0
-"""How long a live member that does not acknowledge is waited for."""
+"""How long to wait for live members to acknowledge that a container was taken out of service."""
 LOOK_AGAIN_S = 0.25
 
 Wait = Callable[[], bool]
-"""Whether something that was waited for has happened."""
+"""A function that returns whether an awaited event has happened."""
 
 
 @dataclass(slots=True)
 class _Drain:
-    """``waits``: who has yet to hear; empty once all have, or the time for that is up at ``until_s``."""
+    """The progress of draining one container.
+
+    ``waits``: the pending acknowledgements, which time out at ``until_s``. Once all have arrived, ``waits`` is empty
+    and ``until_s`` is the end of the drain time, ``duration_s``.
+    """
 
     waits: Sequence[Wait]
     until_s: float
     duration_s: float
 
-    def next_look_s(self, now: float) -> float | None:
-        """None: the container may be stopped."""
+    def next_check_s(self, now: float) -> float | None:
+        """Return when to check this drain again, or None if the container may be stopped now."""
         if self.waits and now >= self.until_s:
             return None
         if self.waits and all(is_over() for is_over in self.waits):
@@ -51,9 +56,10 @@ class _Drain:
 
 
 class Drains:
-    """Of one deployment. They are not durable: after a restart of the agent they begin anew.
+    """Delays the stops of one deployment's containers until their traffic has drained. An agent restart resets this.
 
-    ``announce(until_s)`` returns the waits for all hosts to hear what this node states now. They matter until then.
+    ``announce(until_s)`` returns functions that report whether all hosts have this node's latest changes. They are
+    polled until ``until_s``.
     """
 
     def __init__(self, announce: Callable[[float], Sequence[Wait]]) -> None:
@@ -63,7 +69,7 @@ class Drains:
     def draining(
         self, state: State, view: ClusterView, surplus: Iterable[Container], now: float, wake_up: WakeUp
     ) -> list[Container]:
-        """Those of the ``surplus`` containers that must not be stopped yet."""
+        """Return those of the ``surplus`` containers that are still draining and must not be stopped yet."""
         former, self._drains = self._drains, {}
         found = []
         for container in filter(_may_have_traffic, surplus):
@@ -74,8 +80,8 @@ class Drains:
             if drain is None:
                 continue
             self._drains[container.id] = drain
-            if duration_s and (look_s := drain.next_look_s(now)) is not None:
-                wake_up.by(look_s)
+            if duration_s and (check_s := drain.next_check_s(now)) is not None:
+                wake_up.by(check_s)
                 found.append(container)
         return found
 
@@ -86,16 +92,16 @@ def _may_have_traffic(container: Container) -> bool:
 
 
 def _duration_s(state: State, view: ClusterView, container: Container) -> float:
-    """0: it need not drain."""
+    """Return how long ``container`` must drain before it is stopped; 0 if it needs no draining."""
     slot = container.labels.slot
-    mine = state.promise(view.node, slot)
-    if mine is not None and serves(mine):
-        service = state.promised(mine)
+    own = state.promise(view.node, slot)
+    if own is not None and serves(own):
+        service = state.promised(own)
         return OVERLAP_DRAIN_S if service is not None and may_overlap(service) else 0.0
     if not container.labels.wiring:
-        return 0.0  # It is in no private network, so Gary sends it no traffic.
-    replicas = (one for one in current_slots(state, view) if service_of(one) == service_of(slot))
-    return DRAIN_S if any(_is_served(state, view, one) for one in replicas) else 0.0
+        return 0.0  # The container is in no private network, so Gary sends it no traffic.
+    replicas = (other for other in current_slots(state, view) if service_of(other) == service_of(slot))
+    return DRAIN_S if any(_is_served(state, view, other) for other in replicas) else 0.0
 
 
 def _is_served(state: State, view: ClusterView, slot: Slot) -> bool:

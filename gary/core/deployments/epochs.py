@@ -1,26 +1,26 @@
-"""Epochs: when a deployment's members go on in a new document, and what they take along.
+"""Document compaction: when a deployment's members switch to a new document (epoch), and what they copy into it.
 
-A document keeps all changes that led to it, so it grows. Now and then its members go on in a new one. One member
-begins the next epoch: it writes what still counts into an empty document. The others hear of it, get that document, and
-add what it lacks. Both do so by the same pure function of the two documents, ``taken_along``.
+A document keeps its whole change history, so it grows. One member begins the next epoch by writing the facts that still
+matter into an empty document. The other members learn of it, fetch that document and add what it lacks. Both steps use
+the same function of the two documents, ``taken_along``.
 
-Members may move in any order. Several may begin the same epoch at once, on several sides of a partition. In the end all
-hold the same. Nobody is asked first, so a member that is left alone does it alone.
+Members may switch in any order. Several may begin the same epoch at once, on different sides of a network partition,
+and all end up with the same document. No agreement is needed, so a lone member compacts on its own.
 
-What is taken along of other nodes, and why it is safe to leave out the rest:
+These facts of other nodes are copied, and it is safe to drop the rest:
 
-- Removals and verdicts: always.
-- Specs: the latest of each instance, and those that somebody still keeps a slot at or may go back to. Of the others
-  only that they were there, so that generations keep their numbers.
-- Memberships, and all promises of nodes that have not left, also of those that are away: a service that holds its slots
-  for an absent node goes on holding them, and no slot looks vacant while its keeper has not moved yet.
-- Withdrawn promises of a node are left out once it has stated in an epoch what it keeps. It states that with a break,
-  which makes older copies void, so nobody can bring one back to life.
-- Promises of nodes that left or were forgotten: the first have withdrawn them before, the second bring their own when
-  they return. Of these nodes a membership is kept, of the ``GONE_MAX`` latest: without it, somebody with old news would
-  name them members again.
-- The subnets of a node's private network, the addresses of its containers, and its guests: as long as its promises.
-- Who calls for replacements, and released reservations: while there is a promise that they are about.
+- Removals and failure records: always.
+- Specs: the latest of each instance, and those that a slot still runs or may be rolled back to. The others become
+  placeholders, so that generations keep their numbers.
+- Memberships, and all promises of nodes that have not left, including nodes that are down. So slots that are reserved
+  for a down node stay reserved, and no slot looks unassigned just because its node has not switched yet.
+- A node's withdrawn promises are dropped once the node has written its promises in an epoch. It raises its ``breaks``
+  counter at the same time, which invalidates older copies, so they cannot come back.
+- Promises of nodes that left or were removed are dropped. The former withdrew them first, and the latter bring their
+  own when they return. The memberships of the latest ``GONE_MAX`` such nodes are kept, or a member with stale
+  information would list them as members again.
+- A node's subnets, container addresses and shared endpoints: as long as its promises.
+- Records of who looks for replacements, and released reservations: while the promise that they refer to exists.
 """
 
 from __future__ import annotations
@@ -46,45 +46,48 @@ from gary.identity import Generation, NodeId, Slot, rendezvous
 
 CHANGES_PER_EPOCH = 1000
 SIZE_BYTES_PER_EPOCH = 1 << 20
-"""How much may be in a document that is not needed any more. It travels in one piece, whose size is limited."""
+"""How much obsolete data a document may contain before compaction. It is sent as one message of limited size."""
 EPOCHS_AHEAD_MAX = 100_000
-"""How many epochs a member skips at most. So a liar can raise the number only so far at once."""
+"""The most epochs that a member skips at once. This limits how far a malicious member can raise the number."""
 GONE_MAX = 256
 STEP_IN_MAX = 10
 
 
 def changes_until(epoch: int, node: NodeId, members: Sequence[NodeId], changes_per_epoch: int) -> int:
-    """At how many changes ``node`` begins the epoch after ``epoch``: one member after the other, without clocks.
+    """Return the number of changes at which ``node`` compacts the document. Members are staggered without clocks.
 
-    The first by rendezvous does it at ``changes_per_epoch``, and each next one a tenth later, if nobody has. Each
-    member's first word in an epoch is not counted, so that no epoch begins because the one before it did.
+    The first member in rendezvous order compacts at ``changes_per_epoch``, and each next one 10% later if no member has
+    done it yet. Each member's first change in an epoch is not counted, so that one compaction does not trigger the
+    next.
     """
-    return len(members) + round(changes_per_epoch * _patience(epoch, node, members))
+    return len(members) + round(changes_per_epoch * _threshold_factor(epoch, node, members))
 
 
-def _patience(epoch: int, node: NodeId, members: Sequence[NodeId]) -> float:
-    """1 for the first by rendezvous, and a tenth more for each next one."""
+def _threshold_factor(epoch: int, node: NodeId, members: Sequence[NodeId]) -> float:
+    """Return the factor for this node's compaction threshold: 1 for the first-ranked member, plus 0.1 per rank."""
     return 1.0 + min(rendezvous(str(epoch), members).index(node), STEP_IN_MAX) / 10
 
 
 def is_overgrown(document: Document, members: Sequence[NodeId]) -> bool:
-    """Whether ``document`` has so much in it that is not needed any more that its node begins the next epoch."""
-    spare_bytes = document.replica.size_bytes - SIZE_BYTES_PER_EPOCH * _patience(document.epoch, document.node, members)
+    """Whether the document contains so much obsolete data that this node should compact it."""
+    spare_bytes = document.replica.size_bytes - SIZE_BYTES_PER_EPOCH * _threshold_factor(
+        document.epoch, document.node, members
+    )
     if spare_bytes < 0:
         return False
     return spare_bytes >= sum(len(fact.value) for fact in _lasting(document.facts, document.epoch).values())
 
 
 def is_reachable(epoch: int, present: int) -> bool:
-    """Whether a member at ``present`` follows somebody to ``epoch``."""
+    """Whether a member at epoch ``present`` accepts a switch to ``epoch``: it must be later, but not too far ahead."""
     return present < epoch <= present + EPOCHS_AHEAD_MAX
 
 
 def taken_along(before: Document, present: Document, slots: Container[Slot] = ()) -> Draft:
-    """What the node of ``before`` has to write into ``present``, a document of a later epoch, to go on there.
+    """Return the facts that this node must copy from its old document ``before`` into the compacted one, ``present``.
 
-    An empty ``present`` becomes the document of the epoch after. ``slots``: where containers are, so that the node does
-    not forget of them what it has withdrawn.
+    An empty ``present`` becomes the next epoch. ``slots``: the slots that still have containers on this node. Their
+    withdrawn promises are kept.
     """
     node, known = before.node, present.facts
     facts = merged(before.facts, known)
@@ -97,20 +100,20 @@ def taken_along(before: Document, present: Document, slots: Container[Slot] = ()
     if not has_entered:
         draft.state_again(facts, slots)
     role = _role(known, node)
-    # A node that was forgotten meanwhile, or has left and does not know that any more, has old news of the others.
-    has_old_news = role in GONE and not (role is _role(before.facts, node) is Role.LEFT)
+    # A node that was removed meanwhile, or has lost the record that it left, has stale information about the others.
+    is_stale = role in GONE and not (role is _role(before.facts, node) is Role.LEFT)
     for place, fact in _lasting(facts, before.epoch).items():
         if known.get(place) == fact or _is_own(place, fact, node):
             continue
         if fact.value == SUPERSEDED and place in known:
             continue
-        if place[0] in IMMUTABLE or not has_old_news:
+        if place[0] in IMMUTABLE or not is_stale:
             draft.carry(place, fact)
     return draft
 
 
 def _lasting(facts: Facts, epoch: int) -> Facts:
-    """``facts`` without what need not go on beyond ``epoch``."""
+    """Return the facts that must survive the compaction of ``epoch``."""
     roles = {place[1]: _role(facts, place[1]) for place in facts if place[0] == MEMBERS}
     gone = sorted((node for node, role in roles.items() if role in GONE), key=lambda node: facts[MEMBERS, node])
     dropped = frozenset(gone[:-GONE_MAX])
@@ -127,12 +130,12 @@ def _lasting(facts: Facts, epoch: int) -> Facts:
             continue
         if place[0] == SPECS:
             latest[generation.instance] = max(
-                generation, latest.get(generation.instance, generation), key=lambda one: one.order
+                generation, latest.get(generation.instance, generation), key=lambda other: other.order
             )
         elif is_promised(place, fact) and not is_withdrawn(place, fact):
             promised.update((place[1], _owner(place), str(generation)))
     needed = promised.union(map(str, latest.values()))
-    needed.update(str(one) for place, fact in facts.items() for one in ways_back_in(place, fact))
+    needed.update(str(earlier) for place, fact in facts.items() for earlier in ways_back_in(place, fact))
 
     def lasts(place: Place, fact: Fact) -> bool:
         match place[0]:
@@ -156,7 +159,7 @@ def _lasting(facts: Facts, epoch: int) -> Facts:
 
 
 def _is_own(place: Place, fact: Fact, node: NodeId) -> bool:
-    """Whether ``node`` states it itself. Then it is not carried: what the node does not state anew ends here."""
+    """Whether the fact belongs to ``node`` itself. Compaction drops such a fact unless the node writes it again."""
     match place[0]:
         case "addresses" | "breaks" | "promises" | "subnets":
             return _owner(place) == node

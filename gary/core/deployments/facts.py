@@ -1,34 +1,35 @@
-"""Facts as registers: what a document says, whether its author wrote it there or somebody took it along.
+"""Read the facts (key-value entries) of a deployment's document, including those copied from earlier epochs.
 
-A document lives in epochs. Every 1,000 changes or so its members go on in a new, empty one (``epochs`` says how), which
-drops the history. What others have stated is taken along as ``carried`` facts: in the carrier's own registers, each
-with the epoch and the counter at which its author had written it. So even then nobody writes in another's name (rule
-1), and of several tellings the latest one counts. An author's own word in the present epoch is later than all of them.
+About every 1,000 changes the members compact the document: they continue in a new, empty one, called the next epoch,
+which drops the history (see ``epochs``). A node copies the facts of other nodes as ``carried`` facts. It writes them
+under its own keys, each with the epoch and counter at which the author wrote it. So no node ever writes under another
+node's keys (rule 1), and the latest of several copies wins. A fact that its author writes in the current epoch is later
+than all copies.
 
-    carried/<carrier>/<map>/<key>    [epoch, counter, value], by the carrier alone
-    breaks/<node>                    a number that only <node> raises: what it promised before that is void, and so
-                                     are the subnets and addresses that it had
+  carried/<carrier>/<map>/<key>    [epoch, counter, value]; written only by the carrier
+  breaks/<node>                    a counter that only <node> raises. This invalidates the node's earlier
+                                   promises, subnets and addresses.
 
-A node raises its number when it enters an epoch, where it states anew what it keeps, and when it leaves. That is why a
-withdrawn promise may be dropped: an old copy of it, still live, which somebody brings along late, is void.
+A node raises its counter when it leaves, and when it enters an epoch, where it writes its current promises again. That
+makes it safe to drop a withdrawn promise: if an old, active copy of it arrives late, the copy is invalid.
 
-The maps of the skeleton are the same for ever, or documents would not merge. Kinds of facts that came later are written
-in ``meta``, and every reader passes them on, whether it knows the kind or not:
+The set of top-level maps can never change, or documents would not merge. Newer kinds of facts are stored in ``meta``,
+and every reader passes them on, even if it does not know the kind:
 
-    meta/<kind>/<node>/...           a fact of a later kind, by <node> alone
-    meta/formats/<node>              up to which format this document may be written; the highest counts
-    meta/homes/<node>/<slot>         the data of that slot are at <node>
-    meta/moves/<node>/<slot>         an operator has said to <node> that they are to be elsewhere
-    meta/endings/<node>/<slot>       what <node> kept on that slot has ended for good
-    meta/trials/<node>/<slot>        how the update of that slot goes at <node>
-    meta/rollbacks/<node>/<service>  <node> has found that this service has to go back
-    meta/guests/<node>/<slot>        in a network that applications share: a container of one of them on <node>
-    meta/ranges/<node>/<network>     the addresses of that private network of the deployment
-    meta/subnets/<node>/<network>    <node>'s parts of them
-    meta/addresses/<node>/<network>/<slot>
-                                     the address there of what <node> keeps on that slot
-    meta/virtuals/<node>/<network>/<service>
-                                     the address there that stands for that service
+  meta/<kind>/<node>/...           a fact of a newer kind; written only by <node>
+  meta/formats/<node>              the format that this document may use; the highest value wins
+  meta/homes/<node>/<slot>         the slot's data is on <node>
+  meta/moves/<node>/<slot>         <node> received an operator command to move the slot
+  meta/endings/<node>/<slot>       the slot's container on <node> has exited permanently
+  meta/trials/<node>/<slot>        the status of the slot's update on <node>
+  meta/rollbacks/<node>/<service>  <node> decided to roll back the service
+  meta/guests/<node>/<slot>        in a shared network: an application's container on <node>
+  meta/ranges/<node>/<network>     the address range of a private network of the deployment
+  meta/subnets/<node>/<network>    the subnets of that range that <node> uses
+  meta/addresses/<node>/<network>/<slot>
+                                   the address of the slot's container on <node>
+  meta/virtuals/<node>/<network>/<service>
+                                   the virtual IP address of the service
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ BREAKS, CALLING, CARRIED, MEMBERS, META, OPERATORS, PROMISES, RELEASES, REMOVED,
     "specs",
     "verdicts",
 )
-# Replicas write in the order of the names: a node's break is before what it promises in the same change.
+# Replicas write maps in name order, so a node's ``breaks`` entry precedes its promises in the same change.
 assert list(MAPS) == sorted(MAPS)
 IMMUTABLE = (REMOVED, SPECS, VERDICTS)
 STATED = tuple(name for name in MAPS if name not in (META, CARRIED))
@@ -70,19 +71,19 @@ SUBNETS = "subnets"
 TRIALS = "trials"
 VIRTUALS = "virtuals"
 BREAKABLE = (ADDRESSES, GUESTS, PROMISES, SUBNETS)
-"""What a node states of what it keeps, and no longer than it keeps that."""
+"""The kinds of facts that become invalid when their node raises its ``breaks`` counter."""
 EPOCH = "epoch"
 SUPERSEDED = b""
-"""In place of a spec that nobody needs any more."""
+"""The placeholder value for an old spec that was discarded during compaction."""
 COUNT_MAX = 2**62
 
 Place = tuple[str, str]
-"""Map and key, or kind and key."""
+"""The location of a fact in the document: its map or kind, and its key."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Fact:
-    """A register's value, and when its author wrote it: the later of two is the greater."""
+    """A value in the document, with the epoch and counter at which it was written. A later fact compares greater."""
 
     epoch: int
     counter: int
@@ -93,18 +94,18 @@ Facts = Mapping[Place, Fact]
 
 
 def register(place: Place) -> Place:
-    """The map and the key under which the fact of ``place`` is written."""
+    """Return the map and key under which the fact at ``place`` is stored. Newer kinds are stored in ``meta``."""
     return place if place[0] in MAPS else (META, "/".join(place))
 
 
 def epoch_of(replica: Replica) -> int:
-    """The epoch of a document; 0 is the one that it was founded in."""
+    """Return the document's epoch, which counts its compactions. A new document has epoch 0."""
     raw = replica.get(META, EPOCH)
     return 0 if raw is None else decode_number(raw) or 0
 
 
 def decode_number(raw: bytes) -> int | None:
-    """The number of an epoch, of a node's breaks or of a format, from 1; None for bytes that are none."""
+    """Decode a positive integer, such as an epoch or a format version. Return None if the bytes are invalid."""
     number = _unpack(raw)
     return number if _is_count(number) and number > 0 else None
 
@@ -115,7 +116,7 @@ def encode_carried(fact: Fact) -> bytes:
 
 
 def decode_carried(key: str, raw: bytes) -> tuple[Place, Fact] | None:
-    """What somebody took along; None for bytes that say nothing of the kind."""
+    """Decode a fact that a node copied from an earlier epoch of the document. Return None if it is malformed."""
     _, _, place = key.partition("/")
     name, _, about = place.partition("/")
     match _unpack(raw):
@@ -127,12 +128,12 @@ def decode_carried(key: str, raw: bytes) -> tuple[Place, Fact] | None:
 
 
 def _is_stated(name: str) -> bool:
-    """Whether facts can be of this kind, known here or not."""
+    """Whether ``name`` is a valid kind of fact, including kinds that this Gary version does not know."""
     return name not in ("", META, CARRIED)
 
 
 def read(replica: Replica) -> tuple[dict[Place, Fact], int]:
-    """What the document says, sorted by place, and how many of its carried facts cannot be read."""
+    """Return the document's valid facts, sorted by location, and the number of malformed entries."""
     epoch = epoch_of(replica)
     facts: dict[Place, Fact] = {}
     malformed = 0
@@ -157,7 +158,7 @@ def read(replica: Replica) -> tuple[dict[Place, Fact], int]:
 
 
 def merged(before: Facts, present: Facts) -> dict[Place, Fact]:
-    """What two documents say together: of each fact the latest word. ``present`` is the one of the later epoch."""
+    """Merge the facts of two epochs of a document, keeping the latest value of each. ``present`` is the later epoch."""
     facts = dict(before)
     for place, fact in present.items():
         is_settled = place[0] in IMMUTABLE and fact.value != SUPERSEDED
@@ -166,7 +167,7 @@ def merged(before: Facts, present: Facts) -> dict[Place, Fact]:
 
 
 def valid(facts: Facts) -> dict[Place, Fact]:
-    """``facts`` without those that their authors have broken with, sorted by place."""
+    """Return ``facts`` sorted by location, without those that their authors have invalidated."""
     return {place: facts[place] for place in sorted(facts) if not _is_void(facts, place)}
 
 

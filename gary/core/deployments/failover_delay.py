@@ -23,23 +23,25 @@ from gary.core.deployments.wake_up import WakeUp
 from gary.core.messages import ContactAnswer, ContactQuery
 from gary.identity import NodeId
 
-STRANGERS_ASKED_MAX = 3
-"""Where no fellow is left, so many others are asked instead."""
+NON_MEMBERS_QUERIED_MAX = 3
+"""How many other nodes are queried about an unreachable node if the deployment has no other live member."""
 OBSERVERS_MIN = 2
-"""So many members must have found another one silent, each for itself, before its slots are replaced."""
+"""How many members must independently find a node unreachable before its containers are replaced."""
 ALONE_S = 30.0
-"""After so long the word of one is enough, if it is well itself and nobody who could confirm it says anything."""
+"""After this long, one healthy observer is enough for a failover if none of the queried nodes has replied."""
 
 
 @dataclass(frozen=True, slots=True)
 class Confidence:
-    """How sure a node may be that another one is gone, when it is about to replace what that one kept.
+    """The evidence that a node is down, collected before its containers are replaced on other nodes.
 
-    A view may be wrong for a moment, and costs nothing; a replacement starts containers. So it asks for more evidence
-    than a view does (Rapid, Suresh and others 2018, section 4). ``observers``: live nodes, this one perhaps among them,
-    that have each found the other one silent. ``doubters``: live nodes that were asked and hold it alive. ``unheard``:
-    those that were asked and have not answered. ``missing_for_s``: for how long it has been held down here.
-    ``is_well``: this node finds nothing wrong with itself; otherwise what it observed itself is not among the evidence.
+    Briefly marking a node as down by mistake costs nothing, but a failover starts containers, so it needs more evidence
+    (Rapid, Suresh and others 2018, section 4).
+
+    ``observers``: live nodes, possibly including this one, that each found the node unreachable. ``doubters``: queried
+    live nodes that consider it alive. ``unheard``: queried nodes that have not replied. ``missing_for_s``: how long
+    this node has considered it down. ``is_well``: this node detects no problem with itself; otherwise its own
+    observation does not count.
     """
 
     observers: frozenset[NodeId]
@@ -50,7 +52,7 @@ class Confidence:
 
     @property
     def suffices(self) -> bool:
-        """Two independent observers; or one, where nobody else is there to ask, or nobody has answered for long."""
+        """Whether failover may begin: two nodes saw the failure, or no peer disagrees and none is still awaited."""
         if len(self.observers) >= OBSERVERS_MIN:
             return True
         if self.doubters:
@@ -59,10 +61,10 @@ class Confidence:
 
 
 def patience_s(vanished: int, others: int) -> float:
-    """How long to wait before replacing the slots of nodes that vanished together.
+    """Return the failover delay when ``vanished`` of this node's ``others`` peers became unreachable together.
 
-    The larger the share of its peers that a node misses, the likelier it is the one that was cut off. One of five costs
-    about 1.5 s; all others at once cost 8 s.
+    The more peers a node loses at once, the more likely it is that the node itself is cut off. Losing one of five gives
+    about 1.5 s, and losing all gives 8 s.
     """
     share = vanished / others if others else 0.0
     return float(1.5 + 6.5 * min(1.0, share) ** 4)
@@ -70,35 +72,35 @@ def patience_s(vanished: int, others: int) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Waits:
-    """How long to wait for what, in seconds, where messages take a few milliseconds."""
+    """The timeouts of failover and placement, in seconds, for a network with a latency of a few milliseconds."""
 
     answers_wait_s: float = 0.4
-    """For offers, after a call for volunteers."""
+    """How long to collect offers after asking nodes to volunteer for unassigned slots."""
     invitation_wait_s: float = 2.0
-    """For the answer to an invitation."""
+    """How long to wait for a node to accept or decline an invitation to run slots."""
     step_in_s: float = 3.0
-    """For the member that is one place higher in rank."""
+    """How long each member leaves the failover to the member ranked before it."""
     query_lead_s: float = 0.3
-    """For what fellows say of a missing node: they are asked this long before it is time to act."""
-    hearsay_s: float = 1.5
-    """For news that a node is back, after another one has withdrawn a promise because of that."""
+    """How long before a failover the other members are queried about the unreachable node."""
+    return_news_s: float = 1.5
+    """How long a newly unassigned slot waits in case its previous node is back and this member does not know yet."""
     veto_age_s: float = 1.5
-    """A fellow that has heard from the missing node within this time is right, and the node is not replaced."""
+    """The failover is postponed if another member had contact with the unreachable node within this time."""
     ask_again_s: float = 0.5
-    """Until fellows are asked again, while there is too little evidence."""
+    """How soon the other members are queried again while there is too little evidence that the node is down."""
 
     def at(self, pace: float) -> Waits:
-        """The same where everything takes ``pace`` times as long."""
+        """Return these timeouts multiplied by ``pace``, for a slower network."""
         return Waits(**{wait.name: getattr(self, wait.name) * pace for wait in fields(self)})
 
 
 @dataclass(slots=True)
 class _Absence:
-    """What was learned about one node that is missing.
+    """What this member has learned about one unreachable node.
 
-    ``asked``: the fellows that were asked last, at ``asked_at``. ``answers``: whether they miss it, too.
-    ``contact_at``: when one of them has heard from it last. ``caller``: who has called for replacements, as became
-    known here at ``caller_seen``.
+    ``asked``: the peers that were last queried, at ``asked_at``. ``answers``: whether each of them also considers the
+    node down. ``contact_at``: the latest contact that any of them had with it. ``caller``: the member that has begun to
+    look for replacements, which this member learned at ``caller_seen``.
     """
 
     first_seen: float
@@ -139,21 +141,24 @@ class FailoverDelay:
         return rank * self._waits.step_in_s
 
     def due_at(self, state: State, view: ClusterView, missing: NodeId, now: float, wake_up: WakeUp) -> float:
-        """When this member acts on the slots of ``missing``: by its patience, its rank, and what the others say."""
-        # Whoever called when this node was last away has nothing to do with this time.
+        """Return when this member may replace the containers of the unreachable node ``missing``.
+
+        The time depends on the failover delay, on this member's rank, and on what the other members report.
+        """
+        # A caller that is already recorded belongs to an earlier outage of this node, so it causes no wait.
         absence = self._absences.setdefault(missing, _Absence(now, caller=state.calling.get(missing, "")))
-        turn_s = self.rank_delay_s(state, view, missing)
+        rank_delay_s = self.rank_delay_s(state, view, missing)
         if missing in view.left:
-            at = absence.first_seen + turn_s
+            at = absence.first_seen + rank_delay_s
         else:
-            # Those that have come back count, too: when a cut heals, the others return one after the other.
+            # Nodes that are back count too, because after a partition the peers return one at a time.
             vanished = self._node.cluster.vanished_with(missing)
             others = len(view.alive) - 1 + sum(node not in view.alive for node in vanished)
-            patience = self._node.pace * patience_s(len(vanished), others)
-            at = self._node.cluster.missing_since(missing) + patience + turn_s
+            delay_s = self._node.pace * patience_s(len(vanished), others)
+            at = self._node.cluster.missing_since(missing) + delay_s + rank_delay_s
         caller = state.calling.get(missing, "")
         if caller in view.alive and caller != view.node:
-            # Another member has called: give it the time to find somebody.
+            # Another member is already looking for replacements, so give it time to finish.
             if absence.caller != caller:
                 absence.caller, absence.caller_seen = caller, now
             at = max(at, absence.caller_seen + 2 * self._waits.step_in_s)
@@ -171,32 +176,32 @@ class FailoverDelay:
         now: float,
         wake_up: WakeUp,
     ) -> float:
-        """When to act, if that would be ``at`` without asking anybody whether ``missing`` is really gone.
+        """Return the failover time ``at``, postponed until other members confirm that the node ``missing`` is down.
 
-        The fellows are asked shortly before. If one of them has heard from ``missing`` a moment ago, this member acts
-        later. So it does for as long as there is too little evidence.
+        They are queried shortly before ``at``. The failover is postponed if one of them had contact with the node a
+        moment ago, and for as long as there is too little evidence.
         """
         if absence.contact_at > at - self._waits.veto_age_s:
             at = absence.contact_at + 2 * self._waits.veto_age_s
         if now < at - self._waits.query_lead_s:
             wake_up.by(at - self._waits.query_lead_s)
         elif absence.asked_at < at - 2 * self._waits.veto_age_s:
-            self._ask(view, state, missing, absence, now)
+            self._query_peers(view, state, missing, absence, now)
             if absence.asked:
                 at = max(at, now + self._waits.query_lead_s)
         elif now >= at and not self._confidence(view, missing, absence, now).suffices:
             if now >= absence.asked_at + self._waits.ask_again_s:
-                self._ask(view, state, missing, absence, now)
+                self._query_peers(view, state, missing, absence, now)
             at = absence.asked_at + self._waits.ask_again_s
         return at
 
-    def _ask(self, view: ClusterView, state: State, missing: NodeId, absence: _Absence, now: float) -> None:
-        fellows = [node for node in live_members(state, view) if node != view.node]
-        absence.asked = tuple(fellows or sorted(set(view.alive) - {view.node})[:STRANGERS_ASKED_MAX])
+    def _query_peers(self, view: ClusterView, state: State, missing: NodeId, absence: _Absence, now: float) -> None:
+        peers = [node for node in live_members(state, view) if node != view.node]
+        absence.asked = tuple(peers or sorted(set(view.alive) - {view.node})[:NON_MEMBERS_QUERIED_MAX])
         absence.answers.clear()
         absence.asked_at = now
-        for fellow in absence.asked:
-            self._node.outbox.send(fellow, ContactQuery(self._node.next_number(), missing))
+        for peer in absence.asked:
+            self._node.outbox.send(peer, ContactQuery(self._node.next_number(), missing))
 
     def _confidence(self, view: ClusterView, missing: NodeId, absence: _Absence, now: float) -> Confidence:
         is_well = self._node.cluster.is_well

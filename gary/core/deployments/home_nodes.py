@@ -1,16 +1,16 @@
-"""Where slots with data may run: pure functions of a document's state and of who is alive, as one node sees both.
+"""Volume node affinity: decide on which nodes a stateful slot may run. No IO.
 
-A slot of a service that writes to a volume or a directory has a *home*: the node where its container started first,
-and where its data are since. That node says so itself (``state.Home``) before the container starts. The home outlives
-the promise, the epoch and the node's membership. Only an operator ends it (``state.Move``). While the home is away the
-slot waits for it, since elsewhere the service would start without its data.
+A slot whose service writes to a volume or a directory has a *home node*: the node where its container first started,
+and where its data is. That node records this (``state.Home``) before the container starts. The record outlives the
+promise, the epoch and the node's membership, and only an operator can end it (``state.Move``). While the home node is
+down the slot waits for it, because on another node the service would start without its data.
 
-Two sides of a broken network may both start a slot that is new, or deploy a name anew that the other side has. Then
-there are two homes, and the older one counts. What runs at the other one goes on until the slot is healthy at the one
-that counts, and is not started again there.
+Both sides of a network partition may start a new slot, or deploy the same name. The slot then has two home nodes, and
+the older one wins. The container on the other node keeps running until the slot is healthy on the winner, and is not
+started there again.
 
-A service that uses what another one writes runs on the same node. So does a *sidecar*, which uses the network of
-another one's container, its *owner*.
+A service that uses another service's data runs on the same node. So does a *sidecar*, which uses the network namespace
+of another container, its *owner*.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ from gary.identity import NodeId, Slot, index_of, service_of
 from gary.spec import Partition, Service, sources
 
 HOMES_SINCE = 2
-"""The format of documents that has homes."""
+"""The first document format that records which node has a slot's data."""
 HEARSAY = 0
-"""The turn of a ``state.Move`` that is no operator's word. Somebody remembers where the data were, or supposes it."""
+"""The ``turn`` of a ``state.Move`` that is not an operator command, but a node's guess of where the data is."""
 
 
 def uses_data(state: State, slot: Slot) -> bool:
-    """Whether ``slot`` writes data that would be missed on another host, or uses what another service writes."""
+    """Whether ``slot`` writes data that is tied to its host, or uses data that another service writes."""
     return state.has_data(slot) or service_of(slot) in state.sharing
 
 
 def home_of(state: State, slot: Slot) -> NodeId:
-    """The node where the data of ``slot`` are; empty: nowhere yet, or it has none."""
+    """Return the node that has the slot's data; empty if the slot is stateless or has not started yet."""
     if not state.has_data(slot):
         return ""
     stated, moved = state.at_home.get(slot), state.turns.get(slot)
@@ -47,28 +47,28 @@ def home_of(state: State, slot: Slot) -> NodeId:
 
 
 def stated_homes(state: State, slot: Slot) -> frozenset[NodeId]:
-    """The nodes that say themselves that they have the data which ``slot`` uses; none: nobody does."""
+    """Return the nodes that have recorded that they have the data that ``slot`` uses."""
     is_own = state.has_data(slot) and bool(home_of(state, slot))
     using = (slot,) if is_own else companions(state, slot)
-    return frozenset(state.at_home[one].node for one in using if one in state.at_home)
+    return frozenset(state.at_home[other].node for other in using if other in state.at_home)
 
 
 def after_others(state: State, node: NodeId, slot: Slot) -> Home | None:
-    """What ``node`` says of the data of ``slot``, if it has none yet, and others have said that they have them.
+    """Return a home record that ranks ``node`` after other nodes with the slot's data; None if there is no conflict.
 
-    It has said so before it heard of the others. Put after them, its word no longer makes it the home.
+    This is for a node that recorded itself as the home node before it learned of the others, and has no data yet.
     """
-    mine = state.data_at(node).get(slot)
+    own = state.data_at(node).get(slot)
     others = [home for home in state.homes if home.slot == slot and home.node != node]
-    if mine is None or not any(home.turn == mine.turn for home in others):
+    if own is None or not any(home.turn == own.turn for home in others):
         return None
-    return replace(mine, since=1 + max(home.since for home in others if home.turn == mine.turn))
+    return replace(own, since=1 + max(home.since for home in others if home.turn == own.turn))
 
 
 def _has_written(state: State, promise: Promise) -> bool:
-    """Whether the promiser may have data, though it states no home.
+    """Whether the promise's node may have data for the slot although it has no home record.
 
-    In documents that Gary 0.1 reads nobody states one, so any promiser may have data.
+    Documents in the format of Gary 0.1 have no home records, so there any node that promised the slot may have data.
     """
     if (promise.node, promise.slot) in state.releases:
         return False
@@ -76,11 +76,11 @@ def _has_written(state: State, promise: Promise) -> bool:
 
 
 def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
-    """The nodes for which ``slot`` waits while they are away, though it has no home yet, as its service asks for.
+    """Return the nodes for which a slot without a home node is reserved under ``partition: hold``.
 
-    A node that has promised the slot and is cut off may start it, and write data there. If another node started it as
-    well, there would be two sets of data, of which only one can be kept. Once an operator has released the slot, it
-    starts anywhere.
+    A node that promised the slot and is cut off may start it and write data. If another node started it too, there
+    would be two copies of the data, and only one could be kept. Once an operator releases the slot, it may start
+    anywhere.
     """
     service = state.service(slot)
     if service is None or service.partition is not Partition.HOLD or (state.has_data(slot) and slot in state.turns):
@@ -95,32 +95,33 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
 
 
 def places(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
-    """The only nodes on which ``slot`` may start, be they alive or not; none: on any."""
+    """Return the only nodes, up or down, on which ``slot`` may start because of its data. Empty means any node."""
     if view.owners and _may_have_data(state, slot):
         return view.owners
     home = home_of(state, slot)
     if home:
         return frozenset((home,))
     together = companions(state, slot)
-    beside = {_node_with_data(state, view, companion) for companion in together} - {""}
-    if not beside and view.owners and any(_may_have_data(state, companion) for companion in together):
+    nodes = {_node_with_data(state, view, companion) for companion in together} - {""}
+    if not nodes and view.owners and any(_may_have_data(state, companion) for companion in together):
         return view.owners
-    if not beside and state.has_data(slot):
-        beside = _homes_of_former_services(state, slot)
-    return frozenset(beside)
+    if not nodes and state.has_data(slot):
+        nodes = _homes_of_former_services(state, slot)
+    return frozenset(nodes)
 
 
 def _may_have_data(state: State, slot: Slot) -> bool:
-    """Whether ``slot`` has data and who has them has not said so: a node with data from before may have them."""
+    """Whether ``slot`` is stateful but has no confirmed home node, so a node with leftover data may have its data."""
     moved = state.turns.get(slot)
-    is_hearsay = moved is not None and moved.turn == HEARSAY and slot not in state.at_home
-    return state.has_data(slot) and (is_hearsay or (moved is None and not home_of(state, slot)))
+    is_guess = moved is not None and moved.turn == HEARSAY and slot not in state.at_home
+    return state.has_data(slot) and (is_guess or (moved is None and not home_of(state, slot)))
 
 
 def unclaimed(state: State, node: NodeId) -> tuple[Slot, ...]:
-    """The slots whose data may be at ``node``, which has data from before and has forgotten of which slots.
+    """Return the slots whose data may be on ``node``, which has leftover data but has lost its record of the slots.
 
-    It is known by the document alone that it has any: its agent's disk has been lost, or restored from an old copy.
+    This happens when the agent's disk was lost or restored from an old backup. Only the document then shows that the
+    node has data.
     """
     if node not in state.unheard or any(home.node == node for home in state.homes):
         return ()
@@ -130,10 +131,10 @@ def unclaimed(state: State, node: NodeId) -> tuple[Slot, ...]:
 
 
 def companions(state: State, slot: Slot) -> tuple[Slot, ...]:
-    """The other slots that have to run on the same node as ``slot``, since their services share data.
+    """Return the other slots that must run on the same node as ``slot``, because their services share data.
 
-    The slots of these services are divided into groups, one group to a node. There are as many groups as the service
-    with the fewest replicas has replicas. There is only one if the replicas of one service share data, too.
+    The slots of these services are divided into groups, and each group runs on one node. The service with the fewest
+    replicas determines the number of groups. There is only one group if the replicas of one service also share data.
     """
     together = state.sharing.get(service_of(slot), frozenset())
     wanted = [service for name in together if (service := state.services[name]).replicas]
@@ -145,41 +146,41 @@ def companions(state: State, slot: Slot) -> tuple[Slot, ...]:
     slots = (
         f"{name}/{index}" for name in names for index in range(group + 1, state.services[name].replicas + 1, groups)
     )
-    return tuple(one for one in slots if one != slot)
+    return tuple(other for other in slots if other != slot)
 
 
 def network_owner(state: State, slot: Slot, service: Service | None) -> Slot:
-    """The slot whose container's network ``service`` uses on ``slot``; empty: it has its own."""
+    """Return the slot whose network namespace the container of ``slot`` uses; empty if it has its own."""
     if service is None or not service.network_of:
         return ""
-    alike = f"{service.network_of}/{index_of(slot)}"
-    beside = [one for one in companions(state, slot) if service_of(one) == service.network_of]
-    return beside[0] if beside and alike not in beside else alike
+    same_index = f"{service.network_of}/{index_of(slot)}"
+    colocated = [other for other in companions(state, slot) if service_of(other) == service.network_of]
+    return colocated[0] if colocated and same_index not in colocated else same_index
 
 
 def follows_owner(state: State, slot: Slot) -> bool:
-    """Whether ``slot`` is a sidecar that no data of its own keep anywhere."""
+    """Whether ``slot`` uses another container's network and has no data, so it runs wherever that container runs."""
     service = state.service(slot)
     return service is not None and bool(service.network_of) and not home_of(state, slot)
 
 
 def group_of(state: State, slot: Slot) -> Slot:
-    """The first of ``slot`` and its companions: the same for all of them."""
+    """Return an id for the group of slots that must run on the same node as ``slot``: the lowest slot in the group."""
     return min((slot, *companions(state, slot)))
 
 
 def _node_with_data(state: State, view: ClusterView, slot: Slot) -> NodeId:
-    """The node that has the data of ``slot``, or is about to."""
+    """Return the node that has the data of ``slot``, or is about to create it."""
     home = home_of(state, slot)
     if home or follows_owner(state, slot):
         return home
-    # A node that yields does not count: the others of the group are not to come to it, but to go on elsewhere with it.
+    # Ignore a node that is giving up the slot: the rest of the group should move with the slot, not to that node.
     staying = (p.node for p in state.standing.get(slot, ()) if p.node in view.alive and not p.yielding)
     return next(staying, "")
 
 
 def _homes_of_former_services(state: State, slot: Slot) -> set[NodeId]:
-    """The nodes with data that ``slot`` uses and a former service has written: the service was renamed, or replaced."""
+    """Return the nodes on which a renamed or replaced service wrote data that ``slot`` now uses."""
     service = state.service(slot)
     assert service is not None
     wanted = set(sources(service))

@@ -20,13 +20,13 @@ from gary.spec.data import is_seeded
 def record_home(
     here: MemberNode, state: State, promise: Promise, containers: Containers, draft: Draft, *, is_synced_with_all: bool
 ) -> None:
-    """Say that the slot's data are here, if it has any: its container is there, and is about to write to them."""
+    """Record that a stateful slot's data is on this node. Call this once the slot's container exists."""
     node, slot, service = here.node, promise.slot, state.promised(promise)
     if state.format < HOMES_SINCE or service is None or not state.has_data(slot):
         return
-    may_make_paths = any(is_seeded(service, one) for one in service.mounts) or mounts_new_directory(state, service)
+    may_make_paths = any(is_seeded(service, mount) for mount in service.mounts) or mounts_new_directory(state, service)
     if may_make_paths and promised_container(state, containers, promise) is None:
-        return  # What is said to be here is not seeded or created any more.
+        return  # Wait for the container: once the home is recorded, missing mount paths are no longer created.
     home, moved = state.at_home.get(slot), state.turns.get(slot)
     written = specs.sources(service)
     if home is None and (moved is None or moved.to in ("", node)) and is_synced_with_all:
@@ -38,7 +38,7 @@ def record_home(
 
 
 def inherit_homes(here: MemberNode, state: State, containers: Containers, draft: Draft) -> None:
-    """This host had another id before its agent's disk was lost. Say that the data of that node are here."""
+    """Take over the slots' data records from this host's previous node id, after the agent's disk was lost."""
     for slot, home in state.at_home.items():
         if home.node in here.enrolment.former and containers.get(slot):
             draft.settle(replace(home, node=here.node, turn=home.turn + 1))

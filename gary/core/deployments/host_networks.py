@@ -1,6 +1,6 @@
-"""What a deployment's private networks are to be on one host: its containers' places, and what each name stands for.
+"""Compute the desired configuration of a deployment's private networks on one host: attachments, DNS and ingress.
 
-All of it follows from the addresses in the document (``networks``), and from who keeps which slot.
+It is derived from the addresses in the document (see ``address_claims``) and from which node runs which slot.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ from gary.spec import DEFAULT_NETWORK, Service
 
 @dataclass(frozen=True, slots=True)
 class SharedNetwork:
-    """A network that several applications share, by its own document."""
+    """A network that several applications share: the id and state of the network's own document."""
 
     id: DeploymentId
     state: State
 
 
 Shared = Mapping[str, SharedNetwork]
-"""Those whose documents are here, by what an application calls them."""
+"""The shared networks whose documents are on this node, by the name that an application uses for them."""
 
 
 def network_id(id: DeploymentId, network: str) -> str:
-    """What that network of the deployment is called on its hosts."""
+    """Return the short id that identifies a deployment's network on its hosts."""
     return hashlib.blake2b(f"{id}/{network}".encode(), digest_size=4).hexdigest()
 
 
@@ -48,9 +48,11 @@ def network_id(id: DeploymentId, network: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class _Site:
-    """A network that a container is in. ``id``, ``state`` and ``name``: the document that says where, and what the
-    network is called there; ``slot``: what the container is called there.
+class _Endpoint:
+    """A container's entry in one network.
+
+    ``id`` and ``state``: the document that allocates the network's addresses. ``name`` and ``slot``: the names of the
+    network and of the container in that document.
     """
 
     id: DeploymentId
@@ -63,46 +65,51 @@ class _Site:
         return network_id(self.id, self.name)
 
     def address(self, node: NodeId) -> str:
-        """Empty: it has none there yet."""
+        """Return the container's IP address in this network, or an empty string if it has none yet."""
         return self.state.allocation.addresses(self.name).get((node, self.slot), "")
 
 
-def _sites(id: DeploymentId, state: State, slot: Slot, service: Service, shared: Shared) -> list[_Site]:
-    """The networks of ``service`` of which something is known here, those with a way out first."""
+def _endpoints(id: DeploymentId, state: State, slot: Slot, service: Service, shared: Shared) -> list[_Endpoint]:
+    """Return the container's entries in those of its networks that this node knows, non-internal networks first."""
     found = []
     for network in in_order(state, service):
         if network in shared:
-            there = shared[network]
-            found.append(_Site(there.id, there.state, DEFAULT_NETWORK, guest_slot(id, address_key(slot, service))))
+            document = shared[network]
+            found.append(
+                _Endpoint(document.id, document.state, DEFAULT_NETWORK, guest_slot(id, address_key(slot, service)))
+            )
         elif network in state.networks:
-            found.append(_Site(id, state, network, address_key(slot, service)))
-    return sorted(found, key=lambda site: is_internal(site.state, site.name))
+            found.append(_Endpoint(id, state, network, address_key(slot, service)))
+    return sorted(found, key=lambda endpoint: is_internal(endpoint.state, endpoint.name))
 
 
 def attachments(
     id: DeploymentId, state: State, node: NodeId, slot: Slot, service: Service, mtu: int, shared: Shared
 ) -> tuple[Attachment, ...]:
-    """Where the container is that ``node`` runs on ``slot`` as ``service`` says: one place in each of its networks.
+    """Return the network attachments of the container that ``node`` runs on ``slot``, one for each network.
 
-    There are fewer while it has yet to get some of its addresses.
+    Networks in which the container has no IP address yet are omitted.
     """
     found = []
-    for site in _sites(id, state, slot, service, shared):
-        address, allocation = site.address(node), site.state.allocation
-        subnets = allocation.subnets(site.name).get(node)
+    for endpoint in _endpoints(id, state, slot, service, shared):
+        address, allocation = endpoint.address(node), endpoint.state.allocation
+        subnets = allocation.subnets(endpoint.name).get(node)
         if address and subnets:
-            range, internal = str(allocation.ranges[site.name]), is_internal(site.state, site.name)
-            found.append(Attachment(site.network, range, subnets[0], address, SEARCH_DOMAIN, mtu, internal))
+            range, internal = str(allocation.ranges[endpoint.name]), is_internal(endpoint.state, endpoint.name)
+            found.append(Attachment(endpoint.network, range, subnets[0], address, SEARCH_DOMAIN, mtu, internal))
     return tuple(found)
 
 
-# What the host is to have
+# The host's configuration
 
 
 def private_networks(
     state: State, view: ClusterView, id: DeploymentId, clients: Sequence[tuple[str, Client]]
 ) -> tuple[PrivateNetwork, ...]:
-    """The deployment's networks that are on this host, as they are to be. ``clients``: those of all deployments."""
+    """Return the desired configuration of the deployment's networks on this host.
+
+    ``clients``: this host's containers from all deployments, each with the id of its network.
+    """
     here = [network for network in state.networks if view.node in state.allocation.subnets(network)]
     services = {network: services_in(state, view, network) for network in here}
     zones = {network: zone(state, view, network, services[network]) for network in here}
@@ -114,10 +121,12 @@ def private_networks(
             subnets=state.allocation.subnets(network)[view.node],
             names=zones[network].names,
             virtual=tuple(
-                VirtualAddress(one.virtual, one.available) for one in services[network].values() if one.virtual
+                VirtualAddress(connected.virtual, connected.available)
+                for connected in services[network].values()
+                if connected.virtual
             ),
             is_internal=is_internal(state, network),
-            clients=tuple(client for there, client in clients if there == ids[network]),
+            clients=tuple(client for client_network, client in clients if client_network == ids[network]),
             ingress=tuple(_ingress(state, view, network, services[network])),
             hosts=zones[network].hosts,
         )
@@ -126,24 +135,26 @@ def private_networks(
 
 
 def clients(id: DeploymentId, state: State, view: ClusterView, shared: Shared) -> Iterator[tuple[str, Client]]:
-    """The deployment's containers on this node, each once for each of its networks, with that network's id."""
+    """Yield a (network id, DNS client) pair for each network of each of the deployment's containers on this node."""
     names = ClientNames(id, state, view, {name: network.state for name, network in shared.items()})
-    kept = (promise.slot for promise in state.promises_of(view.node))
-    versions = [(slot, one) for slot in kept for one in address_keys(state, view.node, slot).values()]
+    own_slots = (promise.slot for promise in state.promises_of(view.node))
+    versions = [(slot, service) for slot in own_slots for service in address_keys(state, view.node, slot).values()]
     for slot, service in versions:
         if service is None:
             continue
-        sites = [site for site in _sites(id, state, slot, service, shared) if site.address(view.node)]
+        endpoints = [
+            endpoint for endpoint in _endpoints(id, state, slot, service, shared) if endpoint.address(view.node)
+        ]
         own = names.of(slot, service)
-        for site in sites:
-            others = tuple(other.network for other in sites if other is not site)
-            yield site.network, Client(site.address(view.node), own, others, service.dns)
+        for endpoint in endpoints:
+            others = tuple(other.network for other in endpoints if other is not endpoint)
+            yield endpoint.network, Client(endpoint.address(view.node), own, others, service.dns)
 
 
 def _ingress(state: State, view: ClusterView, network: str, services: Mapping[str, Connected]) -> Iterator[Ingress]:
-    """The ports of this host that lead to services. Each leads through one of the service's networks."""
-    for one in services.values():
-        if ingress_network(state, view, one.service) == network:
-            for port in one.service.ingress:
+    """Yield the ingress ports that this host forwards to services through ``network``."""
+    for connected in services.values():
+        if ingress_network(state, view, connected.service) == network:
+            for port in connected.service.ingress:
                 if port.host is not None:
-                    yield Ingress(port.host, port.protocol, port.container, one.healthy)
+                    yield Ingress(port.host, port.protocol, port.container, connected.healthy)

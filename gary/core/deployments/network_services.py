@@ -1,7 +1,7 @@
-"""The services in one network, each with its replicas and their addresses.
+"""List the services in one network, with their replicas and IP addresses, for DNS and load balancing.
 
-An application knows its own services from its promises, in shared networks too. It knows those of other applications
-only from the guests in the shared network's document.
+An application knows its own services from its promises, in shared networks too. It knows the services of other
+applications only from the endpoints in the shared network's document.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from gary.reasons import ReasonCode
 from gary.spec import DEFAULT_NETWORK, Alias, EndpointMode, Network, Service
 
 Addresses = Mapping[tuple[NodeId, Slot], str]
-"""The address of each container in one network, by node and seat."""
+"""The IP address of each container in one network, by node and address key (see ``address_keys``)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Replica:
-    """The container that stands for a slot. ``address`` is empty if there is none.
+    """The container that receives a slot's traffic. ``address`` is empty if there is none.
 
-    ``is_starting``: it is not healthy, but it runs or is being started.
+    ``is_starting``: the container is not healthy, but is running or being started.
     """
 
     slot: Slot
@@ -39,9 +39,9 @@ class Replica:
 
 @dataclass(frozen=True, slots=True)
 class Connected:
-    """A service in one network. ``virtual``: its virtual address, if it has one.
+    """A service that is attached to one network, with its replicas. ``virtual``: its virtual IP address, if any.
 
-    ``application`` is empty if only nodes before Gary 0.4 run this guest of a shared network.
+    ``application`` is empty for a service in a shared network that runs only on nodes older than Gary 0.4.
     """
 
     application: str
@@ -51,49 +51,56 @@ class Connected:
 
     @property
     def healthy(self) -> tuple[str, ...]:
-        return tuple(one.address for one in self.replicas if one.is_healthy and one.address)
+        return tuple(replica.address for replica in self.replicas if replica.is_healthy and replica.address)
 
     @property
     def starting(self) -> tuple[str, ...]:
-        return tuple(one.address for one in self.replicas if one.is_starting and one.address)
+        return tuple(replica.address for replica in self.replicas if replica.is_starting and replica.address)
 
     @property
     def available(self) -> tuple[str, ...]:
-        """The healthy replicas, or else the starting ones: peers may need each other to become healthy."""
+        """The addresses of the healthy replicas, or else the starting ones, which may need each other to become
+        healthy.
+        """
         return self.healthy or self.starting
 
     @property
     def named(self) -> tuple[str, ...]:
-        """What the service's name resolves to."""
+        """The addresses that the service's DNS name resolves to: its virtual IP, or else its available replicas."""
         return (self.virtual,) if self.virtual else self.available
 
 
 def services_in(state: State, view: ClusterView, network: str) -> Mapping[str, Connected]:
-    """The services in one of the document's networks, by name; in a shared network by application id and name."""
+    """Return the services in ``network`` by name. In a shared network the key also includes the application id."""
     virtual = _virtual_addresses(state, network)
     if state.is_network:
-        return _guest_services(state, view, virtual)
+        return _shared_services(state, view, virtual)
     return _promised_services(state, view, network, state.allocation.addresses(network), virtual)
 
 
 def own_services_in(
     id: DeploymentId, state: State, view: ClusterView, network: str, shared: State
 ) -> Mapping[str, Connected]:
-    """An application's own services in a shared network, by name. ``shared`` is that network's document.
+    """Return an application's own services in a shared network, by name. ``shared`` is that network's state.
 
-    Other applications use the same virtual addresses, which therefore lead to healthy replicas only. So a service that
-    has only starting replicas is listed without one.
+    Other applications use the same virtual addresses, so those lead to healthy replicas only. A service that has only
+    starting replicas is therefore listed without its virtual address.
     """
-    prefix, everybodys = guest_slot(id, ""), _virtual_addresses(shared, DEFAULT_NETWORK)
-    virtual = {key.removeprefix(prefix): address for key, address in everybodys.items() if key.startswith(prefix)}
+    prefix, all_addresses = guest_slot(id, ""), _virtual_addresses(shared, DEFAULT_NETWORK)
+    virtual = {key.removeprefix(prefix): address for key, address in all_addresses.items() if key.startswith(prefix)}
     found = _promised_services(state, view, network, own_addresses_in(id, shared), virtual)
-    return {name: replace(one, virtual="") if one.starting and not one.healthy else one for name, one in found.items()}
+    return {
+        name: replace(connected, virtual="") if connected.starting and not connected.healthy else connected
+        for name, connected in found.items()
+    }
 
 
 def own_addresses_in(id: DeploymentId, shared: State) -> Addresses:
-    """The addresses of an application's containers in the shared network whose document is ``shared``."""
-    prefix, everybodys = guest_slot(id, ""), shared.allocation.addresses(DEFAULT_NETWORK)
-    return {(node, slot.removeprefix(prefix)): at for (node, slot), at in everybodys.items() if slot.startswith(prefix)}
+    """Return the IP addresses of an application's containers in the shared network whose state is ``shared``."""
+    prefix, all_addresses = guest_slot(id, ""), shared.allocation.addresses(DEFAULT_NETWORK)
+    return {
+        (node, slot.removeprefix(prefix)): at for (node, slot), at in all_addresses.items() if slot.startswith(prefix)
+    }
 
 
 def _virtual_addresses(state: State, network: str) -> Mapping[str, str]:
@@ -107,19 +114,19 @@ def _promised_services(
     replicas = _replicas(state, view, network, addresses)
     found = {}
     for name, service in state.services.items():
-        # A replica of an earlier spec serves in its own networks until it is updated.
-        if network in networks_of(service) or any(one.is_healthy for one in replicas.get(name, ())):
+        # A replica of an older spec keeps serving in its old networks until it is updated.
+        if network in networks_of(service) or any(replica.is_healthy for replica in replicas.get(name, ())):
             address = virtual.get(name, "") if service.endpoint_mode is EndpointMode.VIP else ""
             found[name] = Connected(state.name, service, tuple(replicas.get(name, ())), address)
     return found
 
 
 def _replicas(state: State, view: ClusterView, network: str, addresses: Addresses) -> Mapping[str, list[Replica]]:
-    """The wanted slots of each service in that network, in order."""
+    """Return each service's replicas in ``network``, in slot order."""
     found: dict[str, list[Replica]] = {}
     for slot in current_slots(state, view):
         promise = reachable(state, view, slot)
-        # A container of an earlier spec may be in other networks than the one that is to replace it.
+        # A container of an older spec may be in different networks than its replacement.
         service = None if promise is None else state.promised(promise)
         if promise is None or network not in networks_of(service):
             replica = Replica(slot, "", is_healthy=False)
@@ -131,80 +138,94 @@ def _replicas(state: State, view: ClusterView, network: str, addresses: Addresse
 
 
 def _is_starting(state: State, promise: Promise) -> bool:
-    """Whether the container of a promise that does not serve runs, or will in a moment.
+    """Whether a container that is not healthy is running, or will be in a moment.
 
-    One that fails counts too: members of a quorum fail their health checks until they reach each other again. Any other
-    reason of a starting promise says what it waits for. Then a connection is better refused than left to time out.
+    A failing container counts too, because members of a quorum fail their health checks until they reach each other
+    again. A starting slot with any other reason is waiting for something. Then it is better to refuse a connection than
+    to let it time out.
     """
     if promise.state is PromiseState.FAILING:
         return promise.reason_code is not ReasonCode.PAUSED and state.ending(promise) is None
     return promise.state is PromiseState.STARTING and promise.reason_code in (ReasonCode.NONE, ReasonCode.STARTED)
 
 
-# Guests of shared networks
+# Endpoints in shared networks
 
 
-def _guest_services(state: State, view: ClusterView, virtual: Mapping[str, str]) -> Mapping[str, Connected]:
-    """Each service has the aliases and the endpoint mode of its last guest."""
-    replicas, applications = _guest_replicas(state, view), guest_applications(state)
+def _shared_services(state: State, view: ClusterView, virtual: Mapping[str, str]) -> Mapping[str, Connected]:
+    """Return the services in a shared network. Each takes its aliases and endpoint mode from its last container."""
+    replicas, applications = _shared_replicas(state, view), guest_applications(state)
     found = {}
-    for key, guest in {service_of(guest.slot): guest for guest in state.guests}.items():
-        mode = EndpointMode.VIP if guest.has_virtual else EndpointMode.DNSRR
-        service = Service(guest.service, aliases=tuple(map(Alias, guest.aliases)), endpoint_mode=mode)
-        address = virtual.get(key, "") if guest.has_virtual else ""
+    for key, endpoint in {service_of(endpoint.slot): endpoint for endpoint in state.guests}.items():
+        mode = EndpointMode.VIP if endpoint.has_virtual else EndpointMode.DNSRR
+        service = Service(endpoint.service, aliases=tuple(map(Alias, endpoint.aliases)), endpoint_mode=mode)
+        address = virtual.get(key, "") if endpoint.has_virtual else ""
         found[key] = Connected(
-            applications.get(guest.application_id, ""), service, tuple(replicas.get(key, ())), address
+            applications.get(endpoint.application_id, ""), service, tuple(replicas.get(key, ())), address
         )
     return found
 
 
 def guest_applications(state: State) -> Mapping[str, str]:
     """The names of the applications in a shared network, by ``SharedEndpoint.application_id``."""
-    return {guest.application_id: guest.application for guest in state.guests if guest.application}
+    return {endpoint.application_id: endpoint.application for endpoint in state.guests if endpoint.application}
 
 
-def _guest_replicas(state: State, view: ClusterView) -> Mapping[str, list[Replica]]:
+def _shared_replicas(state: State, view: ClusterView) -> Mapping[str, list[Replica]]:
     addresses = state.allocation.addresses(DEFAULT_NETWORK)
-    present = [guest for guest in state.guests if may_run(state, view, guest)]
-    # Of the containers of one slot the healthy ones count, if there are any.
-    served = {slot_at(guest.slot) for guest in present if guest.is_healthy}
-    seated = {
-        (slot_at(one.slot), one.node): one for one in present if one.is_healthy or slot_at(one.slot) not in served
+    present = [endpoint for endpoint in state.guests if may_run(state, view, endpoint)]
+    # If a slot has healthy containers, ignore its other ones.
+    served = {slot_at(endpoint.slot) for endpoint in present if endpoint.is_healthy}
+    by_slot_and_node = {
+        (slot_at(endpoint.slot), endpoint.node): endpoint
+        for endpoint in present
+        if endpoint.is_healthy or slot_at(endpoint.slot) not in served
     }
     found: dict[str, list[Replica]] = {}
-    for guest in sorted(seated.values(), key=lambda guest: (slot_order(slot_at(guest.slot)), guest.node)):
-        replica = Replica(slot_at(guest.slot), addresses.get((guest.node, guest.slot), ""), guest.is_healthy)
-        found.setdefault(service_of(guest.slot), []).append(replica)
+    for endpoint in sorted(
+        by_slot_and_node.values(), key=lambda endpoint: (slot_order(slot_at(endpoint.slot)), endpoint.node)
+    ):
+        replica = Replica(
+            slot_at(endpoint.slot), addresses.get((endpoint.node, endpoint.slot), ""), endpoint.is_healthy
+        )
+        found.setdefault(service_of(endpoint.slot), []).append(replica)
     return found
 
 
 def guests(
     id: DeploymentId, state: State, view: ClusterView, slots: Collection[Slot]
 ) -> Iterator[tuple[Network, SharedEndpoint]]:
-    """What this node has to say in the documents of shared networks. ``slots``: where its containers are, or may be."""
+    """Yield the endpoints that this node must record in shared networks for the application's containers.
+
+    ``slots``: the slots that have, or may have, a container on this node.
+    """
     node = view.node
     for slot in sorted({*slots, *(promise.slot for promise in state.promises_of(node))}, key=slot_order):
         promise, wanted = state.promise(node, slot), state.service(slot)
         present = None if promise is None else state.promised(promise)
-        seated_here, boot_epoch = address_keys(state, node, slot), 0 if promise is None else promise.boot_epoch
+        keys, boot_epoch = address_keys(state, node, slot), 0 if promise is None else promise.boot_epoch
         for network in state.shared:
-            versions = (wanted, present, *seated_here.values())
-            service = next((one for one in versions if network.name in networks_of(one)), None)
+            versions = (wanted, present, *keys.values())
+            service = next((candidate for candidate in versions if network.name in networks_of(candidate)), None)
             if service is None:
                 continue
-            # A container of an earlier spec may not be there yet.
-            is_there = promise is not None and network.name in networks_of(present) and serves(promise)
+            # A container of an older spec may not be in this network.
+            is_serving = promise is not None and network.name in networks_of(present) and serves(promise)
             is_second = state.has_data(slot) and reachable(state, view, slot) is not promise
             aliases = tuple(alias.name for alias in service.aliases if alias.network in ("", network.name))
             has_virtual = service.endpoint_mode is EndpointMode.VIP
-            for one, seated in seated_here.items():
-                is_healthy = is_there and not is_second and one == address_key(slot, present)
-                host = "" if seated is None else host_name(state.name, slot, node, seated, version(seated), view)
+            for candidate, keyed_service in keys.items():
+                is_healthy = is_serving and not is_second and candidate == address_key(slot, present)
+                host = (
+                    ""
+                    if keyed_service is None
+                    else host_name(state.name, slot, node, keyed_service, version(keyed_service), view)
+                )
                 yield (
                     network,
                     SharedEndpoint(
                         node,
-                        guest_slot(id, one),
+                        guest_slot(id, candidate),
                         service.name,
                         aliases,
                         is_healthy,

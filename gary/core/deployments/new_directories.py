@@ -1,7 +1,7 @@
-"""When a host may create a directory that a service mounts by its absolute path. Pure.
+"""Decide whether a host may create the missing directory of a bind mount with an absolute path. No IO.
 
-A deploy that finds the path on no host says so in ``Spec.new_directories``. A slot then creates it for its first
-container, and never again: an empty directory would hide that the data are gone (rule 11).
+A deploy that finds the path on no host lists it in ``Spec.new_directories``. A slot then creates the directory for its
+first container, and never again, because an empty directory would hide that the data is lost (rule 11).
 """
 
 from __future__ import annotations
@@ -16,25 +16,26 @@ from gary.spec.data import host_sources, lies_in
 
 
 def mounts_new_directory(state: State, service: Service) -> bool:
-    """Whether a container of ``service`` may have to wait for a directory to be created."""
+    """Whether ``service`` mounts a host directory that may have to be created before its container starts."""
     new = () if state.spec is None else state.spec.new_directories
-    return any(one.may_create and one.path in host_sources(service) for one in new)
+    return any(directory.may_create and directory.path in host_sources(service) for directory in new)
 
 
 def creatable(state: State, node: NodeId, slot: Slot, service: Service) -> tuple[tuple[str, str], ...]:
-    """The paths that ``node`` may create for ``slot``, each with a directory above it that has to exist.
+    """Return the host paths that ``node`` may create for ``slot``, each with an ancestor directory that must exist.
 
-    That one is mounted as well, or has been. Creating it as a parent would hide its loss, too.
+    The ancestor is ``/`` or a path that is or was mounted too. Creating it as a parent would hide that its data is
+    lost.
     """
     if state.spec is None or not mounts_new_directory(state, service):
         return ()
     used = {source for source, at, by in _uses(state) if at == node or by == slot}
     allowed = {
-        one.path
-        for one in state.spec.new_directories
-        if one.may_create
-        and (service.mode is not Mode.GLOBAL or node in one.nodes)
-        and not any(lies_in(source, one.path) for source in used)
+        directory.path
+        for directory in state.spec.new_directories
+        if directory.may_create
+        and (service.mode is not Mode.GLOBAL or node in directory.nodes)
+        and not any(lies_in(source, directory.path) for source in used)
     }
     required = ({"/"} | known_paths(state)) - allowed
     return tuple(
@@ -44,18 +45,20 @@ def creatable(state: State, node: NodeId, slot: Slot, service: Service) -> tuple
 
 
 def known_paths(state: State) -> set[str]:
-    """The paths of hosts that any generation in the document mounts, or at which a slot has had data."""
+    """Return the host paths that any generation of the deployment mounts, or in which a slot has had data."""
     services = (service for spec in state.specs.values() for service in spec.services)
     mounted = {source for service in services for source in host_sources(service)}
     return mounted | {source for source, _, _ in _uses(state)}
 
 
 def without_used_directories(state: State, spec: Spec) -> Spec:
-    """``spec`` as the generation after ``state``: a directory that a slot has used is not new any more."""
+    """Return ``spec`` without the ``new_directories`` that a slot has already used, so they are not created again."""
     if not spec.new_directories:
         return spec
     used = {source for source, _, _ in _uses(state)}
-    unused = (one for one in spec.new_directories if not any(lies_in(source, one.path) for source in used))
+    unused = (
+        directory for directory in spec.new_directories if not any(lies_in(source, directory.path) for source in used)
+    )
     return replace(spec, new_directories=tuple(unused))
 
 

@@ -1,4 +1,4 @@
-"""The node that a deployment lives on: who does what there, and what the deployment itself asks of it."""
+"""The interfaces through which a deployment uses its node: networks, secrets, images and the agent's services."""
 
 from __future__ import annotations
 
@@ -31,56 +31,60 @@ from gary.spec import Service
 
 
 class PrivateNetworks(Protocol):
-    """This host's part in them. ``mtu``: of its containers' packets. ``space``: from where it draws ranges."""
+    """This host's private container networks. ``mtu``: their MTU. ``space``: the pool for new address ranges."""
 
     mtu: int
     space: IPv4Network
 
     @property
     def are_on(self) -> bool:
-        """Whether this host can have any."""
+        """Whether private networks are available on this host."""
 
     def occupied(self, deployment: DeploymentId) -> Collection[IPv4Network]:
-        """The addresses that mean something here, and are not for the networks of ``deployment``."""
+        """Return the IP ranges that this host already uses for anything other than the networks of ``deployment``."""
 
     def lacking(self, nodes: Iterable[NodeId]) -> Collection[NodeId]:
-        """Those of ``nodes`` that are not known to have private networks."""
+        """Return those of ``nodes`` that are not known to support private networks."""
 
     def shared(self, state: State) -> Shared:
-        """The networks that an application shares with others, if their documents are here and it may use them."""
+        """Return the application's shared networks that it may use and whose documents are on this node."""
 
     def guests(self, network: DeploymentId) -> Collection[SharedEndpoint]:
-        """The containers here that are in that shared network, or are to be."""
+        """Return this node's containers that are attached to the shared network, or are about to be."""
 
     def check(self, deployment: DeploymentId, attachments: Sequence[Attachment]) -> bool:
-        """Whether this host's network is set up for a container. If not, the deployment is evaluated when it is."""
+        """Whether this host's network is set up for a container. If not, the deployment is evaluated once it is."""
 
     def announce(self, state: State, until_s: float) -> Sequence[Callable[[], bool]]:
-        """An application has taken a container out of service: tell the members of its shared networks.
+        """Tell the members of the application's shared networks that a container was taken out of service.
 
-        Returns the waits for them to hear of it, which end at ``until_s``, and for this host's rules to change.
+        Return functions that report whether they have received the change, and whether this host's firewall rules are
+        updated. The waits for the members end at ``until_s``.
         """
 
     def look_soon(self) -> None:
-        """A deployment may want other networks than before."""
+        """Schedule a refresh of this host's networks, because a deployment's needs may have changed."""
 
 
 class Secrets(Protocol):
-    """The external secrets whose documents are here. It has their users evaluated when they change."""
+    """The external secrets stored on this node. When one changes, the deployments that use it are evaluated."""
 
     def values(self, origins: Mapping[str, Generation]) -> Mapping[str, Value]:
-        """Of those that are here, and have come as far as these generations."""
+        """Return the values of the named secrets that this node has at the given generation or later."""
 
     def guests(self, secret: DeploymentId) -> Collection[SharedEndpoint]:
-        """The applications here that use it."""
+        """Return the applications on this node that use the secret."""
 
     def look_soon(self) -> None:
-        """A secret may have changed, or who uses it."""
+        """Schedule a refresh, because a secret's value or its users may have changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class MissingContent:
-    """Some content is not here. ``is_failing``: the attempts to get it fail. ``is_local``: another host may get it."""
+    """The reason why an image or file that a container needs is not on this node.
+
+    ``is_failing``: the attempts to fetch it are failing. ``is_local``: another host might be able to fetch it.
+    """
 
     reason: str
     is_failing: bool = False
@@ -88,29 +92,31 @@ class MissingContent:
 
 
 class ContentProvider(Protocol):
-    """Brings the images that this node's promises need. It has a deployment evaluated when an answer changes."""
+    """Fetches the images and files for this node's containers, and evaluates a deployment when their status changes."""
 
     def lack(self, deployment: DeploymentId, service: Service) -> MissingContent | None:
-        """What is known to be missing for a container of ``service``."""
+        """Return the image or file that is known to be missing for a container of ``service``, if any."""
 
     def check(self, deployment: DeploymentId, service: Service) -> bool:
-        """Whether all that it needs has just been seen here. If that is a while ago, it is looked for again."""
+        """Whether the service's image and files were recently seen on this node. A stale result starts a new check."""
 
     def launch(self, runtime: str, request: StartRequest, *, only_creates: bool = False) -> None:
-        """Have laid down what the container mounts, and then start it. The deployment is told how that went."""
+        """Prepare the container's mounts and then start it, or only create it. The result is reported to the
+        deployment.
+        """
 
     def hand_over(self, deployment: DeploymentId) -> bool:
-        """This node would leave the deployment. Returns whether enough others have its content."""
+        """Prepare to leave the deployment. Return whether enough other nodes have its images and files."""
 
     def stay(self, deployment: DeploymentId) -> None:
-        """This node does not leave it for now."""
+        """Cancel the handover of the deployment's images and files, because this node stays a member."""
 
     def look_soon(self, deployment: DeploymentId) -> None:
-        """It may need other content than before."""
+        """Schedule a check of the images and files that the deployment needs, because they may have changed."""
 
 
 class MemberNode(Protocol):
-    """``pace``: how many times as long as in a LAN things take in this cluster's network."""
+    """The services that a node provides to its deployments. ``pace``: the factor that scales timeouts; 1 in a LAN."""
 
     node: NodeId
     boot_epoch: int
@@ -131,7 +137,7 @@ class MemberNode(Protocol):
 
     @property
     def is_expelled(self) -> bool:
-        """It is out of the cluster for ever: it keeps what it keeps, and takes on nothing."""
+        """Whether this node was expelled from the cluster. It keeps its containers, but accepts no new slots."""
 
     @property
     def networks(self) -> PrivateNetworks: ...
@@ -143,21 +149,21 @@ class MemberNode(Protocol):
     def supply(self) -> ContentProvider: ...
 
     def next_number(self) -> int:
-        """A number that this process has not used yet."""
+        """Return a number that is unique within this process, for use as a message or request id."""
 
     def emit(self, effects: Sequence[Effect]) -> None: ...
 
     def data_are_told(self, deployment: DeploymentId) -> None:
-        """The others can read in the document what ``retained_data`` says."""
+        """Drop the local record of the deployment's leftover data, because the other members now have it."""
 
     def blank_document(self) -> Document:
-        """A document that says nothing yet, for this process to write."""
+        """Return a new, empty document that this process can write to."""
 
     def open_document(self, snapshot: bytes, epoch: int | None = None) -> Document:
-        """A peer's document, of ``epoch`` if that is said; raises ``CorruptReplica`` for one that breaks a rule."""
+        """Load a peer's document snapshot. Raise ``CorruptReplica`` if it is invalid or not from ``epoch``."""
 
     def bury(self, deployment: DeploymentId, instances: Sequence[str]) -> None:
-        """The deployment is removed and nothing of it runs here: keep a tombstone, drop the document."""
+        """Delete the document of a removed deployment that has no containers left here, and keep a tombstone."""
 
     def part_with(self, deployment: DeploymentId) -> None:
-        """This node is no member any more: drop the document."""
+        """Delete the deployment's document, because this node is no longer a member."""

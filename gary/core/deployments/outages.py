@@ -26,10 +26,10 @@ from gary.runtime.base import Container, ContainerState
 from gary.spec import RestartCondition, RestartPolicy
 
 ENGINE_NOTICE_S = 3.0
-"""After this long without its engine a node says that it cannot know whether it keeps what it promised."""
+"""After the container engine has been down this long, the node reports the slots that it cannot see as failing."""
 ENGINE_PATIENCE_S = 30.0
-"""After this long without its engine a node lets others take over what it does not see running."""
-UNANSWERED = "the container engine does not answer"
+"""After the container engine has been down this long, other nodes may take over the slots not seen running."""
+UNANSWERED = "the container engine is not responding"
 
 
 class Outages:
@@ -62,7 +62,7 @@ class Outages:
             return restart_state
         if (away_since := engine_down_since(self._node, state, promise)) is not None:
             return engine_lost(restart_state, away_since)
-        # A document of format 1 has no endings: only the reason tells that the container had completed before.
+        # A format 1 document has no terminal statuses, so only the reason shows that the container had completed.
         return (
             interrupted(restart_state, container)
             if self.was_unwatched(promise) and promise.reason_code is not ReasonCode.COMPLETED
@@ -70,7 +70,7 @@ class Outages:
         )
 
     def was_unwatched(self, promise: Promise) -> bool:
-        """Whether this is the first look at the promised container since this agent or its engine was down."""
+        """Whether this is the first check of the slot's container since the agent or the container engine was down."""
         return promise.boot_epoch != self._node.boot_epoch or promise.slot in self._unwatched
 
     def promise_after_restart(
@@ -81,14 +81,15 @@ class Outages:
         container: Container | None,
         restart_state: RestartState,
     ) -> Promise:
-        """``promise``, which this node made before its last start.
+        """Return the new version of a promise that this node made before the agent restarted.
 
-        It goes on with what still runs. What does not run here, and is healthy elsewhere, it withdraws, unless the data
-        that count are here. The rest it starts again. Until it can tell these apart it says nothing.
+        A container that still runs is kept. Otherwise the promise is withdrawn if the slot is healthy on another node
+        and this node is not its home node. In all other cases the container is started again, unless it has finished.
+        The promise stays unchanged until the engine responds and the other members have synced.
         """
         boot_epoch = self._node.boot_epoch
         if container is not None and container.state is ContainerState.RUNNING:
-            if promise.boot_epoch < view.host_epoch(promise.node):  # It is another run than the one that was healthy.
+            if promise.boot_epoch < view.host_epoch(promise.node):  # The host rebooted: its old health is void.
                 return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, reason="")
             return replace(promise, boot_epoch=boot_epoch)
         if engine_down_since(self._node, state, promise) is not None or not self._is_synced_with_all():
@@ -97,7 +98,11 @@ class Outages:
         for rival in live_promises(state, view, promise.slot):
             if rival.node != promise.node and is_believed_healthy(rival, view) and not is_home:
                 name = self._node.cluster.display_name(rival.node)
-                return replace(promise, state=PromiseState.WITHDRAWN, reason=f"kept by {name} since this node was away")
+                return replace(
+                    promise,
+                    state=PromiseState.WITHDRAWN,
+                    reason=f"{name} took over the replica while this node was down",
+                )
         if restart_state.completed:
             return replace(promise, boot_epoch=boot_epoch)
         return replace(promise, boot_epoch=boot_epoch, state=PromiseState.STARTING, reason="")
@@ -110,16 +115,17 @@ def engine_down_since(here: MemberNode, state: State, promise: Promise) -> float
 
 
 def wake_up_at_engine_timeouts(away_since: float, now: float, wake_up: WakeUp) -> None:
-    """An engine has been away since ``away_since``: look again when that begins to mean something."""
+    """Schedule an evaluation for each timeout that is still ahead for a container engine that is down."""
     for limit_s in (ENGINE_NOTICE_S, ENGINE_PATIENCE_S):
         if now - away_since < limit_s:
             wake_up.by(away_since + limit_s)
 
 
 def promise_without_engine(promise: Promise, away_s: float) -> Promise:
-    """``promise`` while its engine does not answer, and nobody can tell whether its container runs.
+    """Return ``promise`` for a slot whose container engine is down and whose container cannot be seen.
 
-    At first nothing is said of it. Then the promise is failing, and after a while somebody else may take over.
+    The promise is unchanged at first. After ``ENGINE_NOTICE_S`` it is failing, and after ``ENGINE_PATIENCE_S`` another
+    node may take over.
     """
     if away_s < ENGINE_NOTICE_S:
         return promise
@@ -128,9 +134,9 @@ def promise_without_engine(promise: Promise, away_s: float) -> Promise:
 
 
 def promise_with_living_process(promise: Promise) -> Promise:
-    """``promise`` while its engine does not answer, but its container's program is seen to run."""
+    """Return ``promise`` for a slot whose container engine is down while the container's process still runs."""
     yielding = promise.yielding and promise.state is not PromiseState.HEALTHY
-    return replace(promise, yielding=yielding, reason=f"{UNANSWERED}; the program runs on")
+    return replace(promise, yielding=yielding, reason=f"{UNANSWERED}, but the container is still running")
 
 
 def _is_job(state: State, promise: Promise) -> bool:

@@ -1,9 +1,9 @@
-"""A spec that was deployed before all who hold the document can read it.
+"""A deploy that waits until all members of the deployment are upgraded to a Gary version that can read it.
 
-It waits on the disk of the node that was asked. That node writes it into the document as soon as all can read it. If
-something else is deployed meanwhile, it is dropped.
+The spec is stored on the disk of the node that received the deploy. That node writes it into the document as soon as
+all members can read it, and drops it if another deploy comes first.
 
-The node can go back to an older Gary meanwhile, which must not deploy a spec that it cannot read. Gary 0.1 ignores the
+The node may be downgraded meanwhile, and an older Gary must not deploy a spec that it cannot read. Gary 0.1 ignores the
 record. Gary 0.2 ignores it if it cannot parse the generation, so from format 3 on the format precedes the generation.
 """
 
@@ -24,7 +24,7 @@ _FORMAT_IS_WRITTEN_SINCE: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class PendingDeploy:
-    """``generation``: the one that it is going to be."""
+    """A spec that waits for node upgrades before it is deployed, and the generation that it will become."""
 
     generation: Generation
     spec: Spec
@@ -36,14 +36,14 @@ class PendingDeploy:
 
 
 def pending_deploy_in(raw: bytes) -> PendingDeploy | None:
-    """What waits, by the record of a deployment; None if nothing does that this Gary can read."""
-    said = records.read_waiting(raw)
-    if said is None:
+    """Decode the pending deploy in a deployment's stored record; None if there is none that this version can read."""
+    stored = records.read_waiting(raw)
+    if stored is None:
         return None
-    format, _, generation = said[0].removeprefix("format=").rpartition(" ")
+    format, _, generation = stored[0].removeprefix("format=").rpartition(" ")
     try:
         if format and int(format) > formats.READS:
             return None
-        return PendingDeploy(Generation.parse(generation), specs.decode(said[1]))
+        return PendingDeploy(Generation.parse(generation), specs.decode(stored[1]))
     except (ValueError, SpecError):
         return None

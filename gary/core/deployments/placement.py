@@ -1,7 +1,7 @@
-"""Finding nodes that take on slots: what is asked for, who could, who is chosen. Pure, but for the one open ``Call``.
+"""Scheduling: match a service's requirements and constraints against nodes, and choose a node for each slot. No IO.
 
-A call shows requirements and nothing else: never a name, an image, a path or an environment (rule 2). An offer is a
-hint and holds nothing; what counts is the invited node's own promise.
+A request for volunteers (``Call``) reveals only resource requirements, never a name, an image, a path or an environment
+(rule 2). An offer is a hint and reserves nothing. A slot is assigned only by the invited node's own promise.
 """
 
 from __future__ import annotations
@@ -20,19 +20,20 @@ from gary.spec.platforms import architecture
 
 DEFAULT_CPUS = 0.05
 DEFAULT_MEMORY_BYTES = 32 * 1024 * 1024
-"""What a container without a reservation is counted with, so that a node cannot promise without end."""
+"""The memory counted for a container without a reservation, so that a node cannot accept unlimited containers."""
 ZONE = "zone"
-"""The label of nodes that may all fail at once, as a room, a power feed or a provider's zone does."""
+"""The node label for a failure domain: nodes that may fail together, such as a rack or an availability zone."""
 
-NO_NETWORKS = "the host has no private networks"
+DATA_ELSEWHERE = "the replica's data is on another node"
+NO_NETWORKS = "private networks are not available on the host"
 
 
 @dataclass(frozen=True, slots=True)
 class Requirement:
-    """What one replica of a service needs of a node. ``ports``: fixed host ports as (port, protocol).
+    """The resources and features that one replica needs from a node. ``ports``: fixed host ports as (port, protocol).
 
-    ``platforms``: the node has to run one of them; none: any will do. ``image_platforms``: likewise, if it runs the
-    pinned image.
+    ``platforms``: the node must support one of them; empty means any. ``image_platforms``: the same, but only if the
+    node runs the pinned image.
     """
 
     runtime: RuntimeName
@@ -48,13 +49,15 @@ class Requirement:
     image_platforms: frozenset[str] = frozenset()
 
     def shown(self) -> Requirement:
-        """What a call shows of it. The caller compares the rest with the offers."""
+        """Return the part of the requirement that is sent to other nodes. The sender checks the rest against their
+        offers.
+        """
         return Requirement(self.runtime, self.cpus, self.memory_bytes, self.ports, self.constraints)
 
 
 @dataclass(frozen=True, slots=True)
 class AvailableResources:
-    """What a node has to offer. ``free_*`` is what its promises leave; ``ports`` are its fixed host ports in use."""
+    """A node's free capacity, labels and features. ``free_*`` excludes reserved resources; ``ports`` are in use."""
 
     node: NodeId
     name: str = ""
@@ -70,11 +73,11 @@ class AvailableResources:
 
     @property
     def zone(self) -> str:
-        """What it may fail together with; nodes without that label are one zone."""
+        """The node's failure domain, from its ``zone`` label. All nodes without the label form one zone."""
         return self.labels.get(ZONE, "")
 
     def attribute(self, name: str) -> str:
-        """What constraints and preferences call ``name``; empty if the node has no such thing."""
+        """Return the node attribute that a placement constraint or preference calls ``name``; empty if unset."""
         match name.split(".", 2):
             case ["node", "id"]:
                 return self.node
@@ -93,6 +96,7 @@ class AvailableResources:
 
 
 def requirement(service: Service) -> Requirement:
+    """Return what one replica of ``service`` needs, with default CPU and memory if it reserves none."""
     resources = service.resources
     cpus = resources.reserve_cpus or min(DEFAULT_CPUS, resources.limit_cpus or DEFAULT_CPUS)
     memory = resources.reserve_memory_bytes or min(
@@ -110,25 +114,28 @@ def requirement(service: Service) -> Requirement:
         gpus=needs_gpus(service),
         has_image=bool(service.image),
         use=host_use(service),
-        image_platforms=frozenset(() if service.pin is None else (one.platform for one in service.pin.variants)),
+        image_platforms=frozenset(
+            () if service.pin is None else (variant.platform for variant in service.pin.variants)
+        ),
     )
 
 
-def unmet_constraint(constraints: Iterable[Constraint], room: AvailableResources) -> str | None:
-    """The first constraint that the node does not satisfy, in words."""
+def unmet_constraint(constraints: Iterable[Constraint], available: AvailableResources) -> str | None:
+    """Return a message about the first placement constraint that the node does not satisfy, or None."""
     for constraint in constraints:
-        if _is_equal(constraint, room.attribute(constraint.attribute)) is not constraint.equal:
+        if _is_equal(constraint, available.attribute(constraint.attribute)) is not constraint.equal:
             sign = "==" if constraint.equal else "!="
             return f"constraint {constraint.attribute} {sign} {constraint.value} is not satisfied"
     return None
 
 
 def case_mismatches(constraints: Iterable[Constraint], rooms: Sequence[AvailableResources]) -> list[str]:
-    """A warning for each value that Swarm, which ignores letter case, would match on a node, and Gary does not."""
+    """Return a warning for each constraint that matches a node only if case is ignored, as it is in Swarm."""
     return [
-        f"{constraint.attribute} is {actual!r} on a node, and a constraint has {constraint.value!r}: letter case counts"
+        f"a constraint expects {constraint.attribute} to be {constraint.value!r}, but a node has {actual!r}: "
+        "constraints are case-sensitive"
         for constraint in constraints
-        for actual in sorted({room.attribute(constraint.attribute) for room in rooms})
+        for actual in sorted({available.attribute(constraint.attribute) for available in rooms})
         if actual.lower() == constraint.value.lower() and not _is_equal(constraint, actual)
     ]
 
@@ -139,85 +146,92 @@ def _is_equal(constraint: Constraint, actual: str) -> bool:
     return actual == (constraint.value.lower() if constraint.attribute == "node.platform.os" else constraint.value)
 
 
-def objection(needed: Requirement, room: AvailableResources) -> str | None:
-    """Why the node does not run that however much room it has: it will not, or its engine cannot."""
-    prefers_process = not needed.has_image or RuntimeName.DOCKER not in room.runtimes
+def objection(needed: Requirement, available: AvailableResources) -> str | None:
+    """Return why the node's policy or engine rules out the replica, regardless of free capacity, or None."""
+    prefers_process = not needed.has_image or RuntimeName.DOCKER not in available.runtimes
     is_process = needed.runtime is RuntimeName.PROCESS or (
-        needed.runtime is RuntimeName.ANY and prefers_process and RuntimeName.PROCESS in room.runtimes
+        needed.runtime is RuntimeName.ANY and prefers_process and RuntimeName.PROCESS in available.runtimes
     )
-    declined = room.policy.objection(needed.use, is_process=is_process)
-    unable = declined or room.abilities.lack(needed.platforms, needed.engine_runtime, gpus=needed.gpus)
-    return unable or (None if is_process else _foreign_image(needed.image_platforms, room.abilities))
+    declined = available.policy.objection(needed.use, is_process=is_process)
+    unable = declined or available.abilities.lack(needed.platforms, needed.engine_runtime, gpus=needed.gpus)
+    return unable or (None if is_process else _platform_mismatch(needed.image_platforms, available.abilities))
 
 
-def _foreign_image(platforms: Collection[str], abilities: Capabilities) -> str | None:
+def _platform_mismatch(platforms: Collection[str], abilities: Capabilities) -> str | None:
     if not platforms or not abilities.platform or any(map(abilities.runs, platforms)):
         return None
-    return f"its platform is {abilities.platform}, and the image is for {' and '.join(sorted(platforms))}"
+    return f"the node's platform is {abilities.platform}, but the image is for {' and '.join(sorted(platforms))}"
 
 
-def suits(service: Service, room: AvailableResources, *, is_kept: bool) -> bool:
-    """Whether the node is of the kind that runs the service.
+def suits(service: Service, available: AvailableResources, *, is_kept: bool) -> bool:
+    """Whether the node satisfies the service's constraints, platform and policy, regardless of free capacity.
 
-    ``is_kept``: it does already. Then what only its engine can tell counts only while that answers (rule 5).
+    ``is_kept``: the node already runs the service. Then checks that need its container engine are skipped while the
+    engine is down, because missing information must not stop a container (rule 5).
     """
-    if is_kept and not any(name != RuntimeName.PROCESS for name in room.runtimes):
+    if is_kept and not any(name != RuntimeName.PROCESS for name in available.runtimes):
         is_process = service.runtime is RuntimeName.PROCESS
-        unknown = ("engine.",) if is_process and room.runtimes else ("engine.", "node.platform.")
-        known = (one for one in service.constraints if not one.attribute.startswith(unknown))
-        return not (unmet_constraint(known, room) or room.policy.objection(host_use(service), is_process=is_process))
-    return not (unmet_constraint(service.constraints, room) or objection(requirement(service), room))
+        unknown = ("engine.",) if is_process and available.runtimes else ("engine.", "node.platform.")
+        known = (constraint for constraint in service.constraints if not constraint.attribute.startswith(unknown))
+        return not (
+            unmet_constraint(known, available) or available.policy.objection(host_use(service), is_process=is_process)
+        )
+    return not (unmet_constraint(service.constraints, available) or objection(requirement(service), available))
 
 
-def supports(runtime: RuntimeName, room: AvailableResources) -> bool:
-    return bool(room.runtimes) if runtime is RuntimeName.ANY else runtime.value in room.runtimes
+def supports(runtime: RuntimeName, available: AvailableResources) -> bool:
+    return bool(available.runtimes) if runtime is RuntimeName.ANY else runtime.value in available.runtimes
 
 
-def refusal(needed: Requirement, room: AvailableResources) -> str | None:
-    """Why a node with this room cannot take one such replica; None if it can."""
-    if not room.accepting:
+def refusal(needed: Requirement, available: AvailableResources) -> str | None:
+    """Return why a node with these resources cannot run one more such replica, or None if it can."""
+    if not available.accepting:
         return "the node is draining"
-    if not supports(needed.runtime, room):
-        return "no runtime answers there" if needed.runtime is RuntimeName.ANY else f"no {needed.runtime} runtime"
-    unmet = unmet_constraint(needed.constraints, room) or objection(needed, room)
+    if not supports(needed.runtime, available):
+        return (
+            "no container runtime is available"
+            if needed.runtime is RuntimeName.ANY
+            else f"the {needed.runtime} runtime is not available"
+        )
+    unmet = unmet_constraint(needed.constraints, available) or objection(needed, available)
     if unmet:
         return unmet
-    if room.free_containers < 1:
+    if available.free_containers < 1:
         return "no room for another container"
-    if needed.cpus > room.free_cpus + 1e-9:
+    if needed.cpus > available.free_cpus + 1e-9:
         return "not enough CPU"
-    if needed.memory_bytes > room.free_memory_bytes:
+    if needed.memory_bytes > available.free_memory_bytes:
         return "not enough memory"
     for port in needed.ports:
-        if port in room.ports:
-            return f"host port {port[0]}/{port[1]} is taken"
+        if port in available.ports:
+            return f"host port {port[0]}/{port[1]} is already in use"
     return None
 
 
-def after(room: AvailableResources, needed: Requirement) -> AvailableResources:
-    """The room that is left once one such replica has moved in."""
+def after(available: AvailableResources, needed: Requirement) -> AvailableResources:
+    """Return the node's free resources after placing one replica that needs ``needed``."""
     return replace(
-        room,
-        free_cpus=room.free_cpus - needed.cpus,
-        free_memory_bytes=room.free_memory_bytes - needed.memory_bytes,
-        free_containers=room.free_containers - 1,
-        ports=room.ports | frozenset(needed.ports),
+        available,
+        free_cpus=available.free_cpus - needed.cpus,
+        free_memory_bytes=available.free_memory_bytes - needed.memory_bytes,
+        free_containers=available.free_containers - 1,
+        ports=available.ports | frozenset(needed.ports),
     )
 
 
 def sample(nodes: Mapping[NodeId, float], count: int, rng: random.Random) -> list[NodeId]:
-    """``count`` nodes, the heavier the likelier (Efraimidis and Spirakis, 2006), in the order drawn."""
+    """Draw a weighted random sample of ``count`` nodes (Efraimidis and Spirakis, 2006), in the order drawn."""
     drawn = sorted(((rng.random() ** (1.0 / max(weight, 1e-6)), node) for node, weight in nodes.items()), reverse=True)
     return [node for _, node in drawn[:count]]
 
 
 @dataclass(frozen=True, slots=True)
 class Vacancy:
-    """A slot that is to be given to somebody.
+    """An unassigned slot that needs a node, with the restrictions on where it may run.
 
-    ``barred``: nodes that must not take it (they failed at it). ``places``: the only ones that may, because its data
-    are there; none: any. ``group``: vacancies of one group go to the same node. ``unconnected``: why nodes cannot have
-    its networks.
+    ``barred``: nodes that must not take it because it failed there. ``places``: the only allowed nodes, because its
+    data is there; empty means any. ``group``: slots of one group go to the same node. ``unconnected``: why each listed
+    node cannot provide the slot's networks.
     """
 
     slot: Slot
@@ -228,20 +242,20 @@ class Vacancy:
     unconnected: Mapping[NodeId, str] = field(default_factory=dict)
 
     def only(self) -> frozenset[NodeId]:
-        """The nodes that can keep it; none: any may. Global services bind a slot to a node."""
+        """Return the only nodes that may run the slot; empty means any. A global service's slot has one node."""
         return frozenset((index_of(self.slot),)) if self.service.mode is Mode.GLOBAL else self.places
 
 
 @dataclass(frozen=True, slots=True)
 class Distribution:
-    """Which node is to be invited for which slots, and for each slot left over why each node declined."""
+    """The result of scheduling: the slots to offer to each node, and why nodes declined the remaining slots."""
 
     invited: Mapping[NodeId, tuple[Slot, ...]]
     declined: Mapping[Slot, Mapping[NodeId, str]]
 
 
 def per_node_max(service: Service) -> int:
-    """How many replicas one node may keep; 0: any number. A fixed host port exists once on a node."""
+    """Return the maximum number of replicas per node, or 0 for no limit. A fixed host port limits it to 1."""
     fixed = 1 if any(port.host for port in service.ports) else 0
     limits = [limit for limit in (fixed, service.replicas_per_node_max) if limit]
     return min(limits, default=0)
@@ -255,21 +269,29 @@ def distribute(
     failing: Collection[tuple[NodeId, str]] = (),
     keepers: Iterable[AvailableResources] = (),
 ) -> Distribution:
-    """Spread ``vacancies`` over the nodes that offered, one group after the other.
+    """Assign unassigned slots to the nodes that made offers, spreading the replicas over nodes and zones.
 
-    ``kept``: the slots of this deployment that each node keeps already; ``members``: the zones of all that keep some or
-    hold its document. ``failing``: nodes and services that have just failed there; such a node comes last, since it
-    would always have the fewest. Of the others one in a zone without any replica of the service comes first, then one
-    with fewer of them, then one with fewer of the deployment's, each time in the zone that has fewer; then a member,
-    then the one with more free containers. So each zone gets one, and after that all nodes get as many, however large
-    their zones are. What belongs together goes to the first of those nodes that have room for the most of it.
+    ``kept``: the deployment's slots that each node already runs. ``keepers``: the advertised resources of those nodes.
+    ``members``: the zone of each node that runs a slot or stores the document. ``failing``: the (node, service) pairs
+    that have just failed.
 
-    What a service is to be spread over counts before zones. ``keepers``: what the nodes in ``kept`` advertise.
+    Slots that must run together go to a node that has capacity for most of them. Among such nodes, the order of
+    preference is:
+
+    1. The service has not just failed there. Otherwise a failing node would always win by having the fewest replicas.
+    2. The service's ``spread`` preferences.
+    3. The node's zone has no replica of the service yet.
+    4. The node, and then its zone, has fewer replicas of the service.
+    5. The node, and then its zone, has fewer replicas of the whole deployment.
+    6. The node is already a member.
+    7. The node has capacity for more containers.
+
+    So each zone gets one replica, and after that all nodes get equal numbers, however large their zones are.
     """
-    left = {room.node: room for room in rooms}
-    known = {**{room.node: room for room in keepers}, **left}
-    zones = {**members, **{room.node: room.zone for room in rooms}}
-    # Of each service, and of the whole deployment as of one without a name: by node, and by zone.
+    left = {available.node: available for available in rooms}
+    known = {**{available.node: available for available in keepers}, **left}
+    zones = {**members, **{available.node: available.zone for available in rooms}}
+    # Replica counts by node and by zone, for each service. The empty name stands for the whole deployment.
     of_service = Counter(
         (node, name) for node, slots in kept.items() for slot in slots for name in (service_of(slot), "")
     )
@@ -281,11 +303,17 @@ def distribute(
     for together in _groups(vacancies):
         name, slot = together[0].service.name, together[0].slot
         needs = [(vacancy, requirement(vacancy.service)) for vacancy in together]
-        refusals = {node: _refusals(needs, room, partial(_kept, of_service, node)) for node, room in left.items()}
+        refusals = {
+            node: _refusals(needs, available, partial(_replica_count, of_service, node))
+            for node, available in left.items()
+        }
         fewest = min(map(len, refusals.values()), default=len(together))
         possible = [node for node, refused in refusals.items() if len(refused) == fewest < len(together)]
         if not possible:
-            declined |= {one.slot: {node: refused[one.slot] for node, refused in refusals.items()} for one in together}
+            declined |= {
+                vacancy.slot: {node: refused[vacancy.slot] for node, refused in refusals.items()}
+                for vacancy in together
+            }
             continue
         place = {node: position for position, node in enumerate(rendezvous(slot, possible))}
         crowding = _crowding(together, known, of_service)
@@ -321,12 +349,12 @@ def _crowding(
     rooms: Mapping[NodeId, AvailableResources],
     of_service: Mapping[tuple[NodeId, str], int],
 ) -> dict[NodeId, tuple[int, ...]]:
-    """For each node how many replicas those have that are like it: in the first preference, in the first two, …"""
+    """Return for each node how many replicas run on nodes with the same attributes, for each level of ``spread``."""
     service = next((vacancy.service for vacancy in together if vacancy.service.spread), None)
     if service is None:
         return {}
     levels = [service.spread[: depth + 1] for depth in range(len(service.spread))]
-    groups = {node: [tuple(map(room.attribute, level)) for level in levels] for node, room in rooms.items()}
+    groups = {node: [tuple(map(available.attribute, level)) for level in levels] for node, available in rooms.items()}
     replicas = Counter[tuple[str, ...]]()
     for node, own in groups.items():
         replicas.update(dict.fromkeys(own, of_service[node, service.name]))
@@ -336,27 +364,28 @@ def _crowding(
 def guardians(
     rooms: Iterable[AvailableResources], count: int, zones: Iterable[str], deployment: DeploymentId
 ) -> list[NodeId]:
-    """Up to ``count`` of the nodes that offered, to guard a document whose other holders are in ``zones``.
+    """Choose up to ``count`` nodes to store extra copies of a document whose other members are in ``zones``.
 
-    First come those in zones in which fewer hold it: it is lost only with all of its holders. Among those each
-    deployment has an order of its own. A document takes no room, so the node with the most would get them all.
+    Zones with fewer copies come first, because the document is lost only if all copies are lost. Ties are broken by an
+    order that differs per deployment. Free capacity is ignored: a document uses none, so the largest node would get
+    all.
     """
-    offers = {room.node: room for room in rooms}
+    offers = {available.node: available for available in rooms}
     holding, left, chosen = Counter(zones), [offers[node] for node in rendezvous(deployment, offers)], list[NodeId]()
     while left and len(chosen) < count:
-        room = min(left, key=lambda room: holding[room.zone])
-        left.remove(room)
-        holding[room.zone] += 1
-        chosen.append(room.node)
+        available = min(left, key=lambda available: holding[available.zone])
+        left.remove(available)
+        holding[available.zone] += 1
+        chosen.append(available.node)
     return chosen
 
 
-def _kept(of_service: Mapping[tuple[NodeId, str], int], node: NodeId, service: str) -> int:
+def _replica_count(of_service: Mapping[tuple[NodeId, str], int], node: NodeId, service: str) -> int:
     return of_service[node, service]
 
 
 def _groups(vacancies: Sequence[Vacancy]) -> list[list[Vacancy]]:
-    """Those of one group together, each where its first one was."""
+    """Group the slots that must run on the same node, in the order of each group's first slot."""
     groups: dict[str, list[Vacancy]] = {}
     for vacancy in vacancies:
         groups.setdefault(vacancy.group or vacancy.slot, []).append(vacancy)
@@ -364,16 +393,16 @@ def _groups(vacancies: Sequence[Vacancy]) -> list[list[Vacancy]]:
 
 
 def _refusals(
-    together: Sequence[tuple[Vacancy, Requirement]], room: AvailableResources, kept: Callable[[str], int]
+    together: Sequence[tuple[Vacancy, Requirement]], available: AvailableResources, kept: Callable[[str], int]
 ) -> dict[Slot, str]:
-    """Which of these a node does not take, and why. ``kept``: how many replicas of a service it has already."""
+    """Return the slots of a group that a node cannot take, with reasons. ``kept``: its replicas per service."""
     refused: dict[Slot, str] = {}
     taken = Counter[str]()
     for vacancy, needed in together:
         name = vacancy.service.name
-        reason = _refusal_for(vacancy, needed, room, kept(name) + taken[name])
+        reason = _refusal_for(vacancy, needed, available, kept(name) + taken[name])
         if reason is None:
-            room = after(room, needed)
+            available = after(available, needed)
             taken[name] += 1
         else:
             refused[vacancy.slot] = reason
@@ -381,31 +410,31 @@ def _refusals(
 
 
 def unsuitable(vacancy: Vacancy, node: NodeId, *, is_accepting: bool) -> str | None:
-    """Why a node cannot take the vacancy, whatever it has to offer."""
+    """Return why ``node`` cannot take the slot regardless of its free capacity, or None."""
     only = vacancy.only()
     if only and node not in only:
-        return "its data are elsewhere" if vacancy.places else "the slot belongs to another node"
+        return DATA_ELSEWHERE if vacancy.places else "this replica of a global service belongs to another node"
     if node in vacancy.barred and is_accepting:
-        return "it failed there before"
+        return "the replica has already failed on the node"
     return vacancy.unconnected.get(node)
 
 
-def _refusal_for(vacancy: Vacancy, needed: Requirement, room: AvailableResources, kept_here: int) -> str | None:
-    reason = unsuitable(vacancy, room.node, is_accepting=room.accepting)
+def _refusal_for(vacancy: Vacancy, needed: Requirement, available: AvailableResources, kept_here: int) -> str | None:
+    reason = unsuitable(vacancy, available.node, is_accepting=available.accepting)
     if reason is not None:
         return reason
     limit = per_node_max(vacancy.service)
     if limit and kept_here >= limit:
-        return f"at most {limit} per node"
-    return refusal(needed, room)
+        return f"the limit of replicas per node ({limit}) is reached"
+    return refusal(needed, available)
 
 
 @dataclass(slots=True)
 class Call:
-    """One round of asking for volunteers: who was asked, who has answered, until when to wait.
+    """One round of asking nodes to volunteer for unassigned slots: the nodes that were asked, and their offers.
 
-    A call ends when all have answered or the time is up; what is still vacant then is asked of more nodes in the next
-    round, or again later.
+    A round ends when all nodes have replied or the timeout expires. Slots that are still unassigned are offered to more
+    nodes in the next round, or retried later.
     """
 
     id: int
@@ -414,9 +443,9 @@ class Call:
     asked: tuple[NodeId, ...]
     offers: dict[NodeId, AvailableResources] = field(default_factory=dict)
 
-    def offer(self, room: AvailableResources) -> None:
-        if room.node in self.asked:
-            self.offers[room.node] = room
+    def offer(self, available: AvailableResources) -> None:
+        if available.node in self.asked:
+            self.offers[available.node] = available
 
     @property
     def is_answered(self) -> bool:

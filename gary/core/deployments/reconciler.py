@@ -1,8 +1,7 @@
-"""From promises and containers to operations, and from containers back to promises: pure, level-triggered.
+"""Compare the desired containers with the actual ones, and derive the operations and each slot's state. No IO.
 
-``RestartState`` is what the reconciler remembers of one slot between two looks: failures in a row and when to try
-again. None
-of it goes into the document (rule 6): the document hears of transitions alone.
+The functions are level-triggered: they look only at the current state, not at the event that led to it. Restart
+counters and backoff are in ``restart_backoff``.
 """
 
 from __future__ import annotations
@@ -38,12 +37,12 @@ class Stop:
 Operation = Start | Stop
 
 Containers = Mapping[Slot, Sequence[Container]]
-"""What runs here of one deployment, by slot."""
+"""The containers of one deployment on this node, by slot."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """A slot that this node keeps, and the fingerprint of the container that keeps it."""
+    """A slot that this node must run, with the configuration hash (fingerprint) that its container must have."""
 
     slot: Slot
     service: Service
@@ -58,7 +57,7 @@ def by_slot(containers: Iterable[Container]) -> dict[Slot, list[Container]]:
 
 
 def promised_container(state: State, containers: Containers, promise: Promise) -> Container | None:
-    """The container that keeps ``promise``, the running one if there are several."""
+    """Return the container that matches the promised configuration, preferring a running one if there are several."""
     wanted = state.fingerprints.get((promise.generation, service_of(promise.slot)))
     matching = [c for c in containers.get(promise.slot, ()) if c.labels.fingerprint == wanted]
     return next((c for c in matching if c.state is ContainerState.RUNNING), next(iter(matching), None))
@@ -72,10 +71,11 @@ def operations(
     busy: frozenset[Slot],
     now: float,
 ) -> list[Operation]:
-    """What has to be done now for the containers to be what was promised.
+    """Return the start and stop operations that bring the containers to the ``wanted`` state.
 
-    ``unwanted``: slots that are positively known not to be this node's (any more). A container on a slot in neither set
-    is left alone: absence is never permission (rule 5). ``busy``: slots with an operation under way.
+    ``unwanted``: slots that are known not to belong on this node. A container whose slot is in neither set is left
+    alone, because missing information is never a reason to stop a container (rule 5). ``busy``: slots with an operation
+    in progress, which are skipped.
     """
     todo: list[Operation] = []
     for slot in sorted(unwanted - busy):
@@ -102,13 +102,13 @@ def operations(
 
 
 def may_have_been_shut_down(container: Container) -> bool:
-    """Whether it has exited as a shutdown or a loss of power makes it: cleanly, by SIGKILL or SIGTERM, or unseen."""
+    """Whether the container's exit looks like a shutdown or power loss: exit code 0, SIGKILL, SIGTERM or unknown."""
     is_signalled = container.exit_code in (0, 137, 143, 255) and not container.reason
     return container.state is ContainerState.EXITED and (is_signalled or container.exit_code is None)
 
 
 def failure_of(container: Container, policy: RestartPolicy) -> str:
-    """Why the container counts as failed now; empty: it does not."""
+    """Return why the container counts as failed under its restart policy, or an empty string if it has not failed."""
     if container.state is ContainerState.EXITED:
         return (
             reasons.exited(container.exit_code, container.reason)
@@ -119,13 +119,13 @@ def failure_of(container: Container, policy: RestartPolicy) -> str:
 
 
 def outcome(promise: Promise, container: Container | None, restart_state: RestartState, now: float) -> Promise:
-    """The promise as its promiser now has to state it; equal to ``promise`` when nothing changed.
+    """Return ``promise`` with the state (starting, healthy or failing) that follows from its container.
 
-    Failing takes failures in a row or a long pause, and healthy after failing takes a container that stays up, so a
-    container that flaps does not write.
+    A slot becomes failing only after repeated failures or a long restart delay, and healthy again only after its
+    container stays up. So a flapping container does not cause a write to the document at each restart.
     """
     if container is not None and container.is_paused:
-        # Failing takes its traffic away. Only a promise that yields would be replaced.
+        # A failing slot gets no traffic. It is not replaced, because ``yielding`` is not set.
         return replace(promise, state=PromiseState.FAILING, reason=frozen_text.PAUSED)
     if promise.reason_code is ReasonCode.PAUSED:
         promise = replace(promise, state=PromiseState.STARTING, reason="")
@@ -137,10 +137,10 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
     if running and container is not None:
         if container.health is Health.UNHEALTHY:
             return _failing(promise, restart_state, frozen_text.UNHEALTHY)
-        well = container.health is Health.HEALTHY or (
+        is_healthy = container.health is Health.HEALTHY or (
             container.health is Health.NONE and restart_state.running != "" and now >= settles_at_s(restart_state)
         )
-        if well and (restart_state.failures == 0 or now >= settles_at_s(restart_state)):
+        if is_healthy and (restart_state.failures == 0 or now >= settles_at_s(restart_state)):
             return _healthy(promise, container.warning[:REASON_LENGTH_MAX])
         return promise
     if restart_state.failures >= FAILURES_TO_FAIL or restart_state.retry_at_s > now + STEADY_S:
@@ -149,7 +149,7 @@ def outcome(promise: Promise, container: Container | None, restart_state: Restar
 
 
 def _failing(promise: Promise, restart_state: RestartState, reason: str) -> Promise:
-    """``promise`` as one that is not kept. The first reason stays: each new one would be a write."""
+    """Return ``promise`` as failing. Keep the first reason, because each new one would be a write to the document."""
     first = promise.reason if promise.state is PromiseState.FAILING and promise.reason else reason
     yielding = promise.yielding or restart_state.failures >= FAILURES_TO_YIELD
     return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=first)

@@ -1,11 +1,8 @@
-"""One member's part in finding keepers for slots that nobody keeps.
+"""Find nodes for a deployment's unassigned slots: ask for volunteers, collect offers and send invitations.
 
-Every member sees the same needs. They do not talk about who acts: the rendezvous hash of the missing node ranks them.
-The first in rank calls for volunteers. The others wait longer, each by its rank, and act if nothing came of it.
-
-Before a member replaces a node that it misses, it asks its fellows. If one of them has heard from that node a moment
-ago, nothing happens. Otherwise at least two members must have found the node silent, if there are two members
-(``assignment.Confidence``).
+Every member sees the same unassigned slots, and no leader is elected. A rendezvous hash ranks the members. The first
+one asks for volunteers. Each of the others waits according to its rank, and acts only if slots are still unassigned.
+The slots of an unreachable node first wait for the failover delay (see ``failover_delay``).
 """
 
 from __future__ import annotations
@@ -48,25 +45,28 @@ from gary.identity import WITNESS, DeploymentId, Generation, NodeId, Slot, rende
 from gary.spec import needs_network
 
 NOTHING_DUE_S = 3600.0
-"""When to look again though nothing is due: the deployment does so earlier anyway."""
+"""The wake-up interval when nothing is pending. The deployment is evaluated more often than this anyway."""
 BACKOFF_S_MIN = 0.5
 BACKOFF_S_MAX = 300.0
 FAILED_S = 300.0
-"""For so long a node on which a service has failed for good is the last one that is asked to keep more of it."""
+"""For this long after a service has failed permanently on a node, that node is the last choice for its replicas."""
 WITNESSES = "witness"
-TOO_OLD = "its Gary is too old to read the deployment"
+TOO_OLD = "the node's Gary version is too old to read the deployment"
 
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """What came of a call: slots this node takes itself, and whom to invite for what (nothing: as a witness)."""
+    """The result of a placement round: the slots that this node takes itself, and the slots offered to other nodes.
+
+    A node that is invited with no slots only stores a copy of the deployment's document.
+    """
 
     own: tuple[Slot, ...] = ()
     invited: Mapping[NodeId, tuple[Slot, ...]] = field(default_factory=dict)
 
 
 class Recruitment:
-    """Which calls this member has open for one deployment, and what it waits for."""
+    """Finds nodes for the unassigned slots of one deployment, and tracks the pending offers and invitations."""
 
     def __init__(self, deployment: DeploymentId, here: MemberNode) -> None:
         self._deployment = deployment
@@ -78,33 +78,33 @@ class Recruitment:
         self._call: Call | None = None
         self._call_until = 0.0
         self._asked: set[NodeId] = set()
-        """Who needs no call for what is vacant now: it has had one, or is known not to fit."""
+        """Nodes to skip in the next request for volunteers: they were already asked, or are known to be unsuitable."""
         self._rounds = 0
-        """How many calls there were since everybody could be asked again."""
+        """How many requests for volunteers were sent since the set of asked nodes was last cleared."""
         self._attempts = 0
-        """How often in a row everybody was asked and something stayed vacant."""
+        """How many times in a row all nodes were asked and a slot stayed unassigned. This sets the retry backoff."""
         self._not_before = 0.0
 
         self._invited_until: dict[NodeId, float] = {}
-        """How long to wait for the answer of each invited node."""
+        """The deadline for each invited node's reply."""
         self._slots_invited: dict[Slot, tuple[NodeId, float]] = {}
-        """Who is invited for a slot, and how long to wait for the answer."""
+        """The node that is invited to run each slot, and the deadline for its reply."""
         self._declined_offers: dict[Slot, dict[NodeId, str]] = {}
-        """Why a node was not chosen for a slot."""
+        """For each slot, the reason why each node was not chosen to run it."""
         self._declined_invitations: dict[Slot, dict[NodeId, str]] = {}
-        """Why a node that was invited for a slot has not taken it."""
+        """For each slot, the reason that each invited node gave for declining it."""
         self._failed_at_s: dict[tuple[Generation, NodeId, Slot], float] = {}
 
-    # What comes in
+    # Incoming messages
 
     def received_offer(self, sender: NodeId, offer: Offer) -> None:
         if self._call is not None and self._call.id == offer.id and offer.room.node == sender:
             self._call.offer(offer.room)
 
     def received_acceptance(self, sender: NodeId, answer: Acceptance) -> None:
-        """An invited node has answered: what it declined is vacant again.
+        """Handle a node's reply to an invitation. The slots that it declined become unassigned again.
 
-        Who declines to be a witness still counts as invited for a while, so that it is not asked again at once.
+        A node that declines to be a witness still counts as invited for a while, so it is not asked again at once.
         """
         if not any(service_of(slot) == WITNESS for slot, _ in answer.declined):
             self._invited_until.pop(sender, None)
@@ -118,31 +118,31 @@ class Recruitment:
 
     @property
     def is_looking(self) -> bool:
-        """It looks for somebody, or waits for its turn to look."""
+        """Whether this member is looking for nodes to run unassigned slots, or is waiting to do so."""
         return self._call is not None or bool(self._vacant_since)
 
     def retry_soon(self) -> None:
-        """A node has come, or offers something else: it may take what nobody took before."""
+        """Reset the placement backoff, because a node has joined or changed and may accept an unassigned slot."""
         if self._call is None:
             if self._attempts:
-                # All members have given up for now, and all hear of that node at once: let them take turns again.
+                # All members are backing off and learn of the node at once. Restart their rank delays to stagger them.
                 self._vacant_since.clear()
             self._not_before = 0.0
             self._attempts = 0
 
-    # What follows from it
+    # Placement
 
     def step(
         self, state: State, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], draft: Draft, now: float
     ) -> tuple[Placement, float]:
-        """Do what is due. Returns whom to invite for what, and when to look again."""
+        """Begin or finish a placement round if one is due. Return the nodes to invite, and when to call this again."""
         wake_up = WakeUp(now + NOTHING_DUE_S)
         self._failed_at_s = {verdict: self._failed_at_s.get(verdict, now) for verdict in state.verdicts}
-        self._forget_what_passed(view, assignments, now)
+        self._forget_expired(view, assignments, now)
         if self._call is not None:
             if not self._call.is_answered and now < self._call_until:
                 return Placement(), self._call_until
-            return self._close(state, view, assignments, draft, now), now
+            return self._close_call(state, view, assignments, draft, now), now
         due = self._due(state, view, assignments, now, wake_up)
         short = self._witnesses_due(state, view, now, wake_up)
         if not due and not short:
@@ -154,29 +154,30 @@ class Recruitment:
             if missing and len(live_members(state, view)) > 1:
                 draft.call(missing)
         vacancies = tuple(self._vacancy(state, view, slot) for slot, _ in due)
-        call = self._open(state, view, vacancies, short, now)
+        call = self._open_call(state, view, vacancies, short, now)
         if call.is_answered:
-            return self._close(state, view, assignments, draft, now), now
+            return self._close_call(state, view, assignments, draft, now), now
         return Placement(), self._call_until
 
     def invite_owners(
         self, state: State, view: ClusterView, draft: Draft, now: float
     ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
-        """Whom to invite because it has data from before, so that it says of which slots. And when to look again.
+        """Return the nodes to invite because they have data from an earlier deploy, and when to call this again.
 
-        The document names them, be they alive or not, so that they are waited for when gossip has forgotten them.
+        An invited node records which slots the data belongs to. These nodes are added to the document even if they are
+        down, so that the slots still wait for them after gossip has forgotten them.
         """
         members = live_members(state, view)
-        mine = [node for node in sorted(view.owners) if rendezvous(node, members)[:1] == [view.node]]
+        own_share = [node for node in sorted(view.owners) if rendezvous(node, members)[:1] == [view.node]]
         due = [
             node
-            for node in mine
+            for node in own_share
             if node in view.alive
             and node not in view.draining | view.behind
             and self._node.cluster.reads(node) >= state.format
         ]
         invited = [node for node in due if node not in self._invited_until]
-        for node in mine:
+        for node in own_share:
             is_named = node in state.unheard or node in self._node.cluster.expelled
             if not is_named or (node in invited and node not in state.holders):
                 draft.invite_owner(node)
@@ -185,7 +186,7 @@ class Recruitment:
     def invite_entries(
         self, state: State, view: ClusterView, draft: Draft, now: float
     ) -> tuple[Mapping[NodeId, tuple[Slot, ...]], float]:
-        """Whom to invite because it is to answer at the ports of a service. And when to look again."""
+        """Return the nodes to invite because they must publish a service's ports, and when to call this again."""
         members = live_members(state, view)
         outside = view.entry_nodes - view.draining - view.behind - set(members)
         due = [node for node in sorted(outside) if rendezvous(node, members)[:1] == [view.node]]
@@ -202,7 +203,7 @@ class Recruitment:
             self._invited_until[node] = now + self._waits.invitation_wait_s
         return dict.fromkeys(invited, ()), min((self._invited_until[node] for node in due), default=now + NOTHING_DUE_S)
 
-    def _forget_what_passed(self, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], now: float) -> None:
+    def _forget_expired(self, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], now: float) -> None:
         self._failover.forget_returned(view)
         self._slots_invited = {
             slot: (node, until)
@@ -212,7 +213,7 @@ class Recruitment:
         self._invited_until = {
             node: until for node, until in self._invited_until.items() if until > now and node in view.alive
         }
-        needed = {slot for slot, keeping in assignments.items() if keeping.is_needed}
+        needed = {slot for slot, assignment in assignments.items() if assignment.is_needed}
         for slot in [slot for slot in self._vacant_since if slot not in needed and slot != WITNESSES]:
             del self._vacant_since[slot]
         for memory in (self._declined_offers, self._declined_invitations):
@@ -224,31 +225,30 @@ class Recruitment:
     def _due(
         self, state: State, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], now: float, wake_up: WakeUp
     ) -> list[tuple[Slot, NodeId]]:
-        """The vacant slots for which this member is to act now, each with the missing node that kept it, if any did."""
+        """Return the unassigned slots that this member must place now, each with the lost node that ran it, if any."""
         due: list[tuple[Slot, NodeId]] = []
         due_at: dict[NodeId, float] = {}
-        turn_s = self._failover.rank_delay_s(state, view, "")
-        for slot, keeping in assignments.items():
+        rank_delay_s = self._failover.rank_delay_s(state, view, "")
+        for slot, assignment in assignments.items():
             if not state.is_understood(slot):
-                continue  # Those who know what the service needs look for its keepers.
+                continue  # Members with a newer Gary that understands the service will place it.
             if slot in self._slots_invited:
                 wake_up.by(self._slots_invited[slot][1])
                 continue
-            if not keeping.is_needed:
+            if not assignment.is_needed:
                 continue
-            # Of several that were lost, the last one tells whose turn it is: the others' turns passed long ago.
-            missing = max(keeping.lost, key=self._node.cluster.missing_since, default="")
+            # If several nodes were lost, use the most recent loss: the delays for the others expired long ago.
+            missing = max(assignment.lost, key=self._node.cluster.missing_since, default="")
             vacant_since = self._vacant_since.setdefault(slot, now)
             if missing and missing not in due_at:
                 due_at[missing] = self._failover.due_at(state, view, missing, now, wake_up)
             if not missing:
-                at = vacant_since + turn_s
+                at = vacant_since + rank_delay_s
             elif missing in view.left:
                 at = due_at[missing]
             else:
-                # Whoever kept it instead may have withdrawn because the missing node is back, and this one has yet to
-                # hear that it is.
-                at = max(due_at[missing], vacant_since + self._waits.hearsay_s)
+                # The replacement node may have withdrawn because the lost node is back. Wait for that news to arrive.
+                at = max(due_at[missing], vacant_since + self._waits.return_news_s)
             if at <= now:
                 due.append((slot, missing))
             else:
@@ -256,7 +256,7 @@ class Recruitment:
         return due
 
     def _witnesses_due(self, state: State, view: ClusterView, now: float, wake_up: WakeUp) -> int:
-        """How many witnesses this member is to look for now."""
+        """Return how many more nodes this member must now find to store a copy of the deployment's document."""
         needed = len(witnesses_needed(state, view))
         if not needed:
             self._vacant_since.pop(WITNESSES, None)
@@ -282,15 +282,15 @@ class Recruitment:
         barred = frozenset(yielding) | state.failed_at(slot) | frozenset(self._declined_invitations.get(slot, ()))
         where = places(state, view, slot)
         lacking = self._node.networks.lacking(view.alive) if needs_network(service) else ()
-        unconnected = dict.fromkeys(lacking, NO_NETWORKS)
+        objections = dict.fromkeys(lacking, NO_NETWORKS)
         if own := reason_to_decline(self._deployment, self._node, state, service, is_bound=bool(where)):
-            unconnected[view.node] = own
-        return Vacancy(slot, service, barred - where, where, group_of(state, slot), unconnected)
+            objections[view.node] = own
+        return Vacancy(slot, service, barred - where, where, group_of(state, slot), objections)
 
-    def _open(
+    def _open_call(
         self, state: State, view: ClusterView, vacancies: tuple[Vacancy, ...], witnesses: int, now: float
     ) -> Call:
-        """Ask a sample of nodes, larger each time; everybody that could help when there are few."""
+        """Ask a random sample of nodes to volunteer for the slots. The sample doubles with each round."""
         requirements = tuple(dict.fromkeys(requirement(vacancy.service).shown() for vacancy in vacancies))
         weights = self._candidates(state, view, vacancies, witnesses)
         only = frozenset[NodeId]().union(*(vacancy.only() for vacancy in vacancies))
@@ -310,17 +310,17 @@ class Recruitment:
     def _preferred(
         self, state: State, view: ClusterView, vacancies: Sequence[Vacancy], candidates: Iterable[NodeId]
     ) -> set[NodeId]:
-        """Where what is to be spread would go, by what nodes advertise. A sample may miss the only node of its kind."""
+        """Return the best nodes for services with ``spread`` preferences, because a random sample could miss them."""
         spread = [vacancy for vacancy in vacancies if vacancy.service.spread]
         if not spread:
             return set()
-        kept = self._slots_kept(state, view)
-        return set(distribute(spread, self._rooms(candidates), kept, {}, keepers=self._rooms(kept)).invited)
+        kept = self._slots_by_node(state, view)
+        return set(distribute(spread, self._resources(candidates), kept, {}, keepers=self._resources(kept)).invited)
 
     def _candidates(
         self, state: State, view: ClusterView, vacancies: tuple[Vacancy, ...], witnesses: int
     ) -> dict[NodeId, float]:
-        """The nodes that may help, by what they advertise, and have not been asked. The more room, the more weight."""
+        """Return the suitable nodes that have not been asked yet, weighted by their free container capacity."""
         weights: dict[NodeId, float] = {}
         needs = [(vacancy, requirement(vacancy.service)) for vacancy in vacancies]
         for node in sorted(view.alive):
@@ -328,7 +328,9 @@ class Recruitment:
                 continue
             room = self._node.cluster.advertised(node)
             can_read = state.format == formats.FIRST or self._node.cluster.reads(node) >= state.format
-            reasons = {one.slot: _unfit(one, needed, node, room) if can_read else TOO_OLD for one, needed in needs}
+            reasons = {
+                vacancy.slot: _unfit(vacancy, needed, node, room) if can_read else TOO_OLD for vacancy, needed in needs
+            }
             if all(reasons.values()) and not (witnesses and can_read and (room is None or room.accepting)):
                 self._asked.add(node)
                 for slot, reason in reasons.items():
@@ -337,10 +339,10 @@ class Recruitment:
             weights[node] = 1.0 if room is None else 1.0 + max(0, room.free_containers)
         return weights
 
-    def _close(
+    def _close_call(
         self, state: State, view: ClusterView, assignments: Mapping[Slot, SlotAssignment], draft: Draft, now: float
     ) -> Placement:
-        """Choose among the offers, and decide what to do about what is left over."""
+        """Finish a placement round: assign the slots to nodes that made offers, and schedule a retry for the rest."""
         call = self._call
         assert call is not None
         self._call = None
@@ -351,9 +353,9 @@ class Recruitment:
         ]
         offers = (room for node, room in sorted(call.offers.items()) if node in view.alive)
         rooms = [self._node.advertising.room(), *offers]
-        kept = self._slots_kept(state, view)
+        kept = self._slots_by_node(state, view)
         zones = self._zones({*live_members(state, view), *kept})
-        distribution = distribute(vacancies, rooms, kept, zones, self._failing(state, now), self._rooms(kept))
+        distribution = distribute(vacancies, rooms, kept, zones, self._failing(state, now), self._resources(kept))
         invited = dict(distribution.invited)
         own = invited.pop(view.node, ())
         coming = {*staying_members(state, view), *invited, *self._invited_until}
@@ -367,11 +369,11 @@ class Recruitment:
                 draft.invite(node)
             self._invited_until[node] = now + self._waits.invitation_wait_s
             self._slots_invited.update(dict.fromkeys(slots, (node, now + self._waits.invitation_wait_s)))
-        self._continue_or_rest(view, bool(distribution.declined) or len(spare) < short, now)
+        self._schedule_next_round(view, bool(distribution.declined) or len(spare) < short, now)
         return Placement(tuple(own), invited)
 
-    def _slots_kept(self, state: State, view: ClusterView) -> dict[NodeId, list[Slot]]:
-        """The slots that each live node keeps, or is invited for."""
+    def _slots_by_node(self, state: State, view: ClusterView) -> dict[NodeId, list[Slot]]:
+        """Return the slots that each live node runs or is invited to run."""
         kept: dict[NodeId, list[Slot]] = {}
         for promise in state.promises:
             if promise in live_promises(state, view, promise.slot):
@@ -380,21 +382,21 @@ class Recruitment:
             kept.setdefault(node, []).append(slot)
         return kept
 
-    def _rooms(self, nodes: Iterable[NodeId]) -> list[AvailableResources]:
-        """Of those that have introduced themselves."""
+    def _resources(self, nodes: Iterable[NodeId]) -> list[AvailableResources]:
+        """Return the advertised resources of ``nodes``, skipping nodes that have not advertised any yet."""
         return [room for node in sorted(nodes) if (room := self._node.cluster.room(node)) is not None]
 
     def _zones(self, nodes: Collection[NodeId]) -> dict[NodeId, str]:
-        return dict.fromkeys(sorted(nodes), "") | {room.node: room.zone for room in self._rooms(nodes)}
+        return dict.fromkeys(sorted(nodes), "") | {room.node: room.zone for room in self._resources(nodes)}
 
     def _failing(self, state: State, now: float) -> set[tuple[NodeId, str]]:
-        """The nodes on which containers of a service fail now, or have failed for good a short while ago."""
+        """Return the (node, service) pairs whose containers are failing, or have recently failed permanently."""
         failed = [(node, slot) for (_, node, slot), at in self._failed_at_s.items() if now < at + FAILED_S]
-        failing = [(one.node, one.slot) for one in state.promises if one.state is PromiseState.FAILING]
+        failing = [(promise.node, promise.slot) for promise in state.promises if promise.state is PromiseState.FAILING]
         return {(node, service_of(slot)) for node, slot in (*failed, *failing)}
 
-    def _continue_or_rest(self, view: ClusterView, is_unsatisfied: bool, now: float) -> None:
-        """Go on with those that have not been asked. Once all were, begin again after a pause, longer each time."""
+    def _schedule_next_round(self, view: ClusterView, is_unsatisfied: bool, now: float) -> None:
+        """Schedule the next placement round: at once if some nodes were not asked yet, otherwise after a backoff."""
         has_more = any(node != view.node and node not in self._asked for node in view.alive)
         if is_unsatisfied and has_more:
             return
@@ -414,9 +416,9 @@ class Recruitment:
         view: ClusterView,
         snapshot: bytes,
     ) -> list[tuple[NodeId, Invitation]]:
-        """The messages for a placement; the document goes to those that do not hold it yet.
+        """Build the invitations for a placement. Nodes that do not have the deployment's document get a snapshot of it.
 
-        To make a placement durable takes a while. What is kept or not wanted by now is left out.
+        Writing the placement to disk takes a while, so slots that were assigned or removed meanwhile are left out.
         """
         holding = frozenset(live_members(state, view))
         messages: list[tuple[NodeId, Invitation]] = []
@@ -428,7 +430,7 @@ class Recruitment:
         return messages
 
     def missing_report(self, slots: Iterable[Slot]) -> dict[Slot, dict[str, int]]:
-        """For each slot that found no keeper: how many nodes declined, by reason."""
+        """Return, for each slot that could not be placed, how many nodes declined it for each reason."""
         report: dict[Slot, dict[str, int]] = {}
         for slot in slots:
             counts: dict[str, int] = {}

@@ -1,8 +1,8 @@
-"""The order in which the containers of a removed deployment stop: the reverse of ``depends_on``, across hosts.
+"""Stop the containers of a removed deployment in reverse ``depends_on`` order, across hosts.
 
-A member withdraws its promise on a slot once the slot's container has exited. A container is stopped when no promise
-of a service that depends on it stands any more. Promises count only while their node is alive and advertises the
-document. That covers Gary 0.3 and older, which stops all at once, withdraws nothing, and then drops the document.
+A member withdraws its promise on a slot once the slot's container has exited. A container is stopped when no service
+that depends on it has an active promise. A promise counts only while its node is up and advertises the document. This
+also handles Gary 0.3 and older, which stop all containers at once, withdraw nothing and then drop the document.
 """
 
 from __future__ import annotations
@@ -16,14 +16,16 @@ from gary.identity import NodeId, Slot, service_of
 from gary.spec import Service
 
 SLACK_S = 5.0
-"""Added to each grace period that is waited for: the time to kill a container and to tell the others."""
+"""Extra time added to each stop grace period, for killing the container and notifying the other members."""
 LOOK_AGAIN_S = 0.5
 
 
 @dataclass(frozen=True)
 class Removal:
-    """``state``: the document's ``before_removal``. ``holders``: the live nodes that still hold the document.
-    ``present``: the slots on which ``node``, this one, has containers.
+    """The progress of stopping a removed deployment's containers.
+
+    ``state``: the state before the removal. ``holders``: the live nodes that still have the document. ``node``: this
+    node. ``present``: the slots that still have containers on this node.
     """
 
     state: State
@@ -33,36 +35,42 @@ class Removal:
 
     @cached_property
     def remaining(self) -> tuple[Promise, ...]:
-        """The promises whose containers have yet to exit."""
-        standing = (promise for promises in self.state.standing.values() for promise in promises)
+        """The promises whose containers have not exited yet."""
+        active = (promise for promises in self.state.standing.values() for promise in promises)
         return tuple(
-            one for one in standing if (one.slot in self.present if one.node == self.node else one.node in self.holders)
+            promise
+            for promise in active
+            if (promise.slot in self.present if promise.node == self.node else promise.node in self.holders)
         )
 
     def awaited(self, service: str) -> list[str]:
-        """The services that have to exit before ``service`` is stopped, and have not yet; sorted."""
+        """Return the sorted names of the running services that must exit before ``service`` is stopped."""
         return sorted(self._dependents(service) & {service_of(promise.slot) for promise in self.remaining})
 
-    def patience_s(self, service: str) -> float:
-        """How long after the removal ``service`` waits at most: the longest chain of its dependents' grace periods."""
+    def wait_limit_s(self, service: str) -> float:
+        """Return how long ``service`` waits at most for its dependents: the longest chain of their grace periods."""
         waits: dict[str, float] = {}
-        # A service has more dependents than each of them has, so they come before it.
-        for name in sorted({service, *self._dependents(service)}, key=lambda one: (len(self._dependents(one)), one)):
-            before = (one for one in self._dependents(name) if one in waits)
-            ends = (waits[one] + self._services[one].stop_grace_period_s + SLACK_S for one in before)
+        # A service has more dependents than any of its dependents has, so this order puts the dependents first.
+        for name in sorted(
+            {service, *self._dependents(service)}, key=lambda other: (len(self._dependents(other)), other)
+        ):
+            before = (other for other in self._dependents(name) if other in waits)
+            ends = (waits[other] + self._services[other].stop_grace_period_s + SLACK_S for other in before)
             waits[name] = max(ends, default=0.0)
         return waits[service]
 
     def withdrawals(self) -> list[Promise]:
-        """What this node has to tell the other holders: its promises whose containers have exited."""
+        """Return withdrawals for this node's promises whose containers have exited, to inform the other members."""
         if all(holder == self.node for holder in self.holders):
             return []
-        ended = (promise for promise in self.state.promises_of(self.node) if promise.slot not in self.present)
-        return [replace(one, state=PromiseState.WITHDRAWN, reason="the deployment was removed") for one in ended]
+        exited = (promise for promise in self.state.promises_of(self.node) if promise.slot not in self.present)
+        return [
+            replace(promise, state=PromiseState.WITHDRAWN, reason="the deployment was removed") for promise in exited
+        ]
 
     @cached_property
     def _services(self) -> Mapping[str, Service]:
-        """Those of the last spec, and those that it has dropped while their containers were still promised."""
+        """The services of the last spec, plus those removed from it whose containers may still run, by name."""
         promised = filter(None, map(self.state.promised, self.remaining))
         return {**{service.name: service for service in promised}, **self.state.services}
 
@@ -79,9 +87,12 @@ class Removal:
         return found
 
     def _dependents(self, service: str) -> set[str]:
-        """Direct and indirect ones."""
+        """Return the services that depend on ``service``, directly or indirectly."""
         return self._all_dependents.get(service, set())
 
 
 def _needs(service: Service) -> Iterable[str]:
-    return [*(one.service for one in service.depends_on), *([service.network_of] if service.network_of else [])]
+    return [
+        *(dependency.service for dependency in service.depends_on),
+        *([service.network_of] if service.network_of else []),
+    ]

@@ -1,7 +1,7 @@
-"""One member's copy of a deployment's document, and how it is kept the same as the copies of the other members.
+"""Store one member's copy of a deployment's document, and keep it in sync with the other members' copies.
 
-What is written or received goes to the disk first. Only then do fellows hear of it, and whoever waits for it to be
-durable gets an answer (rule 3). Nothing here decides what the document ought to say.
+Every local or received change is written to disk first. Only then is it sent to other members or confirmed to a waiting
+caller (rule 3). This module does not decide what the document contains.
 """
 
 from __future__ import annotations
@@ -27,22 +27,24 @@ from gary.identity import DeploymentId, NodeId, Slot
 from gary.storage.base import AppendChanges, PutSnapshot, Write
 
 BOOT_GRACE_S = 3.0
-"""How long a restarted node waits for news before it trusts its own disk; twice as long if fellows are there."""
+"""How long a restarted node waits for changes from peers before it trusts its own disk; doubled if peers are up."""
 ASK_PEERS_S = 0.5
-"""How soon fellows are asked about an unknown node, which they may have invited meanwhile."""
+"""How soon to sync with the other members after a message from an unknown node, which they may have invited."""
 ASK_AGAIN_S = 2.0
-"""How soon a fellow in a later epoch is asked again for its document."""
+"""How soon to request the compacted document again from a member that is in a later epoch."""
 COMPARE_S = 20.0
 AWAITED_COMPARE_S = 1.0
-"""How often fellows are asked while somebody waits for what they hold. Changes and acknowledgements may get lost. And
-who has entered another epoch has to say anew what it holds there."""
+"""The sync interval while a caller waits for other members to store a change.
+
+Changes and acknowledgements can get lost, and a member that has entered a new epoch must acknowledge again.
+"""
 CHANGES_PER_SNAPSHOT = 400
 RETRY_WRITE_S = 2.0
 
 
 @dataclass(slots=True)
 class _DurabilityWait:
-    """Call ``done(nodes)`` once at least ``enough()`` live members have everything up to ``heads`` on their disks."""
+    """A pending callback: ``done(nodes)`` is called once ``enough()`` live members have ``heads`` on disk."""
 
     heads: tuple[bytes, ...]
     enough: Callable[[], int]
@@ -50,15 +52,17 @@ class _DurabilityWait:
 
 
 class Replication:
-    """``slots_here()``: where this node's containers are or may be.
+    """Writes a deployment's document to disk and syncs it with the other members.
 
-    After a restart this node has only what its own disk says. The others may have taken over its slots meanwhile.
-    ``is_synced``: at least one fellow has told what it knows, or had the time to, since this node's start and since its
-    disk failed last. ``is_synced_with_all``: all have since this node's start, and since it was invited to start what
-    uses data.
+    ``slots_here()``: the slots that have, or may have, a container on this node.
 
-    ``durable_promises``: the slots that this node promises, as its disk says, too. ``durable_homes``: the slots whose
-    data are here, as its disk says, too.
+    After a restart this node knows only what is on its disk, and other nodes may have taken over its slots.
+    ``is_synced``: at least one member has sent its changes, or the wait has timed out, since the agent started and
+    since the last disk failure. ``is_synced_with_all``: the same for all members, since the agent started and since
+    this node was invited to run a slot that uses data.
+
+    ``durable_promises``: the slots whose promise by this node is on disk. ``durable_homes``: the slots for which the
+    record that their data is on this node is on disk.
     """
 
     def __init__(
@@ -81,7 +85,7 @@ class Replication:
         self._exchange = Exchange(document.replica, here.rng, ExchangeConfig())
         self._outbox = WriteQueue(here.next_number, here.emit)
         self._appended = 0
-        """How many writes have followed the last snapshot on the disk."""
+        """The number of writes appended on disk since the last snapshot."""
         self._synced_by = now + BOOT_GRACE_S
         self._synced_with: set[NodeId] = set()
         self._compare_at = now + COMPARE_S * here.rng.uniform(0.5, 1.0)
@@ -89,25 +93,26 @@ class Replication:
         self._waits: list[_DurabilityWait] = []
         self._waits_begun = 0
         self._invited_with_all: dict[int, NodeId] = {}
-        """Invitations, and to whom they went, whose snapshot has all that is waited for."""
+        """The recipient of each invitation whose snapshot contains all changes that callers are waiting to replicate.
+        """
         self._accepted_with_all: set[NodeId] = set()
-        """Who has accepted one of them."""
+        """The nodes that accepted such an invitation, and therefore have all awaited changes."""
 
         membership = document.state.members.get(here.node)
         has_left = is_restored and membership is not None and membership.role is Role.LEFT
         self._leaving_heads: tuple[bytes, ...] = document.replica.heads() if has_left else ()
-        """What a fellow has to hold to know that this node leaves. Empty: it does not leave."""
+        """The changes that a member must have to know that this node is leaving. Empty if it is not leaving."""
         self._dismissed_by: set[NodeId] = set()
-        """Who has answered this node, while it was leaving, that it is no member any more."""
+        """The members that have replied to this leaving node that it is no longer a member."""
 
         self._proven: dict[NodeId, Fact | None] = {}
-        """Who has shown that it holds the document, and what the document said of its membership at that time."""
+        """Nodes that have proved that they have the document, each with its membership entry at that time."""
         self._reported: set[NodeId] = set()
-        """Nodes of which operators were told that they say so, and that nothing is exchanged with them."""
+        """Nodes that claim to have the document but failed to prove it, and for which an event was already logged."""
         self._ask_peers_at = now
         self._ask_snapshot_at = now
         self._peers_behind: set[NodeId] = set()
-        """Who has asked for the document of this epoch, and has not got it yet."""
+        """Members that have requested this epoch's document and have not been sent it yet."""
 
     @property
     def state(self) -> State:
@@ -115,27 +120,27 @@ class Replication:
 
     @property
     def failure(self) -> str:
-        """Why nothing can be written at the moment; empty if all is well."""
+        """The reason why writes to disk currently fail, or an empty string if they work."""
         return self._outbox.failure
 
     @property
     def unwritten(self) -> int:
-        """How many writes are not durable yet."""
+        """The number of writes that are not on disk yet."""
         return len(self._outbox)
 
-    # Who may have the document
+    # Access to the document
 
-    def fellows(self) -> list[NodeId]:
-        """The live nodes to exchange with, in the order of their ids."""
+    def live_peers(self) -> list[NodeId]:
+        """Return the live nodes to sync the document with, sorted by id."""
         alive, state = self._node.cluster.alive, self.state
         permitted = {*state.holders, *filter(self.is_peer, self._proven)}
         return sorted(node for node in permitted if node in alive and node != self._node.node and self._can_read(node))
 
     def is_peer(self, node: NodeId) -> bool:
-        """Whether ``node`` may have the document.
+        """Whether ``node`` is allowed to receive the deployment's document.
 
-        The document names it as a holder. Or it has shown that it holds the document, and what the document says of its
-        membership has not changed since.
+        It is if the document lists it as a member. It also is if it has proved that it has the document, and its
+        membership entry has not changed since.
         """
         membership = self.state.members.get(node)
         if membership is not None and membership.role not in GONE:
@@ -143,7 +148,7 @@ class Replication:
         return node in self._proven and self._proven[node] == self._membership_of(node)
 
     def refuse_if_too_old(self, node: NodeId) -> bool:
-        """Tell ``node`` if its Gary cannot read the document. Returns whether that is so."""
+        """Notify ``node`` if its Gary version is too old to read the document, and return whether it is."""
         if self._can_read(node):
             return False
         self._node.counters["readers_too_old"] += 1
@@ -151,8 +156,10 @@ class Replication:
         return True
 
     def _can_read(self, node: NodeId) -> bool:
-        """What a holder's Gary can read is not known until it introduces itself. It could read the document when it got
-        it, so it is taken to be able to.
+        """Whether the Gary version of ``node`` can read the document's format.
+
+        A member's version is unknown until it advertises it. It could read the document when it received it, so it is
+        assumed that it still can.
         """
         format = self.state.format
         return format == formats.FIRST or (self._node.cluster.reads(node) or format) >= format
@@ -163,13 +170,14 @@ class Replication:
     # Writing
 
     def write(self, draft: Draft, now: float, after: After | None = None) -> bytes:
-        """Commit, make durable, then tell the fellows and call ``after``. Returns the change's hash, or nothing.
+        """Commit ``draft`` and write it to disk, then send it to the other members and call ``after``.
 
-        A change depends on all heads that there were, so its hash is the one head afterwards.
+        Return the hash of the change, or empty bytes if nothing changed. A change depends on all earlier heads, so its
+        hash is the only head afterwards.
         """
         change = self.document.commit(draft)
         if change:
-            outgoing = self._exchange.publish(change, self.fellows())
+            outgoing = self._exchange.publish(change, self.live_peers())
             self._persist((AppendChanges(self._id, (change,)),), outgoing, now, after)
             return self.document.replica.heads()[0]
         if after is not None:
@@ -177,11 +185,11 @@ class Replication:
         return b""
 
     def write_aside(self, writes: Sequence[Write], after: After | None = None) -> None:
-        """Make durable what is no part of the document, and not for fellows to know."""
+        """Write local records that are not part of the document to disk. They are not sent to other members."""
         self._outbox.add(writes, after or (lambda at: None))
 
     def save(self, now: float) -> None:
-        """Write the document whole: the first time, and when many changes were appended."""
+        """Write a full snapshot of the document to disk. This is done initially and after many appended changes."""
         self._appended = 0
         self._persist((PutSnapshot(self._id, self.document.replica.save()),), (), now, None)
 
@@ -204,7 +212,7 @@ class Replication:
             self.save(now)
 
     def _send(self, outgoing: Sequence[Outgoing], now: float) -> None:
-        """Send once all that is here is durable; nothing while the disk fails, for all are asked again later."""
+        """Send sync messages once all pending writes are on disk. If the disk fails, drop them until a later sync."""
         if self.failure:
             return
         if outgoing and self._outbox:
@@ -214,12 +222,12 @@ class Replication:
             self._node.outbox.send(message.to, Sync(self._id, self.document.epoch, message.message))
 
     def persisted(self, token: int, now: float) -> bool:
-        """The disk has taken a write. False: it was not one of this document's."""
+        """Handle the completion of a disk write. Return False if the write does not belong to this document."""
         has_failed = bool(self.failure)
         if not self._outbox.persisted(token, now):
             return False
-        if has_failed and self.fellows():
-            # Nothing was sent meanwhile, so nothing was asked either. Of what happened since then only fellows know.
+        if has_failed and self.live_peers():
+            # No sync took place while the disk was failing, so this node may have missed changes.
             self.is_synced, self._synced_by = False, now + BOOT_GRACE_S
             self.compare(now)
         if not self._outbox:
@@ -228,28 +236,30 @@ class Replication:
         return True
 
     def persist_failed(self, token: int, reason: str) -> bool:
-        """The disk has not taken a write. False: it was not one of this document's."""
+        """Handle a failed disk write and schedule a retry. Return False if the write is not this document's."""
         if not self._outbox.holds(token):
             return False
         if self._outbox.persist_failed(reason):
-            words = f"nothing can be written: {reason}; held back until it can"
-            self._node.events.tell("storage", words, deployment=self.state.name)
+            message = (
+                f"cannot write the deployment's state to disk: {reason}; changes are on hold until a retry succeeds"
+            )
+            self._node.events.tell("storage", message, deployment=self.state.name)
         self._node.emit([SetAlarm(Alarm("rewrite", self._id, 0), RETRY_WRITE_S)])
         return True
 
     def rewrite(self) -> None:
-        """Try again what the disk did not take."""
+        """Retry the disk writes that failed."""
         self._outbox.retry()
 
     def hold_back(self, reason: str) -> None:
-        """The disk has not taken this node's start. Nothing is written before that, as if each write had failed."""
+        """Hold all writes as if they had failed, because the agent could not record its own start on disk."""
         self._outbox.persist_failed(reason)
 
     def resume(self, now: float) -> None:
-        """The disk has taken this node's start: write what was held back, and wait for news as after any restart."""
+        """Retry the held writes and sync with all members, now that the agent's start is recorded on disk."""
         self.is_synced = False
         self.ask_all(now)
-        self.write_aside(())  # Only a write that succeeds ends the failure.
+        self.write_aside(())  # Only a successful write clears the failure.
         self.rewrite()
 
     def _promised(self) -> frozenset[Slot]:
@@ -258,7 +268,7 @@ class Replication:
     def _homes(self) -> frozenset[Slot]:
         return frozenset(self.state.data_at(self._node.node))
 
-    # On whose disks a change is
+    # Waiting for replication
 
     def when_durable(
         self, change: bytes, enough: Callable[[], int], done: Callable[[tuple[NodeId, ...]], None]
@@ -270,22 +280,23 @@ class Replication:
         self._waits.append(_DurabilityWait((change,), enough, done))
 
     def wait_no_longer(self, done: Callable[[tuple[NodeId, ...]], None]) -> None:
-        """``done`` is not to be called any more."""
+        """Cancel the callback ``done`` that was registered with ``when_durable``."""
         self._waits = [wait for wait in self._waits if wait.done != done]
 
     @property
     def is_awaited(self) -> bool:
-        """Somebody waits for members to hold something."""
+        """Whether a caller is waiting for a change to be stored by other members."""
         return bool(self._waits)
 
     def snapshot(self) -> tuple[bytes, int]:
-        """The document as it is now, and how many waits (``when_durable``) had begun by now."""
+        """Return the serialized document, and the number of ``when_durable`` calls so far."""
         return self.document.replica.save(), self._waits_begun
 
     def snapshot_sent(self, invitation: int, node: NodeId, waits_begun: int) -> None:
-        """``node`` gets a snapshot with ``invitation``. ``waits_begun``: what ``snapshot`` returned with it.
+        """Record that a snapshot was sent to ``node`` with an invitation. ``waits_begun`` comes from ``snapshot``.
 
-        If no wait has begun since, that snapshot has all that is waited for. Then ``node`` holds it once it accepts.
+        If no wait has begun since then, the snapshot contains all awaited changes, and ``node`` has them once it
+        accepts.
         """
         if waits_begun == self._waits_begun:
             self._invited_with_all[invitation] = node
@@ -295,7 +306,7 @@ class Replication:
             self._accepted_with_all.add(sender)
 
     def check_waiting(self) -> None:
-        """Answer whoever waits for members to hold something, if enough do."""
+        """Call the ``when_durable`` callbacks whose change is now stored by enough members."""
         if not self._waits or self._outbox:
             return
         alive = self._node.cluster.alive
@@ -307,24 +318,24 @@ class Replication:
                 wait.done(holding)
 
     def end_waiting(self) -> None:
-        """The deployment was removed: nobody waits any longer."""
+        """Call all pending ``when_durable`` callbacks at once, because the deployment was removed."""
         for wait in self._waits:
             wait.done((self._node.node,))
         self._waits.clear()
 
     def _holding(self, heads: Sequence[bytes]) -> set[NodeId]:
-        """The fellows that have acknowledged everything up to ``heads``."""
-        return set(self.fellows()).intersection(*(self._exchange.confirmed(head) for head in heads))
+        """Return the other members that have acknowledged all changes up to ``heads``."""
+        return set(self.live_peers()).intersection(*(self._exchange.confirmed(head) for head in heads))
 
     # Leaving
 
     @property
     def is_leaving(self) -> bool:
-        """The document says that this node holds it no longer, and the others may not know that yet."""
+        """Whether this node has recorded that it leaves the deployment, and is waiting for other members to confirm."""
         return bool(self._leaving_heads)
 
     def begin_leaving(self, now: float) -> None:
-        """What was just written says that this node leaves: fellows are asked more often whether they know."""
+        """Begin waiting for the other members to confirm that this node leaves, and sync more often until they do."""
         self._leaving_heads = self.document.replica.heads()
         self._compare_at = now + AWAITED_COMPARE_S
 
@@ -332,21 +343,21 @@ class Replication:
         self._leaving_heads = ()
 
     def knowing_of_leaving(self) -> set[NodeId]:
-        """Who knows that this node leaves: it has acknowledged the change, or answers that this node is no member."""
+        """Return the members that know this node is leaving: they acknowledged it, or reject it as a non-member."""
         return self._holding(self._leaving_heads) | self._dismissed_by
 
     # Exchanging changes
 
     def received_sync(self, sender: NodeId, sync: Sync, now: float) -> bool:
-        """A message of the exchange. Returns whether the deployment has to be evaluated."""
+        """Apply a sync message from another member. Return whether the deployment must be evaluated."""
         if not self.is_peer(sender):
             return self.refuse(sender, now)
         if self.refuse_if_too_old(sender):
             return False
         epoch = self.document.epoch
         if sync.epoch != epoch:
-            return self._heard_of_epoch(sender, sync.epoch, now)
-        received = self._exchange.receive(sender, sync.body, self.fellows(), permit_in(epoch))
+            return self._handle_other_epoch(sender, sync.epoch, now)
+        received = self._exchange.receive(sender, sync.body, self.live_peers(), permit_in(epoch))
         is_level = self._exchange.is_level_with(sender)
         if is_level:
             self._synced_with.add(sender)
@@ -356,30 +367,30 @@ class Replication:
             self._persist((AppendChanges(self._id, received.changes),), received.outgoing, now, None)
         else:
             self._send(received.outgoing, now)
-        # Whoever waits for acknowledgements may have waited for this one.
+        # A caller that waits for acknowledgements may need this one.
         is_awaited = self.is_awaited or self.is_leaving or not self.is_synced_with_all
         return bool(received.changes) or self.is_synced is not was_synced or is_awaited
 
-    def probe(self, fellow: NodeId, now: float) -> None:
-        """Ask one fellow what it knows."""
-        self._send([self._exchange.probe(fellow)], now)
+    def probe(self, peer: NodeId, now: float) -> None:
+        """Ask one member for the changes that this node is missing."""
+        self._send([self._exchange.probe(peer)], now)
 
     def ask_all(self, now: float) -> None:
-        """Ask every fellow what it knows: an invitation may have taken long, and its document with it."""
+        """Ask every member for missing changes, for example because the snapshot in an invitation may be outdated."""
         self.is_synced_with_all, self._synced_by = False, now + BOOT_GRACE_S
         self._synced_with.clear()
-        for fellow in self.fellows():
-            self.probe(fellow, now)
+        for peer in self.live_peers():
+            self.probe(peer, now)
 
     def compare(self, now: float) -> None:
-        """Ask some fellows what they know: the slow repair of whatever was lost on the way."""
-        self._send(self._exchange.compare(self.fellows()), now)
+        """Sync with a few members to recover changes that were lost in transit (anti-entropy)."""
+        self._send(self._exchange.compare(self.live_peers()), now)
         for node in self._node.cluster.responsible(self._id):
             if node in self._node.cluster.alive and node != self._node.node and not self.is_peer(node):
                 self._ask_for_proof(node)
 
     def compare_if_due(self, now: float) -> float:
-        """Compare now if it is time. Returns when it is time next."""
+        """Run the periodic sync with other members if it is due. Return the time of the next one."""
         if self.is_awaited:
             self._compare_at = min(self._compare_at, now + AWAITED_COMPARE_S)
         if now >= self._compare_at:
@@ -389,18 +400,21 @@ class Replication:
         return self._compare_at
 
     def check_synced(self, now: float, wake_up: WakeUp) -> None:
-        """After a while without an answer this node goes by what it has. It waits longer while fellows are there."""
+        """Set ``is_synced`` if no member has replied within the timeout, which is longer while other members are up."""
         if self.is_synced:
             return
         if now < self._synced_by:
             wake_up.by(self._synced_by)
-        elif self.fellows() and now < self._synced_by + BOOT_GRACE_S:
+        elif self.live_peers() and now < self._synced_by + BOOT_GRACE_S:
             wake_up.by(self._synced_by + BOOT_GRACE_S)
         else:
             self.is_synced = True
 
     def check_synced_with_all(self, now: float, wake_up: WakeUp) -> None:
-        """One fellow's news is not enough: that one may have been away, too."""
+        """Set ``is_synced_with_all`` once all reachable members have synced or timed out.
+
+        One member's reply is not enough, because that member may have been down too.
+        """
         if self.is_synced_with_all:
             return
         here = self._node
@@ -413,13 +427,14 @@ class Replication:
         else:
             wake_up.by(until)
 
-    # Nodes that are not named in the document
+    # Nodes that the document does not list
 
     def refuse(self, sender: NodeId, now: float) -> bool:
-        """``sender`` speaks like a member, but is none by this document. Returns whether to evaluate the deployment.
+        """Reject a message from a node that is not a member. Return whether the deployment must be evaluated.
 
-        It gets nothing of the document. If it was a member, it is told that it is none any more. Otherwise it is asked
-        to show that it holds the document. Fellows may have invited it meanwhile, so they are soon asked for news.
+        The sender gets nothing from the document. A former member is told that it is no longer one. Any other node is
+        asked to prove that it has the document. Other members may have invited it meanwhile, so a sync is scheduled
+        soon.
         """
         self._node.counters["strangers_refused"] += 1
         was_member = sender in self.state.members
@@ -434,80 +449,83 @@ class Replication:
         return True
 
     def _dismiss(self, node: NodeId) -> None:
-        """Tell ``node``, which has been a member, that it is none any more."""
+        """Tell a former member that it is no longer a member of the deployment."""
         gone = self.document.facts[MEMBERS, node]
         known = proofs_of_instances(self.state, self._node.node, node)
         self._node.outbox.send(node, Dismissed(self._id, gone.epoch, gone.counter, known))
 
     def node_came(self, node: NodeId, now: float) -> None:
-        """``node`` has come, or come back: ask what it knows, if it may have the document or says that it holds it."""
+        """Sync with a node that has joined or come back, or ask it for proof if it only claims to have the document."""
         if self.is_peer(node):
             self.probe(node, now)
         elif node in self._node.cluster.responsible(self._id):
             self._ask_for_proof(node)
 
     def _ask_for_proof(self, node: NodeId) -> None:
-        """``node`` advertises that it holds the document, which does not name it: ask it to show that."""
+        """Ask an unlisted node that advertises this deployment to prove that it has the document."""
         membership = self.state.members.get(node)
         if membership is None:
             self._send_acquaintance(node, asks=True)
         elif membership.role is Role.FORGOTTEN:
-            self._dismiss(node)  # If it has struck off this node, too, it answers that it holds the document.
+            self._dismiss(node)  # If it has removed this node too, it replies with a proof.
 
     def _send_acquaintance(self, node: NodeId, *, asks: bool) -> None:
-        """Show ``node`` that this one holds the document, once it is on the disk; nothing while that fails."""
-        shown = Acquaintance(self._id, proofs(self.state, self._node.node, node), asks)
+        """Send ``node`` proof that this node has the document, once it is on disk. Skip it if the disk fails."""
+        message = Acquaintance(self._id, proofs(self.state, self._node.node, node), asks)
         if not self._outbox:
-            self._node.outbox.send(node, shown)
+            self._node.outbox.send(node, message)
         elif not self.failure:
-            self._outbox.add((), lambda _: self._node.outbox.send(node, shown))
+            self._outbox.add((), lambda _: self._node.outbox.send(node, message))
 
-    def received_acquaintance(self, sender: NodeId, told: Acquaintance, now: float) -> None:
-        """Exchange with ``sender`` from now on, if it has shown that it holds what is held here."""
+    def received_acquaintance(self, sender: NodeId, message: Acquaintance, now: float) -> None:
+        """Check a node's proof that it has this deployment's document, and sync with it if the proof is valid."""
         if not self.is_peer(sender):
-            if is_proven(self.state, told.proofs, sender, self._node.node):
+            if is_proven(self.state, message.proofs, sender, self._node.node):
                 self._proven[sender] = self._membership_of(sender)
                 self.probe(sender, now)
             else:
                 self._node.counters["strangers_refused"] += 1
-                self._report(sender, "holds another one of this name, or says so")
-        if told.asks and not self.is_leaving:
+                self._report_unproven(sender)
+        if message.asks and not self.is_leaving:
             self._send_acquaintance(sender, asks=False)
 
     def forget_proof(self, node: NodeId) -> None:
-        """``node`` does not hold the document, whatever it has shown before. So it has nothing to tell, either."""
+        """Drop the proof of a node that no longer has the document, and stop waiting for its changes."""
         self._proven.pop(node, None)
         self._synced_with.add(node)
 
-    def _report(self, node: NodeId, what: str) -> None:
+    def _report_unproven(self, node: NodeId) -> None:
         if node not in self._reported:
             self._reported.add(node)
-            words = f"{self._node.cluster.display_name(node)} {what}: nothing is exchanged with it"
-            self._node.events.tell("stranger", words, deployment=self.state.name)
+            message = (
+                f"not syncing with node {self._node.cluster.display_name(node)}: it advertises a deployment with "
+                "this name, but cannot prove that it is the same one"
+            )
+            self._node.events.tell("stranger", message, deployment=self.state.name)
 
-    def received_dismissed(self, sender: NodeId, told: Dismissed) -> bool:
-        """``sender`` says that this node is no member any more. Returns whether this node has to go.
+    def received_dismissed(self, sender: NodeId, message: Dismissed) -> bool:
+        """Handle a notice that this node is no longer a member. Return whether this node must delete the document.
 
-        It stays in three cases, and then shows ``sender`` that it holds the document:
+        In three cases it stays, and sends ``sender`` proof that it has the document:
 
-        - By the document here ``sender`` is no member either, or was only invited. So it speaks for another part of the
-          cluster: the two parts have struck each other off, and each has what the other does not know.
-        - ``sender`` does not know all instances that live here: it speaks of an earlier deployment of that name.
-        - ``sender`` speaks of what was written before this node's own latest word. So does who heard that this node
-          leaves, and not that it stayed after all since nobody else was there.
+        - According to this node's document, ``sender`` is not a member either, or is only invited. Then two parts of
+          the cluster have removed each other, and each has changes that the other lacks.
+        - ``sender`` does not know all current instances, so it refers to an earlier deployment of the same name.
+        - The notice refers to an entry older than this node's own latest one. For example, ``sender`` learned that this
+          node was leaving, but not that it stayed because no other member was left.
         """
-        mine, theirs = self._membership_of(self._node.node), self.state.members.get(sender)
+        own, theirs = self._membership_of(self._node.node), self.state.members.get(sender)
         if theirs is not None and theirs.role is not Role.MEMBER and not self.is_leaving:
             self._send_acquaintance(sender, asks=True)
             return False
-        if mine is None or not self.is_peer(sender):
+        if own is None or not self.is_peer(sender):
             self._node.counters["strangers_refused"] += 1
             return False
-        if knows_all(self.state, told.proofs, sender, self._node.node):
+        if knows_all(self.state, message.proofs, sender, self._node.node):
             if self.is_leaving:
                 self._dismissed_by.add(sender)
                 return False
-            if (told.epoch, told.counter) > (mine.epoch, mine.counter):
+            if (message.epoch, message.counter) > (own.epoch, own.counter):
                 return True
         self._send_acquaintance(sender, asks=True)
         return False
@@ -515,10 +533,10 @@ class Replication:
     # Epochs
 
     def consider_next_epoch(self, members: Sequence[NodeId], now: float) -> None:
-        """Begin the next epoch if it is time, and all that is here is durable.
+        """Compact the document into a new epoch if it has grown enough and all its changes are on disk.
 
-        It is begun even while changes wait for an earlier one that is missing. Who has that one brings them along into
-        the next epoch. If its author has died with it, nobody ever does.
+        Compaction also proceeds while received changes wait for a missing earlier change. A member that has the missing
+        change copies them into the next epoch. If it was lost with its author, they would wait forever.
         """
         replica, node = self.document.replica, self._node.node
         if not self.is_synced or self._outbox or self.is_leaving or node not in members:
@@ -528,10 +546,10 @@ class Replication:
             self._node.counters["epochs_begun"] += 1
             self._enter(self._node.blank_document(), now)
 
-    def _heard_of_epoch(self, sender: NodeId, epoch: int, now: float) -> bool:
-        """``sender`` is in another epoch: the one that is behind gets the other's document.
+    def _handle_other_epoch(self, sender: NodeId, epoch: int, now: float) -> bool:
+        """Handle a member whose document is in another epoch: the node that is behind fetches the newer document.
 
-        Returns whether the deployment has to be evaluated.
+        Return whether the deployment must be evaluated.
         """
         if epoch < self.document.epoch:
             self.probe(sender, now)
@@ -540,35 +558,35 @@ class Replication:
         elif now >= self._ask_snapshot_at:
             self._ask_snapshot_at = now + ASK_AGAIN_S
             self._node.outbox.send(sender, Behind(self._id, self.document.epoch))
-            # The question or its answer may get lost. The next comparison leads here again.
+            # The request or the reply may get lost. The next sync then repeats the request.
             self._compare_at = min(self._compare_at, self._ask_snapshot_at)
             return True
         return False
 
-    def received_behind(self, sender: NodeId, asked: Behind, now: float) -> None:
-        """A fellow in an earlier epoch asks for the document of this one."""
+    def received_behind(self, sender: NodeId, request: Behind, now: float) -> None:
+        """Handle a request for the compacted document from a member that is still in an earlier epoch."""
         if not self.is_peer(sender):
             self.refuse(sender, now)
-        elif asked.epoch < self.document.epoch and not self.refuse_if_too_old(sender):
+        elif request.epoch < self.document.epoch and not self.refuse_if_too_old(sender):
             self._peers_behind.add(sender)
             self._send_snapshot_to_those_behind()
 
     def _send_snapshot_to_those_behind(self) -> None:
-        """Send this epoch's document to who asked for it, as soon as all of it is durable."""
+        """Send the compacted document to the members that requested it, once all its changes are on disk."""
         if self._peers_behind and not self._outbox:
             snapshot = Snapshot(self._id, self.document.epoch, self.document.replica.save())
-            for fellow in sorted(self._peers_behind):
-                self._node.outbox.send(fellow, snapshot)
+            for peer in sorted(self._peers_behind):
+                self._node.outbox.send(peer, snapshot)
             self._peers_behind.clear()
 
-    def received_snapshot(self, sender: NodeId, told: Snapshot, now: float) -> bool:
-        """The document of a later epoch, from a fellow that is there. Returns whether to evaluate the deployment."""
+    def received_snapshot(self, sender: NodeId, message: Snapshot, now: float) -> bool:
+        """Switch to a compacted document that another member sent. Return whether the deployment must be evaluated."""
         if not self.is_peer(sender):
             return self.refuse(sender, now)
-        if told.epoch <= self.document.epoch:
+        if message.epoch <= self.document.epoch:
             return False
         try:
-            document = self._open(told)
+            document = self._open(message)
         except CorruptReplica:
             self._node.counters["epochs_refused"] += 1
             return False
@@ -578,17 +596,17 @@ class Replication:
         self.is_synced = True
         return True
 
-    def _open(self, told: Snapshot) -> Document:
-        """The document in ``told``; raises ``CorruptReplica`` if it cannot be this deployment's in that epoch."""
-        if not is_reachable(told.epoch, self.document.epoch):
-            raise CorruptReplica("it comes from nobody who could have it")
-        document = self._node.open_document(told.snapshot, told.epoch)
-        if document.epoch != told.epoch or document.state.name != self.state.name:
-            raise CorruptReplica("it is another document than it was said to be")
+    def _open(self, message: Snapshot) -> Document:
+        """Load a received snapshot. Raise ``CorruptReplica`` if it is not this deployment's document in that epoch."""
+        if not is_reachable(message.epoch, self.document.epoch):
+            raise CorruptReplica("invalid document snapshot: its epoch is too far ahead of this node's")
+        document = self._node.open_document(message.snapshot, message.epoch)
+        if document.epoch != message.epoch or document.state.name != self.state.name:
+            raise CorruptReplica("invalid document snapshot: its epoch or deployment name does not match")
         return document
 
     def _enter(self, document: Document, now: float) -> None:
-        """Go on in ``document``, which is of a later epoch. Add to it what is known here and not there."""
+        """Switch to ``document``, which is from a later epoch, and copy into it the facts that only this node has."""
         changes = document.commit_all(taken_along(self.document, document, self._slots_here()))
         self.document = document
         self._exchange = Exchange(document.replica, self._node.rng, ExchangeConfig())
@@ -597,6 +615,6 @@ class Replication:
             wait.heads = heads
         if self.is_leaving:
             self._leaving_heads = heads
-        pushed = [message for change in changes[-1:] for message in self._exchange.publish(change, self.fellows())]
+        pushed = [message for change in changes[-1:] for message in self._exchange.publish(change, self.live_peers())]
         self._appended = 0
         self._persist((PutSnapshot(self._id, document.replica.save()),), pushed, now, None)

@@ -16,24 +16,25 @@ from gary.spec import RestartCondition, RestartPolicy
 SETTLE_S = 1.0
 """A container without a health check is healthy when it has run for this long."""
 BACKOFF_S_MAX = 300.0
-"""How far a delay doubles. One that is longer from the start stays as it is."""
+"""The limit for doubling the restart delay. A configured delay that is already longer is used as it is."""
 DELAY_S_MIN = 0.1
 DOUBLINGS_MAX = 12
-"""Enough to get from the least delay past the longest. Without a limit the power of two would overflow a float."""
+"""Enough doublings to take the minimum delay past the maximum. Without a limit, the float would overflow."""
 STEADY_S = 10.0
-"""Failures in a row are forgotten once a container has run well for this long (or as long as its last backoff)."""
+"""The failure count is reset once a container has been healthy this long, or as long as its last backoff."""
 SHUTDOWN_S = 15.0
 """An engine that is shutting down stops its containers first, and may still answer for this long."""
 
 
 @dataclass(frozen=True, slots=True)
 class RestartState:
-    """What is remembered of one slot.
+    """The restart counters and backoff timer of one slot.
 
-    ``failures``: how often it has failed in a row, for ``reason``. ``retry_at_s``: when it is tried again.
-    ``running``: the container that runs, since ``since_s``. ``well_since_s``: since when it has been healthy, or has
-    run if it has no health check. ``counted``: the container whose failure was counted last, so that it counts once.
-    ``attempts``: those of the ``restarts`` that count against the policy's ``attempts_max``.
+    ``failures``: the number of consecutive failures; ``reason`` is the cause of the last. ``retry_at_s``: the time of
+    the next start. ``running``: the ``run_id`` of the container that has run since ``since_s``. ``well_since_s``: since
+    when it has been healthy, or running if it has no health check. ``counted``: the ``run_id`` of the last counted
+    failure, so that no failure counts twice. ``attempts``: the ``restarts`` that count against the policy's
+    ``attempts_max``.
     """
 
     failures: int = 0
@@ -46,12 +47,13 @@ class RestartState:
     restarts: int = 0
     attempts: int = 0
     completed: bool = False
-    """It has ended for good: well, or given up for ``reason``."""
+    """The container has exited and will not be restarted: successfully, or given up because of ``reason``."""
     completed_at_s: float = -math.inf
-    """When it was seen to exit with 0 under ``on-failure``."""
+    """When the container was seen to exit with code 0 under the ``on-failure`` restart policy."""
 
 
 def backoff_s(policy: RestartPolicy, failures: int) -> float:
+    """Return the restart delay after ``failures`` consecutive failures. It doubles with each one, up to a limit."""
     doublings = min(max(1, failures) - 1, DOUBLINGS_MAX)
     delay_s = max(DELAY_S_MIN, policy.delay_s)
     return float(max(delay_s, min(BACKOFF_S_MAX, delay_s * 2**doublings)))
@@ -60,7 +62,7 @@ def backoff_s(policy: RestartPolicy, failures: int) -> float:
 def failed(
     restart_state: RestartState, policy: RestartPolicy, reason: str, now: float, *, container: str = ""
 ) -> RestartState:
-    """Count a start that did not work, or a ``container`` that ended or is unhealthy."""
+    """Count a failed start, or an exit or failed health check of ``container``, and schedule the next restart."""
     failures = restart_state.failures + 1
     return replace(
         restart_state,
@@ -77,16 +79,14 @@ def failed(
 def observe(
     restart_state: RestartState, container: Container | None, policy: RestartPolicy, now: float
 ) -> RestartState:
-    """Take in what a slot's container looks like now."""
+    """Return ``restart_state`` updated from the container's current state and health, applying the restart policy."""
     restart_state = _without_old_failures(restart_state, policy, now)
     if container is None or container.state is ContainerState.CREATED:
         return replace(restart_state, running="") if restart_state.running else restart_state
-    incarnation = run_id(container)
+    run = run_id(container)
     if container.state is ContainerState.RUNNING:
-        if restart_state.running != incarnation:
-            restart_state = replace(
-                restart_state, running=incarnation, since_s=now, well_since_s=math.inf, completed=False
-            )
+        if restart_state.running != run:
+            restart_state = replace(restart_state, running=run, since_s=now, well_since_s=math.inf, completed=False)
         if container.is_paused:
             return replace(restart_state, well_since_s=math.inf)
         if container.health in (Health.NONE, Health.HEALTHY):
@@ -94,38 +94,34 @@ def observe(
         restart_state = replace(restart_state, well_since_s=math.inf)
         if (
             container.health is Health.STARTING
-            or restart_state.counted == incarnation
+            or restart_state.counted == run
             or not _may_restart(policy, restart_state)
         ):
             return restart_state
-        return replace(
-            failed(restart_state, policy, frozen_text.UNHEALTHY, now, container=incarnation), running=incarnation
-        )
-    if restart_state.counted == incarnation or restart_state.completed:
+        return replace(failed(restart_state, policy, frozen_text.UNHEALTHY, now, container=run), running=run)
+    if restart_state.counted == run or restart_state.completed:
         return replace(restart_state, running="") if restart_state.running else restart_state
     clean = container.exit_code == 0
     if clean and policy.condition is RestartCondition.ON_FAILURE:
-        return replace(restart_state, counted=incarnation, running="", completed=True, completed_at_s=now, reason="")
+        return replace(restart_state, counted=run, running="", completed=True, completed_at_s=now, reason="")
     if not _may_restart(policy, restart_state):
         is_done = clean and policy.condition is RestartCondition.NONE
         reason = "" if is_done else reasons.exited(container.exit_code, container.reason)
-        return replace(restart_state, counted=incarnation, running="", completed=True, reason=reason)
-    ended = failed(
-        restart_state, policy, reasons.exited(container.exit_code, container.reason), now, container=incarnation
-    )
-    if restart_state.running == incarnation and _is_steady(restart_state, policy, now):
-        # It ran well for a while: restart it at once, and count from there.
-        return replace(ended, retry_at_s=now)
-    return ended
+        return replace(restart_state, counted=run, running="", completed=True, reason=reason)
+    exited = failed(restart_state, policy, reasons.exited(container.exit_code, container.reason), now, container=run)
+    if restart_state.running == run and _is_steady(restart_state, policy, now):
+        # The container was healthy for a while, so restart it without a delay.
+        return replace(exited, retry_at_s=now)
+    return exited
 
 
 def reset(container: Container | None) -> RestartState:
-    """Try again at once, whatever has become of ``container``."""
+    """Return a fresh restart state that restarts at once and does not count the last exit of ``container``."""
     return RestartState() if container is None or container.is_paused else RestartState(counted=run_id(container))
 
 
 def interrupted(restart_state: RestartState, container: Container | None) -> RestartState:
-    """``restart_state`` for an ``on-failure`` server whose host, engine or agent was down for a while.
+    """Ignore an exit with code 0 of an ``on-failure`` server whose host, engine or agent was down for a while.
 
     A server exits with 0 when a shutdown stops it. That must not count as finished, nor as a failure.
     """
@@ -135,13 +131,13 @@ def interrupted(restart_state: RestartState, container: Container | None) -> Res
 
 
 def engine_lost(restart_state: RestartState, away_since_s: float) -> RestartState:
-    """``restart_state`` for a server whose engine is down. An exit with 0 just before that was part of the shutdown."""
+    """Mark a server for restart if it exited with code 0 just before its engine went down, as part of the shutdown."""
     is_recent = away_since_s - restart_state.completed_at_s <= SHUTDOWN_S
     return replace(restart_state, completed=False, completed_at_s=-math.inf) if is_recent else restart_state
 
 
 def _without_old_failures(restart_state: RestartState, policy: RestartPolicy, now: float) -> RestartState:
-    """Forget former failures once the container has run well for long enough."""
+    """Reset the failure and attempt counters once the container has been healthy for long enough."""
     if (
         restart_state.attempts
         and policy.window_s
@@ -160,7 +156,7 @@ def _is_steady(restart_state: RestartState, policy: RestartPolicy, now: float) -
 
 
 def run_id(container: Container) -> str:
-    """One life of a container, which may be started more than once."""
+    """Return an id for one run of a container. It changes each time the container is started."""
     return f"{container.id}@{container.started_at_s}"
 
 
@@ -171,6 +167,6 @@ def _may_restart(policy: RestartPolicy, restart_state: RestartState) -> bool:
 
 
 def settles_at_s(restart_state: RestartState) -> float:
-    """When a running container counts as healthy, if it runs until then."""
+    """Return the time from which a running container has been up long enough to count as healthy."""
     needed = SETTLE_S if restart_state.failures == 0 else max(STEADY_S, SETTLE_S)
     return restart_state.since_s + needed

@@ -1,4 +1,4 @@
-"""Which member writes the changed value of an external secret into its application, and when."""
+"""Update an application when an external secret that it uses gets a new value."""
 
 from __future__ import annotations
 
@@ -18,7 +18,11 @@ RANKS_MAX = 10
 
 
 class SecretPropagation:
-    """The first member by rendezvous does it at once, and each next one ``STEP_IN_S`` later, if nobody has."""
+    """Writes changed secret values into an application's spec.
+
+    The first member in rendezvous order writes at once. Each next one waits ``STEP_IN_S`` longer, and writes only if no
+    member has done so.
+    """
 
     def __init__(self, here: MemberNode) -> None:
         self._node = here
@@ -26,7 +30,9 @@ class SecretPropagation:
         self._refused: Spec | None = None
 
     def consider(self, state: State, view: ClusterView, draft: Draft, now: float, wake_up: WakeUp) -> None:
-        """Put the next generation into ``draft`` if that is due."""
+        """Add a generation with the new secret values to ``draft``, if values have changed and this member's wait is
+        over.
+        """
         assert state.spec is not None
         assert state.effective is not None
         here, members = self._node, live_members(state, view)
@@ -42,13 +48,13 @@ class SecretPropagation:
             return
         self._due_since = None
         changed = [name for name, origin in origins(spec).items() if origin != state.secrets[name]]
-        what = f"the new value of {', '.join(sorted(changed or state.secrets))}"
+        change = f"the new value of secret {', '.join(sorted(changed or state.secrets))}"
         generation = Generation(state.effective.instance, state.clock + 1, here.node)
         try:
             draft.deploy(generation, without_used_directories(state, spec), state.format)
         except SpecError as error:
             self._refused = spec
-            words = f"{what} is not taken up, since the spec with it {error.reason}: set a smaller one"
+            message = f"cannot apply {change}: the resulting spec {error.reason}; set a smaller value"
         else:
-            words = f"generation {state.number(state.effective) + 1} has {what}"
-        here.events.tell("deploy", words, deployment=state.name)
+            message = f"generation {state.number(state.effective) + 1} applies {change}"
+        here.events.tell("deploy", message, deployment=state.name)

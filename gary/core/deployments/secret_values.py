@@ -1,8 +1,8 @@
-"""How the values of external secrets get into an application's spec: pure functions.
+"""Insert the values of external secrets into an application's spec. No IO.
 
-A changed value is a generation like any other, which a member writes. Its clock is just above those that the member
-knows, so a person's deploy at the same time wins, and gets the value in turn. A file's ``origin`` only goes forward,
-also when its service goes back. So a value that has failed is not tried again until somebody deploys.
+A changed value becomes an ordinary generation that a member writes. Its clock is just above the clocks that the member
+knows, so a concurrent deploy by a user wins, and then receives the new value too. A file's ``origin`` only advances,
+even when its service is rolled back. So a value that caused a failure is not tried again until the next deploy.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ _VERSION_CHARACTERS = 32
 
 @dataclass(frozen=True, slots=True)
 class Value:
-    """What the document of a secret says, and in which of its generations."""
+    """The value of an external secret, and the generation of the secret that it belongs to."""
 
     generation: Generation
     payload: Payload
 
 
 def origin_of(file: File) -> Generation | None:
-    """None: it names no generation."""
+    """Return the generation of the external secret that ``file`` was taken from, or None if it has none."""
     try:
         return Generation.parse(file.origin)
     except ValueError:
@@ -36,13 +36,13 @@ def origin_of(file: File) -> Generation | None:
 
 
 def origins(spec: Spec) -> dict[str, Generation]:
-    """The external secrets that ``spec`` uses, each with the latest of its generations that is named."""
+    """Return the external secrets that ``spec`` uses, each with the latest generation that the spec refers to."""
     named = [(file.external, origin) for file in external_files(spec) if (origin := origin_of(file))]
     return dict(sorted(named, key=lambda entry: entry[1].order))
 
 
 def filled(spec: Spec, values: Mapping[str, Value], old: Spec | None) -> Spec:
-    """``spec`` as it is deployed after ``old``. Who has its value there already keeps its containers."""
+    """Return ``spec`` with the secret values filled in. Values unchanged since ``old`` cause no container restart."""
     versions = {} if old is None else {(file.external, file.payload): file.version for file in external_files(old)}
 
     def fill(file: File) -> File:
@@ -54,7 +54,7 @@ def filled(spec: Spec, values: Mapping[str, Value], old: Spec | None) -> Spec:
 
 
 def renewed(spec: Spec, values: Mapping[str, Value]) -> Spec:
-    """``spec`` with those of ``values`` that are later than what it has taken up."""
+    """Return ``spec`` updated with those secret ``values`` that are newer than the ones it has."""
 
     def renew(file: File) -> File:
         value, origin = values.get(file.external), origin_of(file)
@@ -66,7 +66,7 @@ def renewed(spec: Spec, values: Mapping[str, Value]) -> Spec:
 
 
 def files_gone_back(before: Service, failed: Service) -> tuple[File, ...]:
-    """Those of ``before``, with their values of then, for a service that goes back from ``failed``."""
+    """Return the secret files for a rollback to ``before``: the old values, with the failed ones marked seen."""
     tried = {file.external: file.origin for file in failed.files if file.external}
     return tuple(replace(file, origin=tried.get(file.external, file.origin)) for file in before.files)
 
@@ -76,7 +76,7 @@ def _revised(spec: Spec, change: Callable[[File], File]) -> Spec:
 
 
 def _with_value(file: File, value: Value, version: str) -> File:
-    # Only holders know the instance, so nobody else can try guesses against a version.
+    # Only members know the instance id, so other nodes cannot use the version to guess the secret.
     salted = f"{value.generation.instance} {value.payload.digest}".encode()
     version = version or hashlib.sha256(salted).hexdigest()[:_VERSION_CHARACTERS]
     return replace(file, payload=value.payload, version=version, origin=str(value.generation))

@@ -1,14 +1,14 @@
-"""What each DNS name resolves to in one network. ``client_names`` has the answers that depend on who asks.
+"""Service discovery: build the DNS records of one network. ``client_names`` has the per-container answers.
 
 For the service ``web`` of the application ``shop``:
 
-    web, shop_web, aliases        its virtual address, or else its available replicas
-    tasks.web, tasks.shop_web     its available replicas
-    web.1, shop-web-1             the first replica, healthy or not
-    a hostname                    that container, healthy or not
+  web, shop_web, aliases        its virtual address, or else its available replicas
+  tasks.web, tasks.shop_web     its available replicas
+  web.1, shop-web-1             the first replica, healthy or not
+  a hostname                    that container, healthy or not
 
-As in Docker, a name may be followed by the network's domain: ``web.shop_default``. If two things have the same name, a
-service's name wins over a name with the application in it, that over an alias, and that over a hostname.
+As in Docker, a name may be followed by the network's domain: ``web.shop_default``. If names conflict, a service name
+wins, then a name that includes the application, then an alias, then a hostname.
 """
 
 from __future__ import annotations
@@ -32,36 +32,36 @@ from gary.spec.name_clashes import qualified_name
 _NAME_LENGTH_MAX: Final = 253
 
 Names = Mapping[str, tuple[str, ...]]
-"""The addresses of each name."""
+"""The IP addresses that each DNS name resolves to."""
 HostNames = Sequence[tuple[str, str]]
-"""Hostnames, each with the address of its container."""
+"""Pairs of a container's hostname and its IP address."""
 
 
 @dataclass(frozen=True, slots=True)
 class Zone:
-    """The DNS records of one network, as ``PrivateNetwork`` has them."""
+    """The DNS records of one network: ``names`` for forward lookups, and ``hosts`` for reverse lookups."""
 
     names: tuple[tuple[str, tuple[str, ...]], ...]
     hosts: tuple[tuple[str, str], ...]
 
 
 def zone(state: State, view: ClusterView, network: str, services: Mapping[str, Connected]) -> Zone:
-    """The records of one of the document's networks, in which ``services`` are."""
+    """Build the DNS records of ``network``, which contains ``services``."""
     hosts, domain = host_names_in(state, view, network), domain_of(state, network)
     names = with_domain(network_names(services.values(), hosts, network), domain)
-    # Docker answers a reverse lookup with the container's name and the network's.
-    preferred = [(f"{name}.{domain}", at) for one in services.values() for name, at in _compose_names(one)]
+    # Docker answers a reverse lookup with the container name followed by the network name.
+    preferred = [(f"{name}.{domain}", at) for connected in services.values() for name, at in _compose_names(connected)]
     canonical = {address: name for name, address in (*reversed(hosts), *preferred) if address in names.get(name, ())}
     return Zone(tuple(sorted(names.items())), tuple(sorted(canonical.items())))
 
 
 def domain_of(state: State, network: str) -> str:
-    """The name of that network under Compose: ``shop_default``, or ``proxy`` if it is shared."""
+    """Return the network's DNS domain, which is its Compose name: ``shop_default``, or ``proxy`` if it is shared."""
     return state.name if state.is_network else f"{state.name}_{network}"
 
 
 def with_domain(names: Names, domain: str) -> Names:
-    """``names``, each also with ``domain`` after it. Names that are too long for DNS are left out."""
+    """Return ``names`` plus each name with ``domain`` appended. Names that are too long for DNS are omitted."""
     both = {f"{name}.{domain}": addresses for name, addresses in names.items()} | dict(names)
     return {name: addresses for name, addresses in both.items() if len(name) <= LABEL_LENGTH_MAX or _fits(name)}
 
@@ -71,23 +71,25 @@ def _fits(name: str) -> bool:
 
 
 def network_names(services: Iterable[Connected], hosts: HostNames, network: str) -> Names:
-    """All names in that network, without its domain."""
+    """Return all DNS names in ``network`` with their addresses, without the domain suffix."""
     aliases: dict[str, list[Connected]] = {}
     qualified: dict[str, list[Connected]] = {}
     plain: dict[str, list[Connected]] = {}
     compose_names: list[tuple[str, str]] = []
     numbered: list[tuple[str, str]] = []
-    for one in services:
-        plain.setdefault(one.service.name, []).append(one)
-        if one.application:
-            qualified.setdefault(qualified_name(one.application, one.service.name), []).append(one)
-        for alias in aliases_of(one.service, network):
-            aliases.setdefault(alias, []).append(one)
-        compose_names += _compose_names(one)
-        numbered += ((numbered_name(one.service.name, replica.slot), replica.address) for replica in one.replicas)
+    for connected in services:
+        plain.setdefault(connected.service.name, []).append(connected)
+        if connected.application:
+            qualified.setdefault(qualified_name(connected.application, connected.service.name), []).append(connected)
+        for alias in aliases_of(connected.service, network):
+            aliases.setdefault(alias, []).append(connected)
+        compose_names += _compose_names(connected)
+        numbered += (
+            (numbered_name(connected.service.name, replica.slot), replica.address) for replica in connected.replicas
+        )
     return {
         **_grouped(hosts),
-        **{alias: _all_of(bearers) for alias, bearers in aliases.items()},
+        **{alias: _all_of(owners) for alias, owners in aliases.items()},
         **_grouped(compose_names),
         **_with_tasks(qualified),
         **_grouped(numbered),
@@ -100,60 +102,60 @@ def numbered_name(service: str, slot: Slot) -> str:
 
 
 def aliases_of(service: Service, network: str) -> list[str]:
-    """The service's further names in that network, in lower case. A hostname among them counts with its domain too."""
+    """Return the service's DNS aliases in ``network``, in lower case. A hostname is also listed with its domain."""
     names = [alias.name for alias in service.aliases if alias.network in ("", network)]
     if service.domainname and service.hostname in names:
         names.append(f"{service.hostname}.{service.domainname}")
     return list(dict.fromkeys(name.lower() for name in names))
 
 
-def _compose_names(one: Connected) -> Iterator[tuple[str, str]]:
-    for replica in one.replicas if one.application else ():
-        # The slot of a guest begins with the id of its application.
-        yield compose_name(one.application, f"{one.service.name}/{index_of(replica.slot)}"), replica.address
+def _compose_names(connected: Connected) -> Iterator[tuple[str, str]]:
+    for replica in connected.replicas if connected.application else ():
+        # In a shared network, a slot's name begins with the id of its application.
+        yield compose_name(connected.application, f"{connected.service.name}/{index_of(replica.slot)}"), replica.address
 
 
 def _grouped(named: Iterable[tuple[str, str]]) -> Names:
-    """A name whose address is empty exists, and has no address."""
+    """Group (name, address) pairs by name. An empty address creates a DNS name that resolves to nothing."""
     found: dict[str, tuple[str, ...]] = {}
     for name, address in named:
         found[name] = found.get(name, ()) + ((address,) if address else ())
     return found
 
 
-def _with_tasks(bearers: Mapping[str, Sequence[Connected]]) -> Names:
-    tasks = {f"tasks.{name}": _available(services) for name, services in bearers.items()}
-    return {name: _all_of(services) for name, services in bearers.items()} | tasks
+def _with_tasks(owners: Mapping[str, Sequence[Connected]]) -> Names:
+    tasks = {f"tasks.{name}": _available(services) for name, services in owners.items()}
+    return {name: _all_of(services) for name, services in owners.items()} | tasks
 
 
 def _all_of(services: Sequence[Connected]) -> tuple[str, ...]:
-    """What a name resolves to that all of ``services`` have."""
+    """Return the addresses for a DNS name that all of ``services`` share."""
     return services[0].named if len(services) == 1 else _available(services)
 
 
 def _available(services: Sequence[Connected]) -> tuple[str, ...]:
-    """The healthy replicas of all of them, or else the starting ones."""
-    healthy = tuple(address for one in services for address in one.healthy)
-    return healthy or tuple(address for one in services for address in one.starting)
+    """Return the addresses of the healthy replicas of ``services``, or of the starting ones if none is healthy."""
+    healthy = tuple(address for connected in services for address in connected.healthy)
+    return healthy or tuple(address for connected in services for address in connected.starting)
 
 
 # Hostnames
 
 
 def host_names_in(state: State, view: ClusterView, network: str) -> HostNames:
-    """The hostnames in one of the document's networks."""
+    """Return the hostname and IP address of each container in ``network``."""
     addresses = state.allocation.addresses(network)
     if not state.is_network:
         return promised_host_names(state, view, network, addresses)
-    present = (guest for guest in state.guests if guest.host_name and is_reachable(state, view, guest.node))
-    return [(guest.host_name, at) for guest in present if (at := addresses.get((guest.node, guest.slot)))]
+    present = (endpoint for endpoint in state.guests if endpoint.host_name and is_reachable(state, view, endpoint.node))
+    return [(endpoint.host_name, at) for endpoint in present if (at := addresses.get((endpoint.node, endpoint.slot)))]
 
 
 def promised_host_names(state: State, view: ClusterView, network: str, addresses: Addresses) -> HostNames:
-    """The hostnames of an application's containers in that network, also of those that are about to replace others."""
+    """Return the hostname and IP address of an application's containers in ``network``, including replacements."""
     found = []
-    versions: dict[int, str] = {}  # By identity: to hash a service costs more than all the rest.
-    for promise in (promise for standing in state.standing.values() for promise in standing):
+    versions: dict[int, str] = {}  # Keyed by id(), because hashing a service is slow.
+    for promise in (promise for promises in state.standing.values() for promise in promises):
         if not is_reachable(state, view, promise.node):
             continue
         for address_key, service in address_keys(state, promise.node, promise.slot).items():

@@ -1,4 +1,4 @@
-"""Which container of a slot gets its traffic."""
+"""Decide which of a slot's containers receives the slot's traffic."""
 
 from __future__ import annotations
 
@@ -10,30 +10,31 @@ from gary.reasons import ReasonCode
 
 
 def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:
-    """The promise that the others are to connect to: a healthy one before one that takes precedence.
+    """Return the promise of the container that should receive the slot's traffic, preferring a healthy one.
 
-    While a slot is handed over, the old container serves until the new one is healthy. But nobody is to write to a
-    second set of data, while the one that counts is not healthy. A container serves while its agent is away.
+    During a handover the old container serves until the new one is healthy. A stateful slot always uses the winning
+    promise, even if it is unhealthy, so that clients never write to a second copy of the data. A container keeps
+    serving while its agent is down.
     """
-    there = [one for one in state.standing.get(slot, ()) if may_run(state, view, one)]
+    candidates = [promise for promise in state.standing.get(slot, ()) if may_run(state, view, promise)]
     if not state.has_data(slot):
-        there.sort(key=lambda promise: not serves(promise))
-    return next(iter(there), None)
+        candidates.sort(key=lambda promise: not serves(promise))
+    return next(iter(candidates), None)
 
 
 def may_run(state: State, view: ClusterView, report: Promise | SharedEndpoint) -> bool:
-    """Whether the reported container can be reached. One from before its host's boot has died with the host."""
+    """Whether the reported container may still be running: its node is reachable and has not rebooted since."""
     return is_reachable(state, view, report.node) and report.boot_epoch >= view.host_epoch(report.node)
 
 
 def is_reachable(state: State, view: ClusterView, node: NodeId) -> bool:
-    """Whether what that node runs can be reached: its agent is there, or about to come back."""
+    """Whether the containers on ``node`` can be reached: its agent is up, or is expected back soon."""
     return (node in view.alive or node in view.awaited) and not state.is_gone(node)
 
 
 def serves(promise: Promise) -> bool:
-    """Healthy by its promiser's last word. After a restart of its agent it is soon told if that no longer holds.
+    """Whether the container can take traffic: its node last reported it healthy, and it is not a completed job.
 
-    A promise is also healthy when its container has completed, but then nothing listens.
+    The last report also counts after an agent restart, because the agent soon corrects it if it is no longer true.
     """
     return promise.state is PromiseState.HEALTHY and promise.reason_code is not ReasonCode.COMPLETED

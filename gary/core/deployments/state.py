@@ -1,6 +1,6 @@
-"""What a deployment's document says, as immutable values: all decisions are functions of a ``State``.
+"""The contents of a deployment's document as immutable values. All decisions are functions of a ``State``.
 
-The same for all who hold the same changes. How it is read and written is in ``document``.
+Nodes that have the same changes compute the same ``State``. The ``document`` module reads and writes it.
 """
 
 from __future__ import annotations
@@ -30,12 +30,16 @@ from gary.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
 
 UNKEPT_MAX = 128
-"""For so many slots of one service keepers are looked for at a time."""
+"""The maximum number of unassigned slots per service that are placed at a time."""
 _NUMBER = re.compile(r"[1-9][0-9]{0,8}")
 
 
 class Role(StrEnum):
-    """``invited`` by another, ``member`` by its own word; ``left`` of its own accord, ``forgotten`` by the others."""
+    """A node's membership in a deployment.
+
+    ``invited``: another member has invited it. ``member``: it has confirmed. ``left``: it has left voluntarily.
+    ``forgotten``: the other members have removed it.
+    """
 
     INVITED = "invited"
     MEMBER = "member"
@@ -52,17 +56,17 @@ class PromiseState(StrEnum):
     FAILING = "failing"
     WITHDRAWN = "withdrawn"
     UNFAMILIAR = "unfamiliar"
-    """Kept, in a way that only a later Gary knows."""
+    """A state that only a newer Gary version knows. The node counts as running the slot."""
 
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """A node's own statement: "I keep this slot at this generation".
+    """A node's record that it runs a slot (one replica) at a generation, with the replica's current state.
 
-    ``boot_epoch`` is the promiser's when it last said so: one from before its last start is no evidence of health.
-    ``once_healthy``: has once been healthy at ``generation``; never goes back. ``yielding``: somebody else may take
-    over, because it fails for good here or because the node is leaving. ``instead_of``: the nodes whose yielding
-    promise on this slot it replaces. ``further``: what a later Gary has said besides, packed.
+    ``boot_epoch``: the agent's boot epoch when it wrote this. A promise from before the agent's last start is no
+    evidence of health. ``once_healthy``: the slot has been healthy at ``generation``; never reset. ``yielding``:
+    another node may take over, because the slot keeps failing here or the node is leaving. ``instead_of``: the yielding
+    nodes that this promise replaces. ``further``: packed extra fields written by a newer Gary version.
     """
 
     node: NodeId
@@ -83,18 +87,18 @@ class Promise:
 
     @property
     def precedence(self) -> tuple[int, int, int, str]:
-        """Sorts the promises on one slot, the winner first: the higher generation, then the lower claim."""
+        """The sort key for competing promises on one slot. The higher generation wins, then the lower claim."""
         clock, author, _ = self.generation.order
         return (-clock, -author, self.claim.lamport, self.claim.node)
 
 
 @dataclass(frozen=True, slots=True)
 class Home:
-    """A node's own statement: "The data of this slot are here".
+    """A node's record that it has a slot's data (volumes and directories), which makes it the slot's home node.
 
-    ``turn``: how many homes the slot has had before. ``since``: the clock of the generation at which it first started
-    there, which tells older data from newer ones also where two sides have deployed anew without each other.
-    ``sources``: the volumes and directories. ``host``: what operators call the node, when nobody hears of it any more.
+    ``turn``: how many home nodes the slot had before. ``since``: the clock of the generation at which the slot first
+    started there. It tells older data from newer data, even if two sides of a partition deployed independently.
+    ``sources``: the volumes and directories. ``host``: the node's name, for display after the cluster has forgotten it.
     """
 
     node: NodeId
@@ -107,8 +111,9 @@ class Home:
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """An operator's word: the homes of ``slot`` before ``turn`` count no more. ``to``: the node at which it is to run;
-    empty: wherever it starts next.
+    """An operator command that moves a stateful slot to another node. Home records before ``turn`` become invalid.
+
+    ``to``: the node that must run the slot. If it is empty, the slot may start on any node.
     """
 
     slot: Slot
@@ -118,10 +123,11 @@ class Move:
 
 @dataclass(frozen=True, slots=True)
 class TerminalStatus:
-    """A node's own statement: "What I kept on this slot has ended for good".
+    """A node's record that a slot's container has exited and will not be restarted.
 
-    ``turn``: how often anybody has said so of the slot before. ``fingerprint``: of the container; empty: what was said
-    before counts no more. ``reason``: why it was given up; empty: it has completed, and nobody runs it again.
+    ``turn``: how many such records the slot had before. ``fingerprint``: the container's configuration hash; empty
+    clears the earlier records. ``reason``: why the node gave up restarting it; empty if it completed successfully, and
+    then no node runs it again.
     """
 
     node: NodeId
@@ -132,7 +138,7 @@ class TerminalStatus:
 
 
 class Stage(StrEnum):
-    """Of a trial. At one generation it only goes forward, in this order."""
+    """The stage of a slot's update. Within one generation it only advances, in this order."""
 
     OPEN = "open"
     FAILED = "failed"
@@ -141,9 +147,10 @@ class Stage(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class UpdateStatus:
-    """A node's own statement: "So it goes with the update of this slot to ``generation``".
+    """A node's record of the progress of one slot's update to ``generation``.
 
-    ``replaces``: the generation of the container that ran here. ``before``: the last one that ran well on the slot.
+    ``replaces``: the generation of the old container on this node. ``before``: the last generation that ran
+    successfully on the slot, which is the rollback target.
     """
 
     node: NodeId
@@ -157,7 +164,7 @@ class UpdateStatus:
 
 @dataclass(frozen=True, slots=True)
 class Rollback:
-    """A node's own statement: "What ``origin`` wants of this service has failed; it is as in ``before`` again"."""
+    """A node's record that a service's update to generation ``origin`` failed and was rolled back to ``before``."""
 
     node: NodeId
     service: str
@@ -168,7 +175,7 @@ class Rollback:
 
 @dataclass(frozen=True, slots=True)
 class DocumentMember:
-    """``inviter``: who has named it; the node itself if it is ``State.unheard``."""
+    """A node's membership entry. ``inviter``: the node that added it, or the node itself (see ``State.unheard``)."""
 
     role: Role
     inviter: NodeId
@@ -176,7 +183,10 @@ class DocumentMember:
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """Whether an operator may command, who said so, and the word by which the operator knows a member."""
+    """An operator's permission to manage the deployment.
+
+    ``by``: the node that granted or revoked it. ``watchword``: the secret with which the operator verifies members.
+    """
 
     is_granted: bool
     by: NodeId
@@ -185,10 +195,10 @@ class Grant:
 
 @dataclass(frozen=True)
 class State:
-    """What a document says, as one immutable value; the same for all who hold the same changes.
+    """The contents of a deployment's document as one immutable value. Nodes with the same changes get the same value.
 
-    ``superseded``: earlier generations whose specs nobody needs any more. ``format``: what the document may hold; see
-    ``gary.formats``.
+    ``superseded``: earlier generations whose specs were discarded. ``format``: the document's format version (see
+    ``gary.formats``).
     """
 
     specs: Mapping[Generation, Spec] = field(default_factory=dict)
@@ -213,17 +223,19 @@ class State:
     malformed: int = 0
     format: int = formats.FIRST
     void_lamport: int = 0
-    """The highest claim of promises that are void. A new one is higher: it must not look like one of them."""
+    """The highest claim number among invalidated promises. A new claim must be higher, so that it differs from them."""
 
     @cached_property
     def effective(self) -> Generation | None:
-        """The generation that counts: the highest of an instance that lives; None once all are removed."""
+        """The current generation: the highest one that has not been removed. None if the deployment is removed."""
         living = [generation for generation in self.specs if generation.instance not in self.removed]
         return max(living, key=lambda generation: generation.order, default=None)
 
     @cached_property
     def instances(self) -> frozenset[str]:
-        """The lives of the deployment that have not ended: one, or several if it was deployed apart."""
+        """The ids of the deployment's instances that are not removed. There are several if it was created
+        independently.
+        """
         return frozenset(generation.instance for generation in self.specs) - self.removed
 
     @cached_property
@@ -232,12 +244,14 @@ class State:
 
     @cached_property
     def name(self) -> str:
-        """The deployment's name; all generations share it."""
+        """The deployment's name, which is the same in all generations."""
         return next((spec.name for spec in self.specs.values()), "")
 
     @cached_property
     def operators(self) -> Mapping[bytes, Grant]:
-        """Who may command the deployment from outside, by public key: all that may command an instance that lives."""
+        """The operators that may manage this deployment remotely, by public key. Grants of removed instances are
+        ignored.
+        """
         living = {generation.instance for generation in self.specs} - self.removed
         return {key: grant for (instance, key), grant in self.grants.items() if grant.is_granted and instance in living}
 
@@ -247,17 +261,20 @@ class State:
 
     @property
     def before_removal(self) -> State:
-        """As if its last instance had not been removed. The containers of that one may still be stopping."""
+        """This state as if the deployment had not been removed, for use while its containers are still stopping."""
         return self._revived if self.is_removed and self.specs else self
 
     @cached_property
     def _revived(self) -> State:
-        return replace(self, removed=self.removed - {max(self.specs, key=lambda one: one.order).instance})
+        return replace(self, removed=self.removed - {max(self.specs, key=lambda generation: generation.order).instance})
 
     @cached_property
     def clock(self) -> int:
-        """The highest hybrid logical clock in it, or that a member may give to a rollback without being heard here."""
-        reserved = sum(one.update.failure_action is FailureAction.ROLLBACK for one in self.services.values())
+        """The highest hybrid logical clock of any generation, plus the values reserved for automatic rollbacks.
+
+        Another member may already have written such a rollback without this node knowing.
+        """
+        reserved = sum(service.update.failure_action is FailureAction.ROLLBACK for service in self.services.values())
         return reserved + max((generation.clock for generation in self.specs), default=0)
 
     @cached_property
@@ -266,7 +283,7 @@ class State:
 
     @cached_property
     def by_slot(self) -> Mapping[Slot, tuple[Promise, ...]]:
-        """All promises by slot, withdrawn ones too."""
+        """All promises by slot, including withdrawn ones."""
         found: dict[Slot, list[Promise]] = {}
         for promise in self.promises:
             found.setdefault(promise.slot, []).append(promise)
@@ -274,7 +291,7 @@ class State:
 
     @cached_property
     def standing(self) -> Mapping[Slot, tuple[Promise, ...]]:
-        """The promises that are not withdrawn by slot, the winner first: who has the slot's data wins."""
+        """The active (not withdrawn) promises by slot, the winner first. The node that has the slot's data wins."""
         found: dict[Slot, list[Promise]] = {}
         for promise in self.promises:
             if promise.state is not PromiseState.WITHDRAWN:
@@ -282,13 +299,15 @@ class State:
         return {slot: tuple(sorted(promises, key=self.precedence)) for slot, promises in found.items()}
 
     def precedence(self, promise: Promise) -> tuple[bool, int, int, int, str]:
-        """Sorts the promises on one slot, the winner first: the node where its data are, then by ``Promise``."""
+        """Return the sort key for competing promises on a slot: the node with the data wins, then
+        ``Promise.precedence``.
+        """
         home = self.at_home.get(promise.slot) if self.has_data(promise.slot) else None
         return (home is not None and home.node != promise.node, *promise.precedence)
 
     @cached_property
     def turns(self) -> Mapping[Slot, Move]:
-        """The latest word of an operator on each slot that had one."""
+        """The latest move command for each slot that an operator has moved to another node."""
         found: dict[Slot, Move] = {}
         for move in sorted(self.moves, key=lambda move: (move.turn, move.to)):
             found[move.slot] = move
@@ -296,9 +315,9 @@ class State:
 
     @cached_property
     def at_home(self) -> Mapping[Slot, Home]:
-        """Where the data of each slot are, as the node itself has said.
+        """The record of which node has each stateful slot's data.
 
-        Of those that say so, the latest turn counts, and in that the slot's first start.
+        If several nodes claim a slot, the highest ``turn`` wins, and then the node where the slot started first.
         """
         found: dict[Slot, Home] = {}
         for home in sorted(self.homes, key=lambda home: (-home.turn, home.since, home.node)):
@@ -307,11 +326,11 @@ class State:
         return found
 
     def data_at(self, node: NodeId) -> Mapping[Slot, Home]:
-        """The slots of which ``node`` has data that count, even if another one has those that come first."""
+        """Return the slots that have valid data on ``node``, even if another node's copy takes precedence."""
         return {home.slot: home for home in self.homes if home.node == node and home.turn >= self._turn(home.slot)}
 
     def next_turn(self, slot: Slot) -> int:
-        """The turn that ends all homes of ``slot`` so far."""
+        """Return the version number for a move of ``slot`` that invalidates all its existing home node records."""
         home = self.at_home.get(slot)
         return 1 + max(self._turn(slot), 0 if home is None else home.turn)
 
@@ -333,18 +352,20 @@ class State:
 
     @cached_property
     def replicas(self) -> tuple[Slot, ...]:
-        """The slots of all services that run in a number of replicas, in order."""
+        """The slots of all replicated (not global) services, in order."""
         return tuple(f"{name}/{index}" for name, count in self._counts.items() for index in range(1, count + 1))
 
     @cached_property
     def _counts(self) -> Mapping[str, int]:
-        return {name: one.replicas for name, one in sorted(self.services.items()) if one.mode is Mode.REPLICATED}
+        return {
+            name: service.replicas for name, service in sorted(self.services.items()) if service.mode is Mode.REPLICATED
+        }
 
     @cached_property
     def current_replicas(self) -> tuple[Slot, ...]:
-        """Those that are kept or have data, and of each service the first of the others, in order.
+        """The replica slots that run or have data, plus a limited number of unassigned slots per service, in order.
 
-        Somebody may ask for far more than there is room for. The rest gets its turn as these are taken.
+        A spec may request far more replicas than the cluster can run. The rest are added as these are placed.
         """
         if all(count <= UNKEPT_MAX for count in self._counts.values()):
             return self.replicas
@@ -373,55 +394,56 @@ class State:
 
     @cached_property
     def networks(self) -> tuple[str, ...]:
-        """The private networks of its own that something is in, be it wanted or still kept, in order."""
+        """The sorted names of the deployment's own private networks that current or still running services use."""
         return tuple(sorted(self.allocation.layouts))
 
     @cached_property
     def shared(self) -> tuple[Network, ...]:
-        """The networks that it shares with other applications, each as the latest spec has it that is in use."""
+        """The networks that this application shares with others, each as defined in the latest spec that is in use."""
         found = {network.name: network for spec in self._in_use for network in spec.networks if network.external_name}
         return tuple(found.values())
 
     @cached_property
     def _in_use(self) -> tuple[Spec, ...]:
-        """The specs that are wanted, or at which something is still kept, the latest one last."""
-        kept = {promise.generation for promises in self.standing.values() for promise in promises}
-        # With ``start-first`` the old container runs on after the promise has moved.
-        kept.update(
-            trial.replaces
-            for trial in self.trials
-            if trial.stage is Stage.OPEN and any(one.node == trial.node for one in self.standing.get(trial.slot, ()))
+        """The current spec and the older specs that containers still run with, oldest first."""
+        running = {promise.generation for promises in self.standing.values() for promise in promises}
+        # With ``start-first``, the old container keeps running after the promise has moved to the new generation.
+        running.update(
+            status.replaces
+            for status in self.trials
+            if status.stage is Stage.OPEN
+            and any(item.node == status.node for item in self.standing.get(status.slot, ()))
         )
-        generations = self.specs.keys() & {*kept, self.effective}
-        return tuple(self.specs[one] for one in sorted(generations, key=lambda one: one.order))
+        generations = self.specs.keys() & {*running, self.effective}
+        return tuple(self.specs[item] for item in sorted(generations, key=lambda item: item.order))
 
     @property
     def is_network(self) -> bool:
-        """It is no application, but a network that applications share."""
+        """Whether this deployment is a network that applications share, rather than an application."""
         return self.spec is not None and self.spec.is_network
 
     @property
     def value(self) -> Payload | None:
-        """What it holds if it is no application, but an external secret."""
+        """The secret's value if this deployment is an external secret, otherwise None."""
         return None if self.spec is None else self.spec.value
 
     @property
     def takes_guests(self) -> bool:
-        """Applications share it, and their members are let in."""
+        """Whether this is a shared network or an external secret, which the members of its applications may join."""
         return self.is_network or self.value is not None
 
     @cached_property
     def secrets(self) -> Mapping[str, Generation]:
-        """The external secrets that the effective spec uses: see ``secret_values.origins``."""
+        """The external secrets that the current spec uses, each with the generation of its value."""
         return {} if self.spec is None else origins(self.spec)
 
     def runs_on(self, node: NodeId) -> bool:
-        """Whether ``node`` keeps a slot of it, or uses the network or the secret that it is."""
-        return bool(self.promises_of(node)) or any(guest.node == node for guest in self.guests)
+        """Whether ``node`` runs a slot of this deployment, or uses it as a shared network or an external secret."""
+        return bool(self.promises_of(node)) or any(endpoint.node == node for endpoint in self.guests)
 
     @cached_property
     def allocation(self) -> Allocation:
-        """Who has which addresses in these networks. Who has left or was forgotten has no subnets."""
+        """The IP address allocation of the deployment's networks. Nodes that are no longer members have no subnets."""
         subnets = tuple(claim for claim in self.subnets if not self.is_gone(claim.node))
         layouts = {network: layout_of(spec, network) for spec in self._in_use for network in _own_networks(spec)}
         return Allocation(layouts, self.ranges, subnets, self.virtuals, self.addresses)
@@ -434,32 +456,32 @@ class State:
         return frozenset(name for name, service in self.services.items() if specs.has_home(service))
 
     def has_data(self, slot: Slot) -> bool:
-        """Whether the effective spec says that ``slot`` writes what would be missed on another host."""
+        """Whether ``slot`` is stateful: the current spec has it write data that would be missing on another host."""
         return service_of(slot) in self._with_data
 
     @cached_property
     def sharing(self) -> Mapping[str, frozenset[str]]:
-        """``spec.sharing`` of the effective spec."""
+        """For each service that shares data with other services, the services that must run on the same node."""
         return {} if self.spec is None else specs.sharing(self.spec)
 
     @cached_property
     def network_owners(self) -> frozenset[str]:
-        """The services whose containers' networks others use."""
+        """The names of the services whose network namespace another service uses (``network_mode: service:NAME``)."""
         return frozenset(service.network_of for service in self.services.values() if service.network_of)
 
     def is_understood(self, slot: Slot, generation: Generation | None = None) -> bool:
-        """Whether this Gary can read all that the spec of ``generation`` (None: the effective one) says of a slot."""
+        """Whether this Gary version can read the slot's whole service definition in ``generation`` (None: current)."""
         spec = self.spec if generation is None else self.specs.get(generation)
         service = None if spec is None else spec.service(service_of(slot))
         return spec is None or service is None or not (spec.unread or service.unread)
 
     def wants(self, slot: Slot) -> bool:
-        """Whether the effective spec asks for ``slot``. Which nodes a global service is for, no spec says."""
+        """Whether the current spec requires ``slot``. For a global service this is true for any node."""
         service = self.service(slot)
         return service is not None and (service.mode is Mode.GLOBAL or self._is_replica(slot))
 
     def is_current(self, promise: Promise) -> bool:
-        """Whether the promised container is the one that the effective spec wants, whichever generation named it."""
+        """Whether the promised container matches the current spec, so that it needs no update."""
         if self.effective is None:
             return False
         service = service_of(promise.slot)
@@ -470,91 +492,94 @@ class State:
         return self._by_place.get((node, slot))
 
     def promises_of(self, node: NodeId) -> tuple[Promise, ...]:
-        """That node's promises which it has not withdrawn."""
+        """Return the active (not withdrawn) promises of ``node``: one for each slot that it runs."""
         return self._by_node.get(node, ())
 
     def promised(self, promise: Promise) -> Service | None:
-        """The service as ``promise`` keeps it, which may be an earlier generation's."""
+        """Return the service definition that ``promise`` runs, which may be from an older generation."""
         spec = self.specs.get(promise.generation)
         return None if spec is None else spec.service(service_of(promise.slot))
 
     @cached_property
     def last_endings(self) -> Mapping[Slot, TerminalStatus]:
-        """The latest word on each slot on which anything has ended for good."""
-        return {ending.slot: ending for ending in sorted(self.endings, key=lambda ending: (ending.turn, ending.node))}
+        """The latest terminal status of each slot whose container has ever exited permanently."""
+        return {status.slot: status for status in sorted(self.endings, key=lambda status: (status.turn, status.node))}
 
     @cached_property
     def _endings_by_place(self) -> Mapping[tuple[NodeId, Slot], TerminalStatus]:
-        return {(ending.node, ending.slot): ending for ending in self.endings}
+        return {(status.node, status.slot): status for status in self.endings}
 
     def ending(self, promise: Promise) -> TerminalStatus | None:
-        """How the container that ``promise`` is about has ended for good, if it has."""
-        ending = self._endings_by_place.get((promise.node, promise.slot))
+        """Return the record that the promised container has exited permanently, or None if it has not."""
+        status = self._endings_by_place.get((promise.node, promise.slot))
         promised = self.fingerprints.get((promise.generation, service_of(promise.slot)))
-        return ending if ending is not None and ending.fingerprint == promised else None
+        return status if status is not None and status.fingerprint == promised else None
 
     def has_completed(self, slot: Slot, node: NodeId) -> bool:
-        """Whether ``node`` need not run what the effective spec wants for ``slot``, since that has been done.
+        """Whether the slot's job has already completed with the current configuration, so ``node`` need not run it.
 
-        What a service has written is done only where it is.
+        A job that writes data counts as completed only on the node that has the data.
         """
-        ending = self.last_endings.get(slot)
-        if ending is None or self.effective is None or ending.reason or (self.has_data(slot) and ending.node != node):
+        status = self.last_endings.get(slot)
+        if status is None or self.effective is None or status.reason or (self.has_data(slot) and status.node != node):
             return False
-        return ending.fingerprint == self.fingerprints.get((self.effective, service_of(slot)))
+        return status.fingerprint == self.fingerprints.get((self.effective, service_of(slot)))
 
     @cached_property
     def _trials_by_place(self) -> Mapping[tuple[NodeId, Slot], UpdateStatus]:
-        return {(trial.node, trial.slot): trial for trial in self.trials}
+        return {(status.node, status.slot): status for status in self.trials}
 
     def trial(self, node: NodeId, slot: Slot) -> UpdateStatus | None:
         return self._trials_by_place.get((node, slot))
 
     @cached_property
     def last_trials(self) -> Mapping[Slot, UpdateStatus]:
-        """Of each slot the trial of the latest generation that has come farthest."""
-        stages, living = list(Stage), (one for one in self.trials if one.generation.instance not in self.removed)
-        in_order = sorted(living, key=lambda one: (one.generation.order, stages.index(one.stage), one.node))
-        return {trial.slot: trial for trial in in_order}
+        """The most recent update status of each slot: the highest generation, then the most advanced stage."""
+        stages, living = (
+            list(Stage),
+            (status for status in self.trials if status.generation.instance not in self.removed),
+        )
+        in_order = sorted(living, key=lambda status: (status.generation.order, stages.index(status.stage), status.node))
+        return {status.slot: status for status in in_order}
 
     @cached_property
     def failed_trials(self) -> tuple[UpdateStatus, ...]:
-        """Of the slots whose update to the effective generation has failed."""
+        """The update statuses of the slots whose update to the current generation has failed."""
         last = self.last_trials.values()
-        return tuple(one for one in last if one.stage is Stage.FAILED and one.generation == self.effective)
+        return tuple(status for status in last if status.stage is Stage.FAILED and status.generation == self.effective)
 
     @cached_property
     def gone_back(self) -> Mapping[str, Rollback]:
-        """The services that have gone back since an operator's last change, by name: see ``rollbacks``."""
-        origin = max((one.origin for one in self.rollbacks), key=lambda one: one.order, default=None)
+        """The services that were rolled back automatically since the last operator change, by name."""
+        origin = max((item.origin for item in self.rollbacks), key=lambda item: item.order, default=None)
         if origin is None or self.effective is None or origin.instance != self.effective.instance:
             return {}
-        found = {one.service: one for one in self.rollbacks if one.origin == origin}
+        found = {item.service: item for item in self.rollbacks if item.origin == origin}
         return found if self.effective.clock <= origin.clock + len(found) else {}
 
     @cached_property
     def failures(self) -> frozenset[tuple[NodeId, Slot]]:
-        """Where slots have failed for good since the last deploy: with each, all may try again."""
+        """The (node, slot) pairs that have failed permanently since the last deploy. Each deploy clears them."""
         return frozenset((node, slot) for generation, node, slot in self.verdicts if generation == self.effective)
 
     @property
     def is_failing(self) -> bool:
-        """Whether a slot or its update fails, or it has failed for good on a node."""
+        """Whether any slot or update is failing, or a slot has failed permanently on some node."""
         promises = (promise for slot in self.current_replicas for promise in self.standing.get(slot, ()))
         has_failed = bool(self.failures or self.failed_trials)
         return has_failed or any(promise.state is PromiseState.FAILING for promise in promises)
 
     def failed_at(self, slot: Slot) -> frozenset[NodeId]:
-        """The nodes on which ``slot`` has failed for good since the last deploy: with each, they may try again."""
+        """Return the nodes on which ``slot`` has failed permanently since the last deploy. Each deploy clears them."""
         return frozenset(node for node, failed in self.failures if failed == slot)
 
     def is_gone(self, node: NodeId) -> bool:
-        """Whether ``node`` was a member, and has left or was forgotten."""
+        """Whether ``node`` was a member of the deployment and has left or been removed."""
         membership = self.members.get(node)
         return membership is not None and membership.role in GONE
 
     def number(self, generation: Generation) -> int:
-        """The generation's place in the deployment's history, from 1; what people are shown."""
+        """Return the generation number that users see: its position in the deployment's history, starting at 1."""
         earlier = [
             g
             for g in {*self.specs, *self.superseded}
@@ -564,20 +589,24 @@ class State:
 
     @cached_property
     def unheard(self) -> frozenset[NodeId]:
-        """The nodes that have data of the deployment from before, and have yet to say of which slots.
+        """The nodes that have data from an earlier deploy and have not yet reported which slots it belongs to.
 
-        Gossip tells of them at first. It forgets who is away for days, and the document does not.
+        Gossip reports these nodes first, but forgets a node that is down for days. The document keeps them.
         """
         named = (Role.INVITED, Role.FORGOTTEN)
-        return frozenset(node for node, one in self.members.items() if one.role in named and one.inviter == node)
+        return frozenset(
+            node for node, member in self.members.items() if member.role in named and member.inviter == node
+        )
 
     @cached_property
     def holders(self) -> tuple[NodeId, ...]:
-        """The nodes that hold the document or were asked to: neither left nor forgotten."""
+        """The nodes that store the deployment's document or were invited to, and have not left or been removed."""
         return tuple(node for node, membership in sorted(self.members.items()) if membership.role not in GONE)
 
 
 def _own_networks(spec: Spec) -> list[str]:
     if spec.is_network:
         return [network.name for network in spec.networks]
-    return sorted({network for one in spec.services for network in networks_of(one) if spec.shared(network) is None})
+    return sorted(
+        {network for service in spec.services for network in networks_of(service) if spec.shared(network) is None}
+    )

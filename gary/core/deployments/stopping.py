@@ -1,8 +1,8 @@
-"""Containers keep their networks until they exit.
+"""Keep a stopping container connected to its networks until it exits.
 
-A document stops mentioning a container as soon as the container is to stop: its promise is withdrawn or moves to the
-next generation, or the deployment is removed. The host's network is therefore made from a state in which this node
-still promises such a container. That state is local, and is never written.
+The document stops listing a container as soon as the container is due to stop: its promise is withdrawn or moves to the
+next generation, or the deployment is removed. So the host's network is configured from a modified state in which this
+node still promises such a container. That state is local and never written.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from gary.runtime.base import Container, ContainerState
 
 
 class NetworkState:
-    """Remembers its last answer: a new ``State`` has to compute all its properties again."""
+    """Adds stopping containers to a ``State``. Caches the last result, because a new ``State`` is costly."""
 
     def __init__(self) -> None:
         self._last: tuple[State, Sequence[Promise], State] | None = None
 
     def of(self, state: State, node: NodeId, boot_epoch: int, containers: Iterable[Container]) -> State:
-        """``state`` with a promise for each of the ``containers`` of ``node`` that is stopping."""
+        """Return ``state`` with an extra promise for each container on ``node`` that is stopping."""
         state = state.before_removal
         stopping = list(_promises(state, node, boot_epoch, containers))
         if not stopping:
@@ -32,33 +32,43 @@ class NetworkState:
             return state
         if self._last is None or self._last[0] is not state or self._last[1] != stopping:
             slots = {promise.slot for promise in stopping}
-            others = (one for one in state.promises if one.node != node or one.slot not in slots)
+            others = (promise for promise in state.promises if promise.node != node or promise.slot not in slots)
             self._last = state, stopping, replace(state, promises=(*others, *stopping))
         return self._last[2]
 
 
 def _promises(state: State, node: NodeId, boot_epoch: int, containers: Iterable[Container]) -> Iterator[Promise]:
-    """They get no traffic, and their claims lose against all others."""
-    running = by_slot(one for one in containers if one.state is ContainerState.RUNNING)
+    """Yield a placeholder promise for each stopping container. It gets no traffic and loses to all other promises."""
+    running = by_slot(container for container in containers if container.state is ContainerState.RUNNING)
     for slot, present in sorted(running.items()):
         fingerprints = {container.labels.fingerprint for container in present}
         if _is_covered(state, state.promise(node, slot), fingerprints):
             continue
         if (generation := _generation(state, slot, fingerprints)) is not None:
             claim = Claim(sys.maxsize, node)
-            yield Promise(node, slot, claim, generation, boot_epoch, PromiseState.STARTING, reason="it is stopping")
+            yield Promise(
+                node, slot, claim, generation, boot_epoch, PromiseState.STARTING, reason="the container is stopping"
+            )
 
 
-def _is_covered(state: State, mine: Promise | None, fingerprints: set[str]) -> bool:
-    """Whether the promise accounts for the running containers. With ``start-first`` it has a seat for each."""
-    if mine is None or mine.state is PromiseState.WITHDRAWN:
+def _is_covered(state: State, own: Promise | None, fingerprints: set[str]) -> bool:
+    """Whether the slot's promise already accounts for its running containers. With ``start-first`` it covers both."""
+    if own is None or own.state is PromiseState.WITHDRAWN:
         return False
-    name = service_of(mine.slot)
-    expected = (state.fingerprints.get((one, name)) for one in (mine.generation, state.effective) if one is not None)
-    return mine.state is PromiseState.HEALTHY or not fingerprints.isdisjoint(expected)
+    name = service_of(own.slot)
+    expected = (
+        state.fingerprints.get((generation, name))
+        for generation in (own.generation, state.effective)
+        if generation is not None
+    )
+    return own.state is PromiseState.HEALTHY or not fingerprints.isdisjoint(expected)
 
 
 def _generation(state: State, slot: Slot, fingerprints: set[str]) -> Generation | None:
-    """The latest one that describes such a container."""
-    alike = (one for one in state.specs if state.fingerprints.get((one, service_of(slot))) in fingerprints)
-    return max(alike, key=lambda one: one.order, default=None)
+    """Return the latest generation in which the slot's service has one of these configuration hashes."""
+    alike = (
+        generation
+        for generation in state.specs
+        if state.fingerprints.get((generation, service_of(slot))) in fingerprints
+    )
+    return max(alike, key=lambda generation: generation.order, default=None)

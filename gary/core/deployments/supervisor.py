@@ -40,7 +40,14 @@ from gary.core.deployments.outages import (
     promise_without_engine,
     wake_up_at_engine_timeouts,
 )
-from gary.core.deployments.placement import AvailableResources, after, per_node_max, refusal, requirement
+from gary.core.deployments.placement import (
+    DATA_ELSEWHERE,
+    AvailableResources,
+    after,
+    per_node_max,
+    refusal,
+    requirement,
+)
 from gary.core.deployments.reconciler import (
     Containers,
     Start,
@@ -67,8 +74,10 @@ from gary.spec import Service
 
 
 class SlotSupervisor:
-    """``restart_states``: what is remembered of each slot kept here between two looks; none of it is in the document.
-    ``is_synced_with_all()``: all fellows have told since this node's start what they keep, or had the time to.
+    """Runs this node's replicas of one deployment, and reports their state in the deployment's document.
+
+    ``restart_states``: the restart counters of each slot on this node, kept in memory only. ``is_synced_with_all()``:
+    whether all other members have sent their changes since the agent started, or have timed out.
     """
 
     def __init__(
@@ -83,56 +92,61 @@ class SlotSupervisor:
         self._updater = SlotUpdater(id, here, self._operations, self.restart_states)
         self._outages = Outages(here, is_synced_with_all)
         self._with_anonymous_data: set[Slot] = set()
-        """Slots that have run well here and wrote to anonymous volumes. The engine may not answer when that matters."""
+        """Slots that have been healthy on this node and use anonymous volumes. Cached for when the engine is down."""
 
     def containers(self) -> Containers:
+        """Return this deployment's containers on this node, by slot."""
         return by_slot(self._node.engines.containers(self._id))
 
     @property
     def is_busy(self) -> bool:
-        """An operation is under way."""
+        """Whether a container is being created, started or stopped."""
         return bool(self._operations.busy) or self._updater.is_busy
 
     def slots_here(self, state: State) -> set[Slot]:
-        """Where this node's containers are, or may be: an engine that does not answer cannot tell."""
+        """Return the slots that have a container on this node, or may have one because their engine is down."""
         own = [promise for promise in state.promises if promise.node == self._node.node]
         unseen = (p.slot for p in own if engine_down_since(self._node, state, p) is not None)
         return {*self.containers(), *self._operations.busy, *unseen}
 
-    # Taking on
+    # Accepting slots
 
     def consider(
         self, state: State, view: ClusterView, slot: Slot, room: AvailableResources, taken: int
     ) -> tuple[str | None, AvailableResources]:
-        """Why this node does not take ``slot``, or None and the room that is left."""
+        """Decide whether this node accepts an invitation to run ``slot``.
+
+        Return the reason to decline (None to accept) and the remaining free capacity. ``taken``: how many slots of the
+        same invitation were already accepted.
+        """
         service = state.service(slot)
         if service is None or not state.wants(slot):
-            return "the slot is not wanted any more", room
+            return "the slot is no longer part of the deployment", room
         if not state.is_understood(slot):
-            return "its Gary does not know all that the service needs", room
-        mine = state.promise(self._node.node, slot)
-        if mine is not None and mine.state is not PromiseState.WITHDRAWN:
+            return "the node's Gary version does not support this service", room
+        own = state.promise(self._node.node, slot)
+        if own is not None and own.state is not PromiseState.WITHDRAWN:
             return None, room
-        situation = keeping(state, view, slot)
-        if situation.holder is not None and not situation.replaceable:
-            return f"it is kept by {self._node.cluster.display_name(situation.holder.node)}", room
-        if situation.places and self._node.node not in situation.places:
-            return "its data are elsewhere", room
-        if unconnected := reason_to_decline(self._id, self._node, state, service, is_bound=bool(situation.places)):
-            return unconnected, room
+        assignment = keeping(state, view, slot)
+        if assignment.holder is not None and not assignment.replaceable:
+            return f"the replica already runs on {self._node.cluster.display_name(assignment.holder.node)}", room
+        if assignment.places and self._node.node not in assignment.places:
+            return DATA_ELSEWHERE, room
+        if objection := reason_to_decline(self._id, self._node, state, service, is_bound=bool(assignment.places)):
+            return objection, room
         limit = per_node_max(service)
-        here = [p for p in state.promises_of(self._node.node) if state.service(p.slot) is service]
-        if limit and len(here) + taken >= limit:
-            return f"at most {limit} per node", room
+        local_replicas = [p for p in state.promises_of(self._node.node) if state.service(p.slot) is service]
+        if limit and len(local_replicas) + taken >= limit:
+            return f"the limit of replicas per node ({limit}) is reached", room
         needed = requirement(service)
         reason = refusal(needed, room)
         return (reason, room) if reason else (None, after(room, needed))
 
     def claim(self, draft: Draft, state: State, view: ClusterView, slot: Slot) -> None:
-        """Promise ``slot``, if this node does not keep it already."""
+        """Add this node's promise to run ``slot`` to ``draft``, unless the node already runs the slot."""
         assert state.effective is not None
-        mine = state.promise(self._node.node, slot)
-        if mine is not None and mine.state is not PromiseState.WITHDRAWN:
+        own = state.promise(self._node.node, slot)
+        if own is not None and own.state is not PromiseState.WITHDRAWN:
             return
         promise = Promise(
             node=self._node.node,
@@ -148,19 +162,19 @@ class SlotSupervisor:
         reset_terminal_status(state, self._node.node, slot, draft)
 
     def adoptable(self, state: State, view: ClusterView, containers: Containers) -> list[Slot]:
-        """Slots that nobody keeps and whose container runs here: this node may promise them at once.
+        """Return the unassigned slots whose container already runs on this node, so the node can claim them at once.
 
-        That happens when this node has withdrawn its promise, and the slot is vacant again before the container is
-        stopped.
+        This happens when the node has withdrawn its promise and the slot becomes unassigned again before the container
+        is stopped.
         """
         found: list[Slot] = []
         for slot, present in containers.items():
             service = state.service(slot)
-            mine = state.promise(self._node.node, slot)
-            is_over = mine is not None and (
+            own = state.promise(self._node.node, slot)
+            is_barred = own is not None and (
                 self._node.advertising.is_draining or self._node.node in state.failed_at(slot)
             )
-            is_open = is_wanted(state, view, slot) and slot not in self._operations.busy and not is_over
+            is_open = is_wanted(state, view, slot) and slot not in self._operations.busy and not is_barred
             if service is None or not is_open or not state.is_understood(slot):
                 continue
             fits = any(
@@ -174,16 +188,20 @@ class SlotSupervisor:
     # Promises
 
     def observe_containers(self, state: State, containers: Containers, now: float, wake_up: WakeUp) -> None:
-        """Take in what the containers of this node's slots look like now."""
-        kept = set()
+        """Update the restart counters of this node's slots from their containers, and report failed containers."""
+        own_slots = set()
         for promise in state.promises_of(self._node.node):
-            kept.add(promise.slot)
+            own_slots.add(promise.slot)
             policy = restart_policy(state, promise)
             if policy is None or promise.slot in self._operations.busy:
                 continue
             restart_state = self.restart_states.get(promise.slot, RestartState())
-            ending = state.ending(promise) if restart_state == RestartState() else None
-            known = restart_state if ending is None else RestartState(completed=True, reason=ending.reason)
+            terminal_status = state.ending(promise) if restart_state == RestartState() else None
+            known = (
+                restart_state
+                if terminal_status is None
+                else RestartState(completed=True, reason=terminal_status.reason)
+            )
             container = promised_container(state, containers, promise)
             if container is not None and self._outages.was_unwatched(promise) and may_have_been_shut_down(container):
                 self._operations.mark_stopped(container)
@@ -197,17 +215,21 @@ class SlotSupervisor:
                 wake_up.by(settles_at_s(seen))
             if seen.retry_at_s > now:
                 wake_up.by(seen.retry_at_s)
-        for slot in [slot for slot in self.restart_states if slot not in kept]:
+        for slot in [slot for slot in self.restart_states if slot not in own_slots]:
             del self.restart_states[slot]
-        self._with_anonymous_data &= kept
-        self._operations.retain(kept)
-        self._updater.retain(state, kept)
+        self._with_anonymous_data &= own_slots
+        self._operations.retain(own_slots)
+        self._updater.retain(state, own_slots)
         self._outages.observe_engines(state)
         own = state.promises_of(self._node.node)
-        self._node.failures.observe(self._id, [one for p in own for one in self._failed(state, p, containers)])
+        self._node.failures.observe(
+            self._id, [failure for p in own for failure in self._failed_containers(state, p, containers)]
+        )
 
-    def _failed(self, state: State, promise: Promise, containers: Containers) -> Iterator[tuple[Container, str]]:
-        """The promised container and the one that starts beside it, if they have failed, each with the cause."""
+    def _failed_containers(
+        self, state: State, promise: Promise, containers: Containers
+    ) -> Iterator[tuple[Container, str]]:
+        """Yield the slot's current container and its replacement if they have failed, each with the cause."""
         slot, wanted = promise.slot, state.service(promise.slot)
         policies = {
             wanted_fingerprint(state, slot): None if wanted is None else wanted.restart,
@@ -222,9 +244,12 @@ class SlotSupervisor:
     def restate(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
     ) -> None:
-        """State each of this node's promises as it now has to be stated."""
+        """Bring this node's promises up to date with its containers, and add the changes to ``draft``.
+
+        This also records home nodes, permanent failures, finished jobs and the progress of updates.
+        """
         for promise in state.promises_of(self._node.node):
-            stated = self._stated(state, view, promise, containers, now, wake_up)
+            stated = self._current_promise(state, view, promise, containers, now, wake_up)
             home = (
                 after_others(state, promise.node, promise.slot)
                 if promise.slot in self._operations.without_data
@@ -232,20 +257,20 @@ class SlotSupervisor:
             )
             if home is not None:
                 draft.settle(home)
-                stated = self._withdrawn(promise, Withdrawal("its data are elsewhere"))
+                stated = self._withdrawn(promise, Withdrawal(DATA_ELSEWHERE))
             has_to_stay = not self._node.advertising.is_draining and self._has_to_stay(state, view, promise.slot)
             if stated.yielding and has_to_stay:
-                stated = replace(stated, yielding=False)  # Whatever is wrong with it, nobody else could take it.
+                stated = replace(stated, yielding=False)  # No other node could take over the slot.
             if containers.get(promise.slot) and not stated.yielding and stated.state is not PromiseState.WITHDRAWN:
                 record_home(
                     self._node, state, promise, containers, draft, is_synced_with_all=self._is_synced_with_all()
                 )
             if stated != promise:
                 draft.promise(stated)
-                self._tell_of_change(state, promise, stated)
+                self._log_state_change(state, promise, stated)
                 if stated.once_healthy and not promise.once_healthy:
-                    self._tell_of_data_left_behind(state, containers, stated)
-                if self._has_failed_for_good(state, promise, stated):
+                    self._log_volumes_left_behind(state, containers, stated)
+                if self._has_failed_permanently(state, promise, stated):
                     draft.judge(stated.generation, stated.slot)
             if stated.state is not PromiseState.WITHDRAWN or not is_wanted(state, view, promise.slot):
                 restart_state = self.restart_states.get(promise.slot, RestartState())
@@ -253,22 +278,22 @@ class SlotSupervisor:
             self._updater.record_status(state, view, promise, stated, containers, draft, now, wake_up)
 
     def _has_to_stay(self, state: State, view: ClusterView, slot: Slot) -> bool:
-        """Whether the slot's data are here, or what it shares them with."""
+        """Whether the slot cannot move because its own or a co-located service's data is on this node."""
         node = self._node.node
         is_released = (node, slot) in state.releases
         return places(state, view, slot) == {node} or (slot in self._with_anonymous_data and not is_released)
 
-    def _stated(
+    def _current_promise(
         self, state: State, view: ClusterView, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
     ) -> Promise:
-        """``promise`` as this node now has to state it."""
-        away_since = engine_down_since(self._node, state, promise)
-        if away_since is not None:
-            # The engine does not answer, but the programs of some containers are seen to run.
+        """Return ``promise`` with the state, reason and generation that this node must report for the slot now."""
+        down_since = engine_down_since(self._node, state, promise)
+        if down_since is not None:
+            # The engine is down, so use the containers whose processes are still visible on the host.
             containers = by_slot(self._node.engines.living(self._id))
         container = promised_container(state, containers, promise)
         withdrawal = reason_to_withdraw(state, view, promise)
-        if withdrawal is None and away_since is None and self._is_to_start(promise, container):
+        if withdrawal is None and down_since is None and self._needs_start(promise, container):
             withdrawal = reason_not_to_start(state, view, promise)
         if withdrawal is not None:
             return self._withdrawn(promise, withdrawal)
@@ -278,14 +303,14 @@ class SlotSupervisor:
         update = self._updater.advance(state, view, promise, containers, now, wake_up)
         if isinstance(update, Promise):
             return update
-        if away_since is None:
+        if down_since is None:
             stated = self._observed(state, view, promise, container, now)
-            if stopping := self._updater.slow_stop_reason(state, stated, containers, now, wake_up):
-                stated = replace(stated, reason=stopping)
+            if slow_stop := self._updater.slow_stop_reason(state, stated, containers, now, wake_up):
+                stated = replace(stated, reason=slow_stop)
         else:
-            wake_up_at_engine_timeouts(away_since, now, wake_up)
-            if container is None or now - away_since < ENGINE_NOTICE_S:
-                return promise_without_engine(promise, now - away_since)
+            wake_up_at_engine_timeouts(down_since, now, wake_up)
+            if container is None or now - down_since < ENGINE_NOTICE_S:
+                return promise_without_engine(promise, now - down_since)
             stated = promise_with_living_process(promise)
         if update is not None and stated.state is PromiseState.HEALTHY:
             stated = with_update_delay(promise, stated, update)
@@ -293,37 +318,39 @@ class SlotSupervisor:
             return replace(stated, yielding=True)
         return replace(stated, instead_of=relieved(state, view, stated))
 
-    def _is_to_start(self, promise: Promise, container: Container | None) -> bool:
-        """Whether nothing runs on the slot, and that is not to stay so."""
+    def _needs_start(self, promise: Promise, container: Container | None) -> bool:
+        """Whether the slot needs a container start: nothing runs, no job has finished, no operation is pending."""
         is_running = container is not None and container.state is ContainerState.RUNNING
         is_completed = self.restart_states.get(promise.slot, RestartState()).completed
         return not is_running and not is_completed and promise.slot not in self._operations.busy
 
     def _withdrawn(self, promise: Promise, withdrawal: Withdrawal) -> Promise:
-        keeper = f", now by {self._node.cluster.display_name(withdrawal.keeper)}" if withdrawal.keeper else ""
-        return replace(promise, state=PromiseState.WITHDRAWN, reason=withdrawal.reason + keeper)
+        suffix = f" ({self._node.cluster.display_name(withdrawal.other_node)})" if withdrawal.other_node else ""
+        return replace(promise, state=PromiseState.WITHDRAWN, reason=withdrawal.reason + suffix)
 
     def _observed(
         self, state: State, view: ClusterView, promise: Promise, container: Container | None, now: float
     ) -> Promise:
-        """``promise`` by what its engine says of the container; as it was while an operation is under way."""
+        """Return ``promise`` updated from its container's state, or unchanged while an operation is in progress."""
         if promise.slot in self._operations.busy:
             return promise
         stated = outcome(promise, container, self.restart_states.get(promise.slot, RestartState()), now)
         service = state.promised(promise)
         if service is None or stated.state is PromiseState.FAILING:
             return stated
-        is_to_start = self._is_to_start(promise, container)
-        if unconnected := reason_to_decline(self._id, self._node, state, service, is_bound=True):
-            said = PromiseState.STARTING if is_to_start else stated.state
-            return replace(stated, state=said, yielding=True, reason=unconnected)
-        lack = self._node.supply.lack(self._id, service) if is_to_start else None
-        if lack is not None and lack.is_failing:
-            return replace(stated, state=PromiseState.FAILING, yielding=True, reason=lack.reason[:REASON_LENGTH_MAX])
-        if is_to_start and (missing := self._missing(state, view, promise, service)):
+        needs_start = self._needs_start(promise, container)
+        if objection := reason_to_decline(self._id, self._node, state, service, is_bound=True):
+            promise_state = PromiseState.STARTING if needs_start else stated.state
+            return replace(stated, state=promise_state, yielding=True, reason=objection)
+        missing_content = self._node.supply.lack(self._id, service) if needs_start else None
+        if missing_content is not None and missing_content.is_failing:
+            return replace(
+                stated, state=PromiseState.FAILING, yielding=True, reason=missing_content.reason[:REASON_LENGTH_MAX]
+            )
+        if needs_start and (missing := self._missing(state, view, promise, service)):
             return replace(stated, state=PromiseState.STARTING, reason=missing)
-        if lack is not None:
-            return replace(stated, state=PromiseState.STARTING, reason=lack.reason[:REASON_LENGTH_MAX])
+        if missing_content is not None:
+            return replace(stated, state=PromiseState.STARTING, reason=missing_content.reason[:REASON_LENGTH_MAX])
         if stated.state is not PromiseState.STARTING:
             return stated
         has_started = container is not None and container.state is not ContainerState.CREATED
@@ -332,29 +359,30 @@ class SlotSupervisor:
         )
 
     def _missing(self, state: State, view: ClusterView, promise: Promise, service: Service) -> str:
-        """What the promised container waits for before it can start; empty: nothing."""
+        """Return the dependency or network that the container waits for before it can start; empty if there is none."""
         return (
             awaited_before_start(state, view, promise)
             or self._operations.attachments(state, promise.slot, service).missing
         )
 
-    def _tell_of_change(self, state: State, before: Promise, stated: Promise) -> None:
+    def _log_state_change(self, state: State, before: Promise, stated: Promise) -> None:
         if stated.state is not before.state:
-            words = f"{stated.state}" + (f": {stated.reason}" if stated.reason else "")
-            self._node.events.tell("promise", words, deployment=state.name, slot=stated.slot)
+            message = f"{stated.state}" + (f": {stated.reason}" if stated.reason else "")
+            self._node.events.tell("promise", message, deployment=state.name, slot=stated.slot)
 
-    def _tell_of_data_left_behind(self, state: State, containers: Containers, promise: Promise) -> None:
-        """The slot has moved here from a host that was lost. What it wrote to anonymous volumes stays there: say so."""
+    def _log_volumes_left_behind(self, state: State, containers: Containers, promise: Promise) -> None:
+        """Log an event if the slot moved to this node and its anonymous volumes stayed on the previous host."""
         before = [p for p in state.by_slot[promise.slot] if p.node != promise.node and p.once_healthy]
         if before and any(c.anonymous_volumes for c in containers.get(promise.slot, ())):
             names = " and ".join(sorted(self._node.cluster.display_name(p.node) for p in before))
-            words = f"what it wrote to anonymous volumes on {names} stays there"
-            self._node.events.tell("volumes", words, deployment=state.name, slot=promise.slot)
+            message = f"the anonymous volumes on {names} were not moved to the replica's new host"
+            self._node.events.tell("volumes", message, deployment=state.name, slot=promise.slot)
 
-    def _has_failed_for_good(self, state: State, before: Promise, stated: Promise) -> bool:
-        """Whether the slot is given up here because of its container.
+    def _has_failed_permanently(self, state: State, before: Promise, stated: Promise) -> bool:
+        """Whether this node has just given up the slot because its container keeps failing.
 
-        A node also yields when it leaves, or while its engine does not answer.
+        A node also offers a slot to others while it is draining or its engine is down. That does not count as a
+        failure.
         """
         if stated.state is not PromiseState.FAILING or not stated.yielding or before.yielding:
             return False
@@ -373,11 +401,11 @@ class SlotSupervisor:
         now: float,
         wake_up: WakeUp,
     ) -> None:
-        """Bring the containers to what was promised.
+        """Start and stop containers so that they match this node's promises.
 
-        ``durable_promises``: only these slots are started; the other promises may still be lost with the disk.
-        ``durable_homes``: of the slots that write data only these are started. Of the others the disk does not say yet
-        that their data are here.
+        Only slots in ``durable_promises`` are started, because a promise that is not on disk yet could be lost in a
+        crash. A stateful slot must also be in ``durable_homes``: the record that its data is on this node must be on
+        disk. The containers of ``unwanted`` slots are stopped.
         """
         wanted: dict[Slot, Wanted] = {}
         seen = dict(containers)
@@ -386,7 +414,7 @@ class SlotSupervisor:
             is_durable = promise.slot in durable_promises
             ready = is_durable and promise.boot_epoch == self._node.boot_epoch and not self._node.is_expelled
             if service is None or not state.is_understood(promise.slot, promise.generation):
-                continue  # What this Gary does not understand it leaves as it is.
+                continue  # Leave a service alone if this version of Gary cannot read its spec.
             if ready and self._node.engines.away_since(self._node.engines.runtime_for(service)) is None:
                 wanted[promise.slot] = Wanted(promise.slot, service, specs.fingerprint(service))
                 seen[promise.slot] = [
@@ -394,17 +422,17 @@ class SlotSupervisor:
                 ]
         draining = self._draining(state, view, wanted, unwanted, seen, now, wake_up)
         seen = {slot: [c for c in present if c not in draining] for slot, present in seen.items()}
-        # Unless the new container runs already, it needs the address and the ports of the one that drains.
+        # A new container that is not running yet needs the address and the ports of the draining one, so it waits.
         serving = {promise.slot for promise in state.promises_of(self._node.node) if serves(promise)}
         held = {container.labels.slot for container in draining} - serving
-        self._stop_the_miswired(state, wanted, containers)
+        self._stop_outdated_attachments(state, wanted, containers)
         being_read = self._node.failures.being_read(self._id)
         for operation in operations(
             wanted, unwanted, seen, self.restart_states, frozenset(self._operations.busy | being_read | held), now
         ):
-            if isinstance(operation, Start) and self._waits(state, view, operation.slot, operation.service):
+            if isinstance(operation, Start) and self._is_start_blocked(state, view, operation.slot, operation.service):
                 continue
-            if not isinstance(operation, Start) or not self._has_to_state_home(state, operation.slot, durable_homes):
+            if not isinstance(operation, Start) or not self._must_record_home(state, operation.slot, durable_homes):
                 self._operations.perform(state, operation)
             elif not containers.get(operation.slot):
                 self._operations.create_first(state, operation)
@@ -420,7 +448,7 @@ class SlotSupervisor:
         now: float,
         wake_up: WakeUp,
     ) -> list[Container]:
-        """The containers that are to stop, and may still get traffic."""
+        """Return the containers that are due to stop, but must keep running because they may still get traffic."""
         surplus = [
             container
             for slot, present in containers.items()
@@ -431,31 +459,31 @@ class SlotSupervisor:
         self._updater.postpone_slow_stops(unsignalled, now, wake_up)
         return self._drains.draining(state, view, surplus, now, wake_up)
 
-    def _stop_the_miswired(self, state: State, wanted: Mapping[Slot, Wanted], containers: Containers) -> None:
-        """Remove containers whose addresses are somebody else's now, or whose owners have started anew."""
+    def _stop_outdated_attachments(self, state: State, wanted: Mapping[Slot, Wanted], containers: Containers) -> None:
+        """Stop containers that have lost their IP address, or use the network of a container that has restarted."""
         for slot, want in wanted.items():
-            wired = [
+            attached = [
                 c for c in containers.get(slot, ()) if c.labels.wiring and c.labels.fingerprint == want.fingerprint
             ]
             if (
-                wired
+                attached
                 and slot not in self._operations.busy
                 and not self.restart_states.get(slot, RestartState()).completed
             ):
-                for container in filter(self._operations.attachments(state, slot, want.service).outdates, wired):
+                for container in filter(self._operations.attachments(state, slot, want.service).outdates, attached):
                     self._operations.perform(state, Stop(container, "its network has changed"))
 
     def is_elsewhere(self, state: State, view: ClusterView, slot: Slot) -> bool:
-        """Positive knowledge that ``slot`` is not this node's to keep."""
-        mine = state.promise(self._node.node, slot)
-        if mine is not None:
-            return mine.state is PromiseState.WITHDRAWN
+        """Whether ``slot`` is known to be withdrawn from this node, removed from the spec or healthy elsewhere."""
+        own = state.promise(self._node.node, slot)
+        if own is not None:
+            return own.state is PromiseState.WITHDRAWN
         if state.is_understood(slot) and not is_wanted(state, view, slot):
             return True
         return any(is_believed_healthy(promise, view) for promise in live_promises(state, view, slot))
 
     def stop_all(self, state: State, has_to_wait: Callable[[Slot], bool]) -> bool:
-        """The deployment was removed: stop what runs, in its turn. Returns whether nothing is left."""
+        """Stop the containers of a removed deployment, except those that have to wait. Return whether none is left."""
         containers: Sequence[Container] = self._node.engines.containers(self._id)
         for container in containers:
             slot = container.labels.slot
@@ -466,7 +494,7 @@ class SlotSupervisor:
         return not containers and not self.is_busy
 
     def operated(self, state: State, slot: Slot, error: str, now: float) -> None:
-        """An operation on ``slot`` has ended. ``error`` empty: it worked."""
+        """Record the result of starting or stopping the container of ``slot``. ``error`` is empty on success."""
         self._operations.busy.discard(slot)
         if self._updater.operated(slot, error, now) or not error:
             return
@@ -479,21 +507,22 @@ class SlotSupervisor:
             self._node.events.tell("container", error, deployment=state.name, slot=slot)
 
     def created(self, state: State, slot: Slot, error: str, now: float) -> None:
-        """The container that is to replace the one on ``slot`` is there, or ``error`` says why not."""
+        """Record the result of creating a container for ``slot`` without starting it. ``error`` is empty on success."""
         if self._operations.first_created(slot, error):
             self.operated(state, slot, error, now)
         else:
             self._updater.created(state, slot, error, now)
 
-    def _has_to_state_home(self, state: State, slot: Slot, durable_homes: frozenset[Slot]) -> bool:
-        """Whether this node has to say first that the slot's data are here."""
+    def _must_record_home(self, state: State, slot: Slot, durable_homes: frozenset[Slot]) -> bool:
+        """Whether this node must record on disk that it has the slot's data before it may start the container."""
         return state.format >= HOMES_SINCE and state.has_data(slot) and slot not in durable_homes
 
     def _may_belong_elsewhere(self, state: State, slot: Slot) -> bool:
-        """Whether the slot only uses what others write, and a fellow may have yet to tell where that is."""
+        """Whether the slot uses another service's data, and a member that has not synced yet may know its location."""
         return not state.has_data(slot) and uses_data(state, slot) and not self._is_synced_with_all()
 
-    def _waits(self, state: State, view: ClusterView, slot: Slot, service: Service) -> bool:
+    def _is_start_blocked(self, state: State, view: ClusterView, slot: Slot, service: Service) -> bool:
+        """Whether the container must wait for a dependency, its image, its files or its network before it starts."""
         promise = state.promise(self._node.node, slot)
         assert promise is not None
         if self._may_belong_elsewhere(state, slot) or self._missing(state, view, promise, service):

@@ -12,27 +12,27 @@ from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.identity import NodeId, Slot, service_of
 
 ENDINGS_SINCE = 2
-"""The format of documents that has endings."""
+"""The first document format that can record that a container has exited permanently."""
 
 
 def record_terminal_status(
     state: State, promise: Promise, stated: Promise, restart_state: RestartState, draft: Draft
 ) -> None:
-    """Say whether the slot's container has ended for good.
+    """Record that the slot's container has exited permanently, or clear that record if it no longer applies.
 
-    This node has to know it after a restart, and the others when it is gone. It counts no more once the slot is to
-    have another container, or none.
+    This node needs the record after a restart, and other nodes need it when this node is down. The record is cleared
+    when the slot gets another container or is removed.
     """
-    slot, said, last = promise.slot, state.ending(promise), state.last_endings.get(promise.slot)
+    slot, recorded, last = promise.slot, state.ending(promise), state.last_endings.get(promise.slot)
     if stated.state is PromiseState.WITHDRAWN or stated.generation != promise.generation:
         if last is not None and last.fingerprint:
             _write(state, promise.node, slot, "", "", draft)
         return
     fingerprint = state.fingerprints.get((promise.generation, service_of(slot)))
-    if restart_state.completed and said is None and fingerprint is not None:
+    if restart_state.completed and recorded is None and fingerprint is not None:
         _write(state, promise.node, slot, fingerprint, restart_state.reason, draft)
-    elif said is not None and not restart_state.completed:
-        _write(state, promise.node, slot, "", "", draft)  # Somebody has started it again.
+    elif recorded is not None and not restart_state.completed:
+        _write(state, promise.node, slot, "", "", draft)  # The container was started again.
 
 
 def reset_terminal_status(state: State, node: NodeId, slot: Slot, draft: Draft) -> None:

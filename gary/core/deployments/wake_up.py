@@ -1,4 +1,4 @@
-"""When a deployment looks at everything anew, though nothing happens until then."""
+"""Collect the time at which a deployment must be evaluated next if no event arrives earlier."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class WakeUp:
-    """``at``: the earliest of all times that were asked for, in monotonic seconds."""
+    """The time of a deployment's next evaluation. ``at`` is the earliest requested time, in monotonic seconds."""
 
     at: float
 
     def by(self, at: float) -> None:
-        """Something is due at that time."""
+        """Request an evaluation no later than ``at``."""
         self.at = min(self.at, at)

@@ -1,4 +1,4 @@
-"""Who may write which fact of a document: what an author claims is judged before it is taken in (rule 1)."""
+"""Check that a received change to a deployment's document only writes entries that its author may write."""
 
 from __future__ import annotations
 
@@ -10,60 +10,72 @@ from gary.identity import NODE_ID_SIZE_BYTES, NodeId
 
 
 def author_of(actor: bytes) -> NodeId:
-    """The node behind an actor: its id and 8 bytes that are new at every start."""
+    """Return the node id in a CRDT actor id, which is the node id plus 8 bytes that change at every agent start."""
     return actor[:NODE_ID_SIZE_BYTES].hex()
 
 
 def permit(actor: bytes, name: str, key: str, before: bytes | None, after: bytes) -> str | None:
-    """Why the author of a change may not write this register so; None when it may (rule 1)."""
+    """Return why the author of a change may not write this value to this key, or None if the write is allowed."""
     author = author_of(actor)
     owner = key.partition("/")[0]
     match name:
         case "specs":
             if before is not None:
-                return "a spec is immutable"
-            return None if key.endswith("." + author) else "a generation is written by its author"
+                return "cannot overwrite a stored spec: specs are immutable"
+            return (
+                None
+                if key.endswith("." + author)
+                else "cannot write the spec of a generation that another node created"
+            )
         case "meta" if key == EPOCH and decode_number(after) is None:
-            return "not an epoch"
+            return "invalid document epoch: expected a positive integer"
         case "meta" if "/" in key:
             owner = key.split("/")[1]
-            return None if owner == author else "a fact of a later kind is written by the node that it names"
+            return None if owner == author else "cannot write a metadata entry that belongs to another node"
         case "removed" | "meta":
-            return None if before is None or before == after else f"{name} is immutable"
+            return (
+                None
+                if before is None or before == after
+                else f"cannot change an existing {name!r} entry: it is immutable"
+            )
         case "members":
             return _permit_membership(author, owner, before, after)
         case "promises":
-            return None if owner == author else "a promise is written by its promiser"
+            return None if owner == author else "cannot write another node's promise to run a replica"
         case "breaks":
-            return None if owner == author else "a node breaks only with what it promised itself"
+            return None if owner == author else "cannot invalidate another node's promises"
         case "carried" if decode_carried(key, after) is None:
-            return "not a fact that was taken along"
+            return "invalid entry copied from an earlier epoch of the document"
         case "carried":
-            return None if owner == author else "who takes a fact along says so itself"
+            return None if owner == author else "cannot store a copied entry under another node's id"
         case "verdicts":
             if before is not None:
-                return "a verdict is immutable"
-            return None if key.split("/")[1:2] == [author] else "a verdict is written by the node that it is about"
+                return "cannot overwrite a failure record: failure records are immutable"
+            return None if key.split("/")[1:2] == [author] else "cannot write a failure record for another node"
         case "calling" | "releases":
             return None
         case "operators":
-            return None if granter_of(key, after) == author else "who grants or revokes says so itself"
-    return "no such kind of fact"
+            return (
+                None
+                if granter_of(key, after) == author
+                else "cannot grant or revoke an operator's access in another node's name"
+            )
+    return "unknown kind of document entry"
 
 
 def permit_in(epoch: int) -> Permit:
-    """``permit`` for the document of ``epoch``: it can be of no other, and what is carried into it is older."""
+    """Return the write check for a document of ``epoch``. It also checks the epoch number and copied entries."""
 
-    def judge(actor: bytes, name: str, key: str, before: bytes | None, after: bytes) -> str | None:
+    def check(actor: bytes, name: str, key: str, before: bytes | None, after: bytes) -> str | None:
         if name == META and key == EPOCH and decode_number(after) != epoch:
-            return "a document is of one epoch"
+            return "cannot change the epoch number of a document"
         if name == CARRIED:
             carried = decode_carried(key, after)
             if carried is not None and carried[1].epoch >= epoch:
-                return "what is carried into an epoch was stated before it"
+                return "invalid copied entry: it must come from an earlier epoch of the document"
         return permit(actor, name, key, before, after)
 
-    return judge
+    return check
 
 
 def _permit_membership(author: NodeId, subject: NodeId, before: bytes | None, after: bytes) -> str | None:
@@ -71,7 +83,7 @@ def _permit_membership(author: NodeId, subject: NodeId, before: bytes | None, af
         return None
     role, was = role_in(subject, after), None if before is None else role_in(subject, before)
     if role is None or (before is not None and was is None):
-        return "not a membership"
+        return "invalid membership entry"
     if role is Role.FORGOTTEN or (role is Role.INVITED and was is not Role.MEMBER):
         return None
-    return "a node speaks for its own membership"
+    return "cannot change another node's membership in this way: only the node itself may"

@@ -1,7 +1,7 @@
-"""The times of this node's updates: the ``delay`` before a slot moves, and the ``monitor`` after it.
+"""Detect update failures on this node, and apply the ``delay`` and ``monitor`` times of ``update_config``.
 
-Both run on this node's own clock, and begin anew when its agent does. What comes of them is stated as a
-``UpdateStatus``.
+Both times run on this node's clock and start again when the agent restarts. The result is recorded in the deployment's
+document as an ``UpdateStatus``.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from gary.reasons import ReasonCode
 
 
 @dataclass(slots=True)
-class _Turn:
-    """``failure``: of the container that is to replace the promised one."""
+class _PendingUpdate:
+    """A slot that the rolling update reached at ``since_s``. ``failure``: why its new container failed, if it did."""
 
     generation: Generation | None
     since_s: float
@@ -31,42 +31,45 @@ class _Turn:
 
 
 class Monitor:
+    """Times the updates of this node's slots, and decides whether each one has succeeded or failed."""
+
     def __init__(self) -> None:
-        self._turns: dict[Slot, _Turn] = {}
+        self._pending: dict[Slot, _PendingUpdate] = {}
 
     def delays(self, state: State, view: ClusterView, promise: Promise, now: float, wake_up: WakeUp) -> bool:
-        """It is the turn of ``promise``. Returns whether it has to let some time pass first."""
-        turn = self._turns.get(promise.slot)
-        if turn is None or turn.generation != state.effective:
-            turn = self._turns[promise.slot] = _Turn(state.effective, now)
-        due_at_s = turn.since_s + delay_s(state, view, promise)
+        """Whether the slot must still wait for ``update_config.delay``. The first call starts the timer."""
+        pending = self._pending.get(promise.slot)
+        if pending is None or pending.generation != state.effective:
+            pending = self._pending[promise.slot] = _PendingUpdate(state.effective, now)
+        due_at_s = pending.since_s + delay_s(state, view, promise)
         if now < due_at_s:
             wake_up.by(due_at_s)
         return now < due_at_s
 
     def successor_failed(self, slot: Slot, reason: str) -> None:
-        self._turns[slot].failure = reason
+        """Record that the slot's new container could not be created or started."""
+        self._pending[slot].failure = reason
 
     def trial(
         self, state: State, view: ClusterView, before: Promise, stated: Promise, draft: Draft
     ) -> UpdateStatus | None:
-        """The trial of a promise that is now ``stated``, if it has one. That of a slot that is given up ends here."""
-        slot, service, turn = stated.slot, state.service(stated.slot), self._turns.get(stated.slot)
+        """Return the slot's update status if its update is being monitored. Close the status of a removed slot."""
+        slot, service, pending = stated.slot, state.service(stated.slot), self._pending.get(stated.slot)
         is_withdrawn = stated.state is PromiseState.WITHDRAWN
-        if turn is not None and (is_withdrawn or state.is_current(stated) or turn.generation != state.effective):
-            del self._turns[slot]
+        if pending is not None and (is_withdrawn or state.is_current(stated) or pending.generation != state.effective):
+            del self._pending[slot]
         if service is None or not has_trials(service) or not is_wanted(state, view, slot):
             own = state.trial(stated.node, slot)
             if own is not None and own.stage is not Stage.OVER:
                 draft.try_out(replace(own, stage=Stage.OVER, reason=""))
             return None
-        is_reached = state.is_current(stated) or slot in self._turns
+        is_reached = state.is_current(stated) or slot in self._pending
         return trial_for(state, before) if is_reached and not is_withdrawn else None
 
     def judged(
         self,
         state: State,
-        trial: UpdateStatus,
+        status: UpdateStatus,
         stated: Promise,
         restart_state: RestartState,
         now: float,
@@ -74,26 +77,32 @@ class Monitor:
         *,
         is_alone: bool,
     ) -> UpdateStatus:
-        """``trial`` as it now has to be stated. ``is_alone``: the old container is gone."""
+        """Return the update status as failed, finished or unchanged, depending on the health of the new container.
+
+        ``is_alone``: the old container has been removed.
+        """
         service, is_current = state.service(stated.slot), state.is_current(stated)
         assert service is not None
-        if failure := _failure(stated, restart_state) if is_current else self._turns[stated.slot].failure:
-            # The first reason stays: each new one would be a write.
-            return replace(trial, stage=Stage.FAILED, reason=trial.reason or failure)
+        if failure := _failure(stated, restart_state) if is_current else self._pending[stated.slot].failure:
+            # Keep the first reason, because each new one would be a write to the document.
+            return replace(status, stage=Stage.FAILED, reason=status.reason or failure)
         if (
             not is_current
             or stated.state is not PromiseState.HEALTHY
             or not (restart_state.running or restart_state.completed)
         ):
-            return trial
+            return status
         over_at_s = now if restart_state.completed else restart_state.well_since_s + plan(state, service).monitor_s
         if now < over_at_s:
             wake_up.by(over_at_s)
-        return replace(trial, stage=Stage.OVER, reason="") if now >= over_at_s and is_alone else trial
+        return replace(status, stage=Stage.OVER, reason="") if now >= over_at_s and is_alone else status
 
 
 def _failure(stated: Promise, restart_state: RestartState) -> str:
-    """Once a container has been healthy, a single end is a failure. What the engine suffers is none of the version."""
+    """Return why the updated container counts as failed, or an empty string if it does not.
+
+    Once the container has been healthy, a single exit is a failure. An engine outage does not count against the update.
+    """
     if stated.state is PromiseState.FAILING and stated.reason_code is not ReasonCode.PAUSED:
         return restart_state.reason or (stated.reason if stated.reason_code is ReasonCode.UNHEALTHY else "")
     return restart_state.reason if stated.state is PromiseState.HEALTHY and not restart_state.running else ""

@@ -1,4 +1,4 @@
-"""How a service is to be updated: by its ``update_config``, or by its ``rollback_config`` while it goes back."""
+"""Choose the update settings of a service: its ``update_config``, or its ``rollback_config`` during a rollback."""
 
 from __future__ import annotations
 
@@ -10,11 +10,19 @@ from gary.spec import Condition, FailureAction, MountType, Order, RestartPolicy,
 
 
 def plan(state: State, service: Service) -> Update:
-    """What goes back does not go back again. Without a ``rollback_config`` it keeps the order of its update."""
+    """Return the update settings that apply to ``service`` now.
+
+    A failed rollback pauses instead of rolling back again. Without a ``rollback_config``, a rollback uses the ``order``
+    of the update.
+    """
     if service.name not in state.gone_back:
         return service.update
-    back = service.rollback or Update(order=service.update.order)
-    return replace(back, failure_action=FailureAction.PAUSE) if back.failure_action is FailureAction.ROLLBACK else back
+    settings = service.rollback or Update(order=service.update.order)
+    return (
+        replace(settings, failure_action=FailureAction.PAUSE)
+        if settings.failure_action is FailureAction.ROLLBACK
+        else settings
+    )
 
 
 def parallelism(state: State, service: Service) -> int:
@@ -22,7 +30,7 @@ def parallelism(state: State, service: Service) -> int:
 
 
 def starts_first(state: State, promise: Promise) -> bool:
-    """Whether the specs let the container that is to replace the promised one run beside it."""
+    """Whether the slot's new container may start before the old one stops (``order: start-first``)."""
     service, before = state.service(promise.slot), state.specs.get(promise.generation)
     if service is None or state.spec is None or plan(state, service).order is not Order.START_FIRST:
         return False
@@ -30,32 +38,41 @@ def starts_first(state: State, promise: Promise) -> bool:
 
 
 def reason_to_stop_first(old: Spec | None, new: Spec, service: Service) -> str:
-    """Why ``service`` of ``new`` cannot run beside what ``old`` has of it, or else beside itself; empty: it can."""
+    """Return why the old and the new container of ``service`` cannot run at the same time; empty if they can.
+
+    If ``old`` does not have the service, the new definition is compared with itself.
+    """
     before = (None if old is None else old.service(service.name)) or service
     taken = {(port.host, port.protocol) for port in before.fixed_ports}
     for port in service.fixed_ports:
         if (port.host, port.protocol) in taken:
-            return f"only one can have the host's port {port.host}; with 'mode: ingress' both can"
+            return f"two containers cannot both publish host port {port.host}; use 'mode: ingress' to share it"
     if service.mac_address and service.mac_address == before.mac_address:
-        return "only one can have its mac_address"
+        return "two containers cannot have the same mac_address"
     if written := sorted({*specs.sources(before)} & {*specs.sources(service)}):
-        return f"two must not write to {written[0]}"
+        return f"two containers must not write to {written[0]} at the same time"
     for mount in service.mounts:
         if mount.type is MountType.VOLUME and not (mount.source or mount.external_name or mount.read_only):
-            return f"two must not write to {mount.target}"
-    if any(one.network_mode == "host" or one.runtime is not RuntimeName.DOCKER for one in (before, service)):
-        return "both may listen in the host's own network"
-    if service.network_of or any(one.network_of == service.name for one in new.services):
-        return "it shares a container's network with another service"
-    return "a job does not run twice at a time" if is_job(new, service) else ""
+            return f"two containers must not write to {mount.target} at the same time"
+    if any(
+        candidate.network_mode == "host" or candidate.runtime is not RuntimeName.DOCKER
+        for candidate in (before, service)
+    ):
+        return "both containers would use the host's network and could need the same port"
+    if service.network_of or any(candidate.network_of == service.name for candidate in new.services):
+        return "the service shares a container's network with another service"
+    return "a job must not run twice at the same time" if is_job(new, service) else ""
 
 
 def restart_policy(state: State, promise: Promise) -> RestartPolicy | None:
-    """A deploy that changes only the policy keeps the container and its promise, and takes effect all the same."""
+    """Return the slot's restart policy. A deploy that changes only the policy applies without a new container."""
     service = state.service(promise.slot) if state.is_current(promise) else state.promised(promise)
     return None if service is None else service.restart
 
 
 def is_job(spec: Spec, service: Service) -> bool:
-    awaited = (one for other in spec.services for one in other.depends_on)
-    return service.is_job or any((one.service, one.condition) == (service.name, Condition.COMPLETED) for one in awaited)
+    """Whether ``service`` runs to completion: it is a job, or another service waits for it to complete."""
+    awaited = (dependency for other in spec.services for dependency in other.depends_on)
+    return service.is_job or any(
+        (dependency.service, dependency.condition) == (service.name, Condition.COMPLETED) for dependency in awaited
+    )

@@ -1,4 +1,4 @@
-"""The containers that are to replace those that run here. What runs is stopped only once its successor is created."""
+"""Create the new containers of a rolling update. An old container is stopped only once its replacement exists."""
 
 from __future__ import annotations
 
@@ -15,18 +15,20 @@ from gary.core.deployments.updates.failure_monitor import Monitor
 from gary.core.deployments.updates.rollout import obstacle
 from gary.core.deployments.wake_up import WakeUp
 from gary.identity import DeploymentId, Slot, service_of
+from gary.reasons import update_waiting
 from gary.runtime.base import Container, ContainerState
 from gary.spec import RuntimeName, Service
 
 LOOK_AGAIN_S = 5.0
-"""After this long it is looked again whether what an update has to wait for is still in its way."""
+"""How often a blocked update checks again whether the new container could start."""
 
 
 @dataclass(frozen=True, slots=True)
 class UpdateDelay:
-    """Why the container that runs is not replaced yet. Without a ``reason`` its successor is being created.
+    """The reason why a running container is not replaced yet. With no field set, its replacement is being created.
 
-    ``is_local``: another host may have what the successor needs. ``note``: what is said while all goes well.
+    ``reason``: the problem that blocks the update. ``is_local``: another host may not have that problem. ``note``: a
+    progress message for an update that is going well.
     """
 
     reason: str = ""
@@ -37,7 +39,7 @@ class UpdateDelay:
 
 
 class Replacements:
-    """Of one deployment. The keeper has those created that are ``due``."""
+    """Tracks the creation of replacement containers for one deployment. ``SlotUpdater`` creates those that are due."""
 
     def __init__(self, id: DeploymentId, here: MemberNode, monitor: Monitor, engine_patience_s: float) -> None:
         self._id = id
@@ -45,22 +47,23 @@ class Replacements:
         self._monitor = monitor
         self._engine_patience_s = engine_patience_s
         self._restart_states: dict[tuple[Slot, str], RestartState] = {}
-        """How the attempts go to create the containers that are to replace those that run, by slot and fingerprint."""
+        """The retry state of creating each replacement container, by slot and configuration hash."""
         self.creating: set[Slot] = set()
-        """Slots whose next container is being created, while the present one runs."""
+        """Slots whose replacement container is being created while the old one runs."""
 
     def due(self, now: float) -> list[Slot]:
+        """Return the slots whose replacement container should be created now."""
         ready = (slot for (slot, _), restart_state in self._restart_states.items() if now >= restart_state.retry_at_s)
         return [slot for slot in ready if slot not in self.creating]
 
     def created(self, state: State, slot: Slot, error: str, now: float) -> None:
-        """``error`` empty: it worked."""
+        """Record the result of creating the slot's replacement container. ``error`` is empty on success."""
         self.creating.discard(slot)
         place, service = (slot, wanted_fingerprint(state, slot)), state.service(slot)
         if service is None or place not in self._restart_states:
             return
         if not error:
-            # If it cannot replace the other one yet it is created again later: that tells which ports are taken then.
+            # If the update stays blocked, create the container again later, which refreshes the list of ports in use.
             self._restart_states[place] = RestartState(retry_at_s=now + LOOK_AGAIN_S)
             return
         restart_state = self._restart_states[place]
@@ -69,7 +72,7 @@ class Replacements:
             self._node.events.tell("container", error, deployment=state.name, slot=slot)
 
     def end(self, state: State, slot: Slot) -> None:
-        """The successor takes over."""
+        """Stop tracking the slot's replacement container, because it takes over now."""
         self._restart_states.pop((slot, wanted_fingerprint(state, slot)), None)
 
     def forget_outdated(self, state: State, kept: set[Slot]) -> None:
@@ -80,10 +83,10 @@ class Replacements:
     def delay(
         self, state: State, containers: Containers, promise: Promise, now: float, wake_up: WakeUp
     ) -> UpdateDelay | None:
-        """Why the container that runs is not replaced yet; None: nothing runs, or its successor can start.
+        """Return why the slot's running container cannot be replaced yet; None if it can, or if nothing runs.
 
-        What runs is stopped only for a successor that can take its place. Its image may take long to pull, or may not
-        exist. Or this host may lack something that it needs.
+        The old container is stopped only when the new one is able to start. The new image may take long to pull or may
+        not exist, or this host may lack something that the new container needs.
         """
         slot, fingerprint = promise.slot, wanted_fingerprint(state, promise.slot)
         before, after = state.promised(promise), state.service(slot)
@@ -91,10 +94,10 @@ class Replacements:
         running = [c for c in present if c.state is ContainerState.RUNNING]
         if not running or before is None or after is None or any(c.labels.fingerprint == fingerprint for c in running):
             return None
-        if unconnected := reason_to_decline(self._id, self._node, state, after, is_bound=True):
-            return UpdateDelay(unconnected, is_local=True)
-        if lack := self._node.supply.lack(self._id, after):
-            return self._delay_for(lack, state, slot)
+        if objection := reason_to_decline(self._id, self._node, state, after, is_bound=True):
+            return UpdateDelay(objection, is_local=True)
+        if content := self._node.supply.lack(self._id, after):
+            return self._delay_for(content, state, slot)
         successor = self._restart_states.setdefault((slot, fingerprint), RestartState())
         if successor.retry_at_s > now:
             wake_up.by(successor.retry_at_s)
@@ -105,39 +108,39 @@ class Replacements:
         if away_since is None and (successor.failures or not successor.retry_at_s):
             if successor.failures >= FAILURES_TO_FAIL:
                 self._monitor.successor_failed(slot, successor.reason)
-            # Which ports are taken is known once it is created.
+            # The ports in use are known only after the container has been created.
             return UpdateDelay(successor.reason if successor.failures >= FAILURES_TO_FAIL else "")
         missing = obstacle(before, after, self._node.advertising.room(), self._ports_of_others(before, after, running))
         if missing is not None:
-            # Once the slot has failed on another host, too, nobody else is to try: what runs here stays.
+            # If the slot has already failed on another host, do not offer it again: the old container stays here.
             return UpdateDelay(missing, is_local=not state.failed_at(slot))
         is_created = slot not in self.creating and any(c.labels.fingerprint == fingerprint for c in present)
         return None if is_created else UpdateDelay()
 
-    def _delay_for(self, lack: MissingContent, state: State, slot: Slot) -> UpdateDelay:
-        """If no other host would get the successor's image either, it is the update that has failed."""
-        if not lack.is_failing:
-            return UpdateDelay(note=f"before its update {lack.reason}"[:REASON_LENGTH_MAX])
-        is_local = lack.is_local and not state.failed_at(slot)
+    def _delay_for(self, content: MissingContent, state: State, slot: Slot) -> UpdateDelay:
+        """Return the delay for a missing image or file. The update fails if no other host could fetch it either."""
+        if not content.is_failing:
+            return UpdateDelay(note=update_waiting(content.reason)[:REASON_LENGTH_MAX])
+        is_local = content.is_local and not state.failed_at(slot)
         if not is_local:
-            self._monitor.successor_failed(slot, lack.reason)
-        return UpdateDelay(lack.reason, is_local=is_local)
+            self._monitor.successor_failed(slot, content.reason)
+        return UpdateDelay(content.reason, is_local=is_local)
 
     def _ports_of_others(self, before: Service, after: Service, running: Sequence[Container]) -> set[int]:
-        """The TCP ports of this host on which others listen than what runs of ``before``, as far as that is known."""
+        """Return this host's TCP ports that are known to be in use by anything other than the old container."""
         runtime = self._node.engines.runtime_for(after)
         is_process = self._node.engines.runtime_for(before) == RuntimeName.PROCESS
         if runtime is None or before.network_mode == "host" or (is_process and runtime != RuntimeName.PROCESS):
-            return set()  # It may listen on any port itself, and only the runtime of processes knows of its own.
+            return set()  # The old container may listen on any port, and only the process runtime knows its own ports.
         return set(self._node.engines.ports_in_use(runtime)) - {port.host_port for c in running for port in c.ports}
 
 
 def wanted_fingerprint(state: State, slot: Slot) -> str:
-    """Of the container that the effective spec wants; empty if it wants none."""
+    """Return the configuration hash that the current spec requires for the slot's container; empty if there is none."""
     return "" if state.effective is None else state.fingerprints.get((state.effective, service_of(slot)), "")
 
 
 def is_successor(state: State, container: Container) -> bool:
-    """Whether it was created to replace another one, and has not been started."""
+    """Whether ``container`` was created to replace another container and has not been started yet."""
     wanted = wanted_fingerprint(state, container.labels.slot)
     return container.state is ContainerState.CREATED and container.labels.fingerprint == wanted

@@ -1,8 +1,8 @@
-"""When a service goes back by itself, and to what: a pure function.
+"""Automatic rollback: decide when a service whose update failed is rolled back, and to which spec. No IO.
 
-Going back is a generation like any other, which a member writes. Its clock is that of the deploy that failed, plus the
-number of services that have gone back. So both sides of a partition come to the same, one with more services beats one
-with fewer, and every later deploy beats them all (``State.clock``).
+A rollback is an ordinary generation that a member writes. Its clock is the clock of the failed deploy plus the number
+of services that were rolled back. So both sides of a network partition compute the same clock, a rollback of more
+services wins over one of fewer, and any later deploy wins over all of them (see ``State.clock``).
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ from gary.spec import FailureAction, Service, Spec, SpecError
 
 @dataclass(frozen=True, slots=True)
 class RollbackPlan:
-    """What this node has to write. Without ``rollbacks`` it only joins what two sides have decided apart."""
+    """A new generation that rolls back failed services, for this node to write.
+
+    If ``rollbacks`` is empty, it only merges the rollbacks that two sides of a network partition made separately.
+    """
 
     generation: Generation
     spec: Spec
@@ -30,10 +33,10 @@ class RollbackPlan:
 
 
 def rollback_plan(state: State, view: ClusterView) -> RollbackPlan | None:
-    """None: nothing is due, or another node sees to it."""
+    """Return the rollback that this node must write now; None if none is due or another node is responsible."""
     if state.effective is None or not (state.failed_trials or state.gone_back):
         return None
-    own = (service for service in state.services.values() if _is_mine_to_say(state, view, service))
+    own = (service for service in state.services.values() if _is_responsible(state, view, service))
     due = tuple(filter(None, (due_rollback(state, view, service) for service in own)))
     every = (*state.gone_back.values(), *due)
     clock = _origin(state).clock + len(every)
@@ -42,36 +45,36 @@ def rollback_plan(state: State, view: ClusterView) -> RollbackPlan | None:
 
 
 def due_rollback(state: State, view: ClusterView, service: Service) -> Rollback | None:
-    """None: ``service`` need not go back, or cannot."""
+    """Return the rollback for ``service`` if its update has failed; None if it needs none or cannot be rolled back."""
     assert state.effective is not None
     if plan(state, service).failure_action is not FailureAction.ROLLBACK or not is_halted(state, view, service):
         return None
     if is_job(state.specs[state.effective], service):
-        return None  # The former job would complete, and let start what needs the work of the new one.
+        return None  # The old job would complete and release the services that need the work of the new job.
     wanted = state.fingerprints[state.effective, service.name]
-    for trial in failed_trials(state, view, service):
-        rollback = Rollback(view.node, service.name, _origin(state), trial.before, f"{trial.slot}: {trial.reason}")
-        if state.fingerprints.get((trial.before, service.name), wanted) != wanted and _restored(state, [rollback]):
+    for status in failed_trials(state, view, service):
+        rollback = Rollback(view.node, service.name, _origin(state), status.before, f"{status.slot}: {status.reason}")
+        if state.fingerprints.get((status.before, service.name), wanted) != wanted and _restored(state, [rollback]):
             return rollback
     return None
 
 
-def _is_mine_to_say(state: State, view: ClusterView, service: Service) -> bool:
-    """The first node says it that has seen a failure itself; if none is left, anybody."""
-    witnesses = (trial.node for trial in failed_trials(state, view, service))
+def _is_responsible(state: State, view: ClusterView, service: Service) -> bool:
+    """Whether this node must write the rollback: it is the first live node that saw a failure, or none is left."""
+    witnesses = (status.node for status in failed_trials(state, view, service))
     return next((node for node in witnesses if node in view.alive and not state.is_gone(node)), view.node) == view.node
 
 
 def _origin(state: State) -> Generation:
-    """The last generation that an operator has asked for."""
+    """Return the last generation that an operator deployed, ignoring automatic rollbacks."""
     assert state.effective is not None
-    return next((one.origin for one in state.gone_back.values()), state.effective)
+    return next((rollback.origin for rollback in state.gone_back.values()), state.effective)
 
 
 def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:
-    """The effective spec with these services as they were; None: they do not fit the rest of it.
+    """Return the current spec with the given services rolled back, or None if the result would be invalid.
 
-    The number of replicas stays, and so does how they are updated.
+    The number of replicas and the update and rollback settings are not rolled back.
     """
     assert state.spec is not None
     services, networks = dict(state.services), {network.name: network for network in state.spec.networks}
@@ -89,7 +92,7 @@ def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:
             rollback=failed.rollback,
             rollback_parallelism=failed.rollback_parallelism,
         )
-        networks = {one.name: one for one in spec.networks if one.name in before.networks} | networks
+        networks = {network.name: network for network in spec.networks if network.name in before.networks} | networks
     in_order = tuple(networks[name] for name in sorted(networks))
     restored = replace(state.spec, services=tuple(services.values()), networks=in_order)
     try:

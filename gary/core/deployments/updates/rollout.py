@@ -1,10 +1,10 @@
-"""When a slot may move to the effective generation: pure, and safe with old news.
+"""Decide when a rolling update may replace each slot's container. No IO.
 
-The slots of a service are updated in a fixed order, a few at a time. A slot waits while too many of those before it
-have not yet been healthy at the new generation. "Has once been healthy there" never goes back. So a node with old news
-waits longer than it must, and never moves too early.
+A service's slots are updated in a fixed order, a few at a time. A slot waits while too many of the slots before it have
+not yet been healthy at the new generation. "Has been healthy" never becomes false again, so a node with stale
+information may wait longer than necessary, but never updates too early.
 
-A slot also waits while its host could not run the new container: the one that runs is stopped only for a successor.
+A slot also waits while its host could not run the new container, so the old one is not stopped too early.
 """
 
 from __future__ import annotations
@@ -25,32 +25,33 @@ ANY_ADDRESS = ("", "0.0.0.0", "::")
 
 
 def is_done(state: State, slot: Slot) -> bool:
-    """Whether ``slot`` has once been healthy at what the effective spec wants, wherever that was."""
+    """Whether ``slot`` has been healthy with the current configuration at least once, on any node."""
     return any(promise.once_healthy and state.is_current(promise) for promise in state.by_slot.get(slot, ()))
 
 
-def waits_for(state: State, view: ClusterView, mine: Promise) -> tuple[Slot, ...]:
-    """The slots that ``mine`` has to wait for before it moves to the effective generation; empty: it may move now.
+def waits_for(state: State, view: ClusterView, own: Promise) -> tuple[Slot, ...]:
+    """Return the slots whose update must finish before this slot is updated; empty if it may be updated now.
 
-    A slot that is not healthy moves at once: the update takes nothing down. A slot before ``mine`` that nobody keeps
-    lowers the limit, but at least one slot at a time goes on, so it cannot stop the rollout. When it is kept again, it
-    waits for the slots after it that have moved meanwhile and have not been healthy yet.
+    An unhealthy slot is updated at once, because that causes no downtime. An unassigned slot earlier in the order
+    lowers the parallelism, but never below one, so it cannot block the rollout. Once it is assigned again, it waits for
+    the later slots that were updated meanwhile and have not been healthy yet.
 
-    Slots whose update has failed are passed, as long as the service puts up with them. If it does not, all others wait.
+    Slots whose update has failed are skipped while the service tolerates that many failures. Otherwise all other slots
+    wait.
     """
-    service = state.service(mine.slot)
-    if service is None or state.is_current(mine) or mine.state is not PromiseState.HEALTHY:
+    service = state.service(own.slot)
+    if service is None or state.is_current(own) or own.state is not PromiseState.HEALTHY:
         return ()
-    failed = tuple(trial.slot for trial in failed_trials(state, view, service))
-    if parallelism(state, service) == 0 or mine.slot in failed:
+    failed = tuple(status.slot for status in failed_trials(state, view, service))
+    if parallelism(state, service) == 0 or own.slot in failed:
         return ()
     if is_halted(state, view, service):
         return failed
     pending: list[Slot] = []
-    unheld = 0
+    unassigned = 0
     is_before = True
     for slot in current_slots(state, view):
-        if slot == mine.slot:
+        if slot == own.slot:
             is_before = False
         elif service_of(slot) != service.name or is_done(state, slot) or slot in failed:
             continue
@@ -59,25 +60,26 @@ def waits_for(state: State, view: ClusterView, mine: Promise) -> tuple[Slot, ...
         elif live_promises(state, view, slot):
             pending.append(slot)
         else:
-            unheld += 1
-    limit = max(1, parallelism(state, service) - unheld)
+            unassigned += 1
+    limit = max(1, parallelism(state, service) - unassigned)
     return tuple(pending) if len(pending) >= limit else ()
 
 
-def delay_s(state: State, view: ClusterView, mine: Promise) -> float:
-    """How long ``mine`` waits once it is its turn. The first group does not wait, nor does what is not healthy."""
-    service = state.service(mine.slot)
-    if service is None or not plan(state, service).delay_s or mine.state is not PromiseState.HEALTHY:
+def delay_s(state: State, view: ClusterView, own: Promise) -> float:
+    """Return the ``update_config.delay`` for this slot. It is 0 for the first batch and for unhealthy slots."""
+    service = state.service(own.slot)
+    if service is None or not plan(state, service).delay_s or own.state is not PromiseState.HEALTHY:
         return 0.0
     slots = [slot for slot in current_slots(state, view) if service_of(slot) == service.name]
-    return 0.0 if mine.slot in slots[: parallelism(state, service) or None] else plan(state, service).delay_s
+    return 0.0 if own.slot in slots[: parallelism(state, service) or None] else plan(state, service).delay_s
 
 
-def obstacle(before: Service, after: Service, room: AvailableResources, taken: Collection[int]) -> str | None:
-    """Why a host could not run ``after`` in place of ``before``, which it runs; None: it can.
+def obstacle(before: Service, after: Service, available: AvailableResources, taken: Collection[int]) -> str | None:
+    """Return why a host cannot replace its running service ``before`` with ``after``, or None if it can.
 
-    Only what ``after`` needs beyond that counts. Constraints do not: what runs somewhere stays there. ``room``: what
-    the host's promises leave, ``before`` among them. ``taken``: TCP ports on which others than ``before`` listen.
+    Only the additional resources that ``after`` needs are checked. Placement constraints are ignored, because a running
+    replica stays on its node. ``available``: the host's free capacity while ``before`` runs. ``taken``: TCP ports that
+    anything other than ``before`` listens on.
     """
     had, needed = requirement(before), requirement(after)
     more = replace(
@@ -87,14 +89,14 @@ def obstacle(before: Service, after: Service, room: AvailableResources, taken: C
         ports=tuple(port for port in needed.ports if port not in had.ports),
         constraints=(),
     )
-    # Who listens on one address leaves the port free on another.
+    # A listener on one IP address leaves the same port free on other addresses.
     anywhere = {port.host for port in after.fixed_ports if port.protocol == "tcp" and port.host_ip in ANY_ADDRESS}
     spare = replace(
-        room,
-        free_cpus=max(0.0, room.free_cpus),
-        free_memory_bytes=max(0, room.free_memory_bytes),
+        available,
+        free_cpus=max(0.0, available.free_cpus),
+        free_memory_bytes=max(0, available.free_memory_bytes),
         free_containers=1,
-        ports=room.ports.union((port, "tcp") for port in taken if port in anywhere),
+        ports=available.ports.union((port, "tcp") for port in taken if port in anywhere),
         accepting=True,
     )
     return refusal(more, spare)

@@ -1,8 +1,9 @@
-"""How the update of each slot goes, and what that adds up to for its service: pure functions.
+"""Track the update status of each slot, and decide whether a service's update has failed. No IO.
 
-A *trial* begins when it is a slot's turn, and is over once the new container has run well for ``monitor``. Its node
-states it, so that whoever replaces that node knows that the version is on trial, and what ran before. Only a service
-whose ``update_config`` says more than ``parallelism`` has trials.
+A slot's ``UpdateStatus`` opens when the rolling update reaches the slot, and closes once the new container has been
+healthy for the ``monitor`` time. The node records it in the document, so that a node that takes over the slot knows
+that the version is unproven, and which version ran before. Only services whose ``update_config`` sets more than
+``parallelism`` have update statuses.
 """
 
 from __future__ import annotations
@@ -18,52 +19,61 @@ from gary.spec import FailureAction, Mode, Service, Update
 
 
 def has_trials(service: Service) -> bool:
+    """Whether the updates of ``service`` are monitored: its ``update_config`` sets more than ``parallelism``."""
     return service.update != Update()
 
 
-def trial_for(state: State, mine: Promise) -> UpdateStatus | None:
-    """The trial of ``mine``, whose turn has come, as it goes on or begins; None: what it runs is not on trial.
+def trial_for(state: State, promise: Promise) -> UpdateStatus | None:
+    """Return the open or new update status of a slot that the update has reached; None if it needs no monitoring.
 
-    With each generation a trial that is not over begins anew.
+    Each new generation restarts an update status that has not finished.
     """
-    effective, slot = state.effective, mine.slot
+    effective, slot = state.effective, promise.slot
     assert effective is not None
-    own, last = state.trial(mine.node, slot), state.last_trials.get(slot)
+    own, last = state.trial(promise.node, slot), state.last_trials.get(slot)
     if own is not None and own.generation == effective:
         return None if own.stage is Stage.OVER else own
     before = _last_good(state, slot, last)
-    if before is None and state.is_current(mine):
+    if before is None and state.is_current(promise):
         return None
-    before = effective if service_of(slot) in state.gone_back else before or mine.generation
-    trial = UpdateStatus(mine.node, slot, effective, mine.generation, before, Stage.OPEN)
-    return replace(trial, replaces=own.replaces) if own is not None and state.is_current(mine) else trial
+    before = effective if service_of(slot) in state.gone_back else before or promise.generation
+    status = UpdateStatus(promise.node, slot, effective, promise.generation, before, Stage.OPEN)
+    return replace(status, replaces=own.replaces) if own is not None and state.is_current(promise) else status
 
 
 def _last_good(state: State, slot: Slot, last: UpdateStatus | None) -> Generation | None:
-    """What has last run well on ``slot``; None: nothing has, or what is wanted now."""
-    well = [promise for promise in state.by_slot.get(slot, ()) if promise.once_healthy]
-    latest = max((promise.generation for promise in well), key=lambda one: one.order, default=None)
+    """Return the last generation that ran successfully on ``slot``; None if there is none or it matches the spec."""
+    once_healthy = [promise for promise in state.by_slot.get(slot, ()) if promise.once_healthy]
+    latest = max(
+        (promise.generation for promise in once_healthy), key=lambda generation: generation.order, default=None
+    )
     if last is not None and (latest is None or latest.order <= last.generation.order):
         if last.stage is not Stage.OVER:
             return last.before
         latest = last.generation
     name = service_of(slot)
     fingerprint = None if latest is None else state.fingerprints.get((latest, name))
-    alike = [one for one in state.specs if fingerprint and state.fingerprints.get((one, name)) == fingerprint]
+    alike = [
+        generation
+        for generation in state.specs
+        if fingerprint and state.fingerprints.get((generation, name)) == fingerprint
+    ]
     is_outdated = any(not state.is_current(promise) for promise in state.standing.get(slot, ()))
     if not is_outdated or state.effective in alike:
         return None
-    return max(alike, key=lambda one: one.order, default=None)
+    return max(alike, key=lambda generation: generation.order, default=None)
 
 
 def failed_trials(state: State, view: ClusterView, service: Service) -> list[UpdateStatus]:
-    """Those of the present update, one for each slot, in order."""
-    failed = (one for one in state.failed_trials if service_of(one.slot) == service.name)
-    return sorted((one for one in failed if is_wanted(state, view, one.slot)), key=lambda one: slot_order(one.slot))
+    """Return the statuses of the service's slots that failed in the current update, in slot order."""
+    failed = (status for status in state.failed_trials if service_of(status.slot) == service.name)
+    return sorted(
+        (status for status in failed if is_wanted(state, view, status.slot)), key=lambda status: slot_order(status.slot)
+    )
 
 
 def is_halted(state: State, view: ClusterView, service: Service) -> bool:
-    """Whether more slots have failed than the update puts up with."""
+    """Whether the service's update must stop because more slots have failed than ``max_failure_ratio`` allows."""
     failed, update = len(failed_trials(state, view, service)), plan(state, service)
     if not failed or update.failure_action is FailureAction.CONTINUE:
         return False

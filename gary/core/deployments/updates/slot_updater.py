@@ -32,12 +32,12 @@ from gary.core.deployments.updates.rollout import waits_for
 from gary.core.deployments.updates.start_first import StartFirst
 from gary.core.deployments.wake_up import WakeUp
 from gary.identity import DeploymentId, Slot, service_of
-from gary.reasons import ReasonCode, not_updated, update_waiting
+from gary.reasons import ReasonCode, not_updated, update_waiting, waiting_for
 from gary.runtime.base import Container
 
 SLOW_STOP_S = 1.5
-"""A container that takes longer to end is named as the reason why its successor does not run yet."""
-STARTS_BESIDE = "the new one starts beside it"
+"""If the old container takes longer than this to stop, the slot's status reports that it is stopping."""
+_STARTING_FIRST = "starting the new container before stopping the old one"
 
 
 class SlotUpdater:
@@ -84,7 +84,7 @@ class SlotUpdater:
             return None
         waiting = "" if promise.slot in self._start_first else awaited(state, view, promise.slot)
         if not waiting and self._monitor.delays(state, view, promise, now, wake_up):
-            waiting = "it lets the delay pass"
+            waiting = waiting_for("the delay between replica updates to pass")
         if waiting:
             return UpdateDelay(waiting=waiting)
         return self._moved(state, view, promise, containers, now, wake_up)
@@ -92,12 +92,12 @@ class SlotUpdater:
     def _may_update(
         self, state: State, view: ClusterView, promise: Promise, away_since: float | None, now: float
     ) -> bool:
-        """Whether it is this promise's turn to move to the effective generation."""
-        # With each deploy, what fails or was given up is tried again, even if its container stays the same.
+        """Whether the rolling update has reached this slot, so that it may move to the current generation."""
+        # Each deploy retries a failing slot, even if its container does not change.
         tries_again = promise.state is PromiseState.FAILING and promise.generation != state.effective
         if state.is_current(promise) and not tries_again:
             return False
-        # An engine that is back soon will tell whether something runs that has to wait for its successor.
+        # Wait briefly for an engine that is down: an old container may still run and must not be stopped early.
         if away_since is not None and now - away_since < ENGINE_PATIENCE_S:
             return False
         return state.is_understood(promise.slot) and (
@@ -107,7 +107,7 @@ class SlotUpdater:
     def _moved(
         self, state: State, view: ClusterView, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
     ) -> Promise | UpdateDelay:
-        """``promise``, whose turn it is, at the effective generation; or why it is not there yet."""
+        """Return ``promise`` moved to the current generation, or the reason why the old container must stay for now."""
         slot, container = promise.slot, promised_container(state, containers, promise)
         if slot not in self._start_first and (
             delay := self._replacements.delay(state, containers, promise, now, wake_up)
@@ -120,35 +120,38 @@ class SlotUpdater:
         )
         if is_serving and starts_first(state, promise):
             if container is None or not container.anonymous_volumes:
-                return self._moved_beside(state, promise, containers.get(slot, ()), now, wake_up)
-            words = "the old container has to stop first: two must not write to the volumes that its image declares"
-            self._node.events.tell("volumes", words, deployment=state.name, slot=slot)
+                return self._moved_start_first(state, promise, containers.get(slot, ()), now, wake_up)
+            message = (
+                "cannot use start-first: the old and the new container would both write to the image's anonymous "
+                "volumes"
+            )
+            self._node.events.tell("volumes", message, deployment=state.name, slot=slot)
         self._slow_stops[slot] = now + SLOW_STOP_S
         wake_up.by(now + SLOW_STOP_S)
         return self._updated(state, promise, container)
 
-    def _moved_beside(
+    def _moved_start_first(
         self, state: State, promise: Promise, present: Sequence[Container], now: float, wake_up: WakeUp
     ) -> Promise | UpdateDelay:
-        """Likewise, where the promise moves only once the new container is healthy."""
+        """Advance a start-first update: return the moved promise if the new container is healthy, else the delay."""
         slot, service = promise.slot, state.services[service_of(promise.slot)]
         self._replacements.end(state, slot)
         new, restart_state = self._start_first.observe(state, slot, present, now, wake_up)
-        fares = outcome(replace(promise, state=PromiseState.STARTING), new, restart_state, now)
-        if fares.reason_code is ReasonCode.PAUSED:
-            return UpdateDelay(note="the new one is paused")
-        if fares.state is PromiseState.FAILING:
-            self._monitor.successor_failed(slot, fares.reason)
-            return UpdateDelay(f"the new one fails: {fares.reason}")
+        observed = outcome(replace(promise, state=PromiseState.STARTING), new, restart_state, now)
+        if observed.reason_code is ReasonCode.PAUSED:
+            return UpdateDelay(note="the new container is paused")
+        if observed.state is PromiseState.FAILING:
+            self._monitor.successor_failed(slot, observed.reason)
+            return UpdateDelay(f"the new container is failing: {observed.reason}")
         is_connected = new is not None and not self._operations.attachments(state, slot, service).outdates(new)
-        if fares.state is not PromiseState.HEALTHY or not is_connected or slot in self._operations.busy:
-            return UpdateDelay(note="" if restart_state.failures >= FAILURES_TO_FAIL else STARTS_BESIDE)
+        if observed.state is not PromiseState.HEALTHY or not is_connected or slot in self._operations.busy:
+            return UpdateDelay(note="" if restart_state.failures >= FAILURES_TO_FAIL else _STARTING_FIRST)
         moved = self._updated(state, promise, None)
         self._restart_states[slot] = restart_state
-        return replace(moved, state=fares.state, once_healthy=True, reason=fares.reason)
+        return replace(moved, state=observed.state, once_healthy=True, reason=observed.reason)
 
     def _updated(self, state: State, promise: Promise, container: Container | None) -> Promise:
-        """``promise`` at the effective generation. Its container is replaced, unless the spec wants the same one."""
+        """Return ``promise`` at the current generation. The container is replaced only if its configuration changed."""
         assert state.effective is not None
         is_same = state.is_current(promise)
         self._start_first.end(promise.slot)
@@ -166,7 +169,7 @@ class SlotUpdater:
     def slow_stop_reason(
         self, state: State, promise: Promise, containers: Containers, now: float, wake_up: WakeUp
     ) -> str:
-        """What to say while the container that an update replaces does not heed its stop signal; empty: nothing."""
+        """Return the status text for a slot whose old container is slow to exit after its stop signal, or else ""."""
         slow_at = self._slow_stops.get(promise.slot)
         if slow_at is None or promise.state is not PromiseState.STARTING:
             self._slow_stops.pop(promise.slot, None)
@@ -175,7 +178,11 @@ class SlotUpdater:
             wake_up.by(slow_at)
             return ""
         old = next(filter(self._node.engines.is_being_stopped, containers.get(promise.slot, ())), None)
-        return "" if old is None else f"stopping the old one, up to {stop_grace_period_s(state, old):g} s"
+        return (
+            ""
+            if old is None
+            else f"stopping the old container, which may take up to {stop_grace_period_s(state, old):g} s"
+        )
 
     def record_status(
         self,
@@ -216,10 +223,10 @@ class SlotUpdater:
         """
         for slot in self._replacements.due(now):
             if slot in wanted:
-                self._create_successor(state, slot)
+                self._create_replacement(state, slot)
         for slot in wanted:
             if slot in self._start_first and slot not in self._operations.busy and slot not in being_read:
-                self._operate_beside(state, slot, containers.get(slot, ()), now)
+                self._operate_start_first(state, slot, containers.get(slot, ()), now)
 
     def operated(self, slot: Slot, error: str, now: float) -> bool:
         """Record the result of an operation. Return whether it concerned the new container of a start-first update."""
@@ -229,7 +236,7 @@ class SlotUpdater:
         """Record the result of creating a replacement container. ``error`` is empty on success."""
         self._replacements.created(state, slot, error, now)
 
-    def _create_successor(self, state: State, slot: Slot) -> None:
+    def _create_replacement(self, state: State, slot: Slot) -> None:
         service = state.service(slot)
         runtime = None if service is None else self._node.engines.runtime_for(service)
         if service is None or runtime is None or self._node.engines.away_since(runtime) is not None:
@@ -242,20 +249,20 @@ class SlotUpdater:
             runtime, self._operations.request(state, slot, service, state.effective), only_creates=True
         )
 
-    def _operate_beside(self, state: State, slot: Slot, present: Sequence[Container], now: float) -> None:
-        """Have the container run that starts before the promised one stops."""
+    def _operate_start_first(self, state: State, slot: Slot, present: Sequence[Container], now: float) -> None:
+        """Start, restart or stop the new container of a start-first update, while the old container keeps running."""
         assert state.effective is not None
         service, fingerprint = state.services[service_of(slot)], wanted_fingerprint(state, slot)
-        runtime, wired = self._node.engines.runtime_for(service), self._operations.attachments(state, slot, service)
-        if runtime is None or self._node.engines.away_since(runtime) is not None or wired.missing:
+        runtime, attached = self._node.engines.runtime_for(service), self._operations.attachments(state, slot, service)
+        if runtime is None or self._node.engines.away_since(runtime) is not None or attached.missing:
             return
-        miswired = next((c for c in present if c.labels.fingerprint == fingerprint and wired.outdates(c)), None)
+        outdated = next((c for c in present if c.labels.fingerprint == fingerprint and attached.outdates(c)), None)
         due = (
-            Stop(miswired, "its network has changed")
-            if miswired
+            Stop(outdated, "its network has changed")
+            if outdated
             else self._start_first.next_operation(slot, present, now)
         )
-        if isinstance(due, Start) and self._operations.may_start(service, wired):
+        if isinstance(due, Start) and self._operations.may_start(service, attached):
             self._operations.busy.add(slot)
             self._node.supply.launch(runtime, self._operations.request(state, slot, service, state.effective))
         elif isinstance(due, Stop):
@@ -263,10 +270,10 @@ class SlotUpdater:
 
 
 def with_update_delay(promise: Promise, stated: Promise, delay: UpdateDelay) -> Promise:
-    """``stated``, which is healthy, of a container that cannot be replaced yet.
+    """Return the healthy promise ``stated`` with the reason why its container cannot be updated yet.
 
-    If it is this host that lacks something, another one may take over. What runs here ends when that one is healthy.
-    Until then the first reason stays: each new one would be a write.
+    If only this host lacks something, another node may take over, and the container here stops once the other one is
+    healthy. Until then the first reason is kept, because each new reason would be a write to the document.
     """
     if delay.waiting:
         return replace(stated, reason=update_waiting(delay.waiting))
@@ -281,7 +288,7 @@ def with_update_delay(promise: Promise, stated: Promise, delay: UpdateDelay) -> 
 
 
 def is_replacement(state: State, promise: Promise, container: Container) -> bool:
-    """Whether ``container`` is to replace the promised one: it waits for that, or starts beside it."""
+    """Whether ``container`` is the slot's next container: created for an update, or started by ``start-first``."""
     if state.is_current(promise) or container.labels.fingerprint != wanted_fingerprint(state, promise.slot):
         return False
     return is_successor(state, container) or starts_first(state, promise)

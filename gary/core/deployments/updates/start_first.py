@@ -1,7 +1,7 @@
-"""Updates with ``order: start-first``: the time in which two containers of one slot run on this host.
+"""Updates with ``order: start-first``, in which a slot's old and new container run on this host at the same time.
 
-The promise stays with the old container until the new one is healthy. Then one write moves it, and with it the names
-and ports that lead to the slot. The old one then drains (``drains``).
+The slot's promise refers to the old container until the new one is healthy. Then a single write switches the promise,
+and with it the slot's DNS names and ports. The old container then drains (see ``drains``).
 """
 
 from __future__ import annotations
@@ -25,65 +25,69 @@ class _NewContainer:
     restart_state: RestartState
 
     def among(self, present: Sequence[Container]) -> list[Container]:
-        return [one for one in present if one.labels.fingerprint == self.wanted.fingerprint]
+        return [container for container in present if container.labels.fingerprint == self.wanted.fingerprint]
 
 
 class StartFirst:
-    """None of this is durable. After a restart it follows again from the promises and the containers."""
+    """Tracks the new containers of start-first updates. Kept in memory only, and rebuilt after an agent restart."""
 
     def __init__(self) -> None:
-        self._newcomers: dict[Slot, _NewContainer] = {}
+        self._new_containers: dict[Slot, _NewContainer] = {}
         self._operated: dict[Slot, _NewContainer] = {}
-        """Slots whose operation under way is about the new container."""
+        """Slots with an operation in progress on the new container."""
 
     def __contains__(self, slot: Slot) -> bool:
-        return slot in self._newcomers
+        return slot in self._new_containers
 
     def forget_outdated(self, state: State, node: NodeId) -> None:
         kept = {promise.slot for promise in state.promises_of(node)}
-        self._newcomers = {
-            slot: one for slot, one in self._newcomers.items() if slot in kept and one.generation == state.effective
+        self._new_containers = {
+            slot: new
+            for slot, new in self._new_containers.items()
+            if slot in kept and new.generation == state.effective
         }
 
     def observe(
         self, state: State, slot: Slot, present: Sequence[Container], now: float, wake_up: WakeUp
     ) -> tuple[Container | None, RestartState]:
-        """Have the new container run from now on. Returns it, and how it fares."""
+        """Begin or continue tracking the slot's new container. Return the container, if any, and its restart state."""
         assert state.effective is not None
         service = state.services[service_of(slot)]
         wanted = Wanted(slot, service, state.fingerprints[state.effective, service.name])
-        container = next((one for one in present if one.labels.fingerprint == wanted.fingerprint), None)
+        container = next(
+            (candidate for candidate in present if candidate.labels.fingerprint == wanted.fingerprint), None
+        )
         restart_state = (
             reset(container) if container is not None and container.state is ContainerState.EXITED else RestartState()
         )
-        newcomer = self._newcomers.setdefault(slot, _NewContainer(state.effective, wanted, restart_state))
+        new = self._new_containers.setdefault(slot, _NewContainer(state.effective, wanted, restart_state))
         if slot not in self._operated:
-            newcomer.restart_state = observe(newcomer.restart_state, container, service.restart, now)
+            new.restart_state = observe(new.restart_state, container, service.restart, now)
         for at_s in (
-            settles_at_s(newcomer.restart_state) if newcomer.restart_state.running else math.inf,
-            newcomer.restart_state.retry_at_s,
+            settles_at_s(new.restart_state) if new.restart_state.running else math.inf,
+            new.restart_state.retry_at_s,
         ):
             if at_s > now:
                 wake_up.by(at_s)
-        return container, newcomer.restart_state
+        return container, new.restart_state
 
     def end(self, slot: Slot) -> None:
-        """The promise has moved to the new container."""
-        self._newcomers.pop(slot, None)
+        """Stop tracking the slot's new container, because it has become the slot's current container."""
+        self._new_containers.pop(slot, None)
 
     def next_operation(self, slot: Slot, present: Sequence[Container], now: float) -> Operation | None:
-        """What is to be done to the new container. The caller does it, and tells ``operated``."""
-        one, nothing = self._newcomers[slot], frozenset[Slot]()
+        """Return the next start or stop for the slot's new container. The caller performs it and calls ``operated``."""
+        new, nothing = self._new_containers[slot], frozenset[Slot]()
         due = operations(
-            {slot: one.wanted}, nothing, {slot: one.among(present)}, {slot: one.restart_state}, nothing, now
+            {slot: new.wanted}, nothing, {slot: new.among(present)}, {slot: new.restart_state}, nothing, now
         )
         if due:
-            self._operated[slot] = one
+            self._operated[slot] = new
         return next(iter(due), None)
 
     def operated(self, slot: Slot, error: str, now: float) -> bool:
-        """An operation has ended. Returns whether it was about a new container."""
-        newcomer = self._operated.pop(slot, None)
-        if newcomer is not None and error:
-            newcomer.restart_state = failed(newcomer.restart_state, newcomer.wanted.service.restart, error, now)
-        return newcomer is not None
+        """Record the result of a container operation. Return whether it concerned a new start-first container."""
+        new = self._operated.pop(slot, None)
+        if new is not None and error:
+            new.restart_state = failed(new.restart_state, new.wanted.service.restart, error, now)
+        return new is not None

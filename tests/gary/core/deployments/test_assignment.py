@@ -135,14 +135,14 @@ def test_an_old_epochs_word_is_no_evidence_of_health() -> None:
 
 def test_a_slot_that_the_spec_does_not_want_is_given_up() -> None:
     gone, surplus = promise(A, "db/1"), promise(A, "web/2")
-    assert reason_to_withdraw(state(gone), view(), gone) == Withdrawal("no longer wanted")
-    assert reason_to_withdraw(state(surplus), view(), surplus) == Withdrawal("no longer wanted")
+    assert reason_to_withdraw(state(gone), view(), gone) == Withdrawal("no longer part of the deployment")
+    assert reason_to_withdraw(state(surplus), view(), surplus) == Withdrawal("no longer part of the deployment")
 
 
 def test_the_loser_withdraws_when_the_winner_is_alive_and_healthy() -> None:
     winner, loser = promise(A, lamport=1), promise(B, lamport=2)
     said = state(winner, loser)
-    assert reason_to_withdraw(said, view(B), loser) == Withdrawal("kept elsewhere", A)
+    assert reason_to_withdraw(said, view(B), loser) == Withdrawal("the replica runs on another node", A)
     assert reason_to_withdraw(said, view(A), winner) is None
 
 
@@ -172,10 +172,10 @@ def test_who_yields_leaves_the_slot_to_the_one_that_relieves_it() -> None:
     failing = promise(A, state=FAILING, yielding=True)
     leaving = promise(A, yielding=True)
     starting = promise(B, lamport=2, state=STARTING, instead_of=(A,))
-    assert reason_to_withdraw(state(failing, starting), view(), failing) == Withdrawal("handed over", B)
+    assert reason_to_withdraw(state(failing, starting), view(), failing) == Withdrawal("handed over to another node", B)
     assert reason_to_withdraw(state(leaving, starting), view(), leaving) is None
     healthy = replace(starting, state=PromiseState.HEALTHY)
-    assert reason_to_withdraw(state(leaving, healthy), view(), leaving) == Withdrawal("handed over", B)
+    assert reason_to_withdraw(state(leaving, healthy), view(), leaving) == Withdrawal("handed over to another node", B)
     assert reason_to_withdraw(state(failing, healthy), view(B), healthy) is None
     assert keeping(state(failing, starting), view(), "web/1").holder == starting
 
@@ -185,7 +185,7 @@ def test_who_recovered_while_it_was_being_relieved_keeps_the_slot_alone() -> Non
     relief = promise(B, lamport=2, instead_of=(A,))
     said = state(recovered, relief)
     assert reason_to_withdraw(said, view(A), recovered) is None
-    assert reason_to_withdraw(said, view(B), relief) == Withdrawal("kept elsewhere", A)
+    assert reason_to_withdraw(said, view(B), relief) == Withdrawal("the replica runs on another node", A)
 
 
 def test_a_keeper_relieves_those_that_begin_to_yield_beside_it() -> None:
@@ -197,7 +197,9 @@ def test_a_keeper_relieves_those_that_begin_to_yield_beside_it() -> None:
     assert relieved(said, view(B, alive=[B]), keeper) == ()
     relieving = replace(keeper, instead_of=(A,))
     assert relieved(state(yielding, relieving), view(B), relieving) == (A,)
-    assert reason_to_withdraw(state(yielding, relieving), view(A), yielding) == Withdrawal("handed over", B)
+    assert reason_to_withdraw(state(yielding, relieving), view(A), yielding) == Withdrawal(
+        "handed over to another node", B
+    )
 
 
 # Members
@@ -439,7 +441,7 @@ def test_a_yielding_node_and_its_relief_never_both_withdraw(news: list[tuple[boo
             a_goes = reason_to_withdraw(state(yielding, seen_of_b), view(A), yielding)
             b_goes = reason_to_withdraw(state(seen_of_a, relief), view(B), relief)
             assert b_goes is None
-            assert a_goes in (None, Withdrawal("handed over", B))
+            assert a_goes in (None, Withdrawal("handed over to another node", B))
 
 
 @given(st.lists(st.tuples(st.sampled_from(CROWD), health), max_size=30), claims)

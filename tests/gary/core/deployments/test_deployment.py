@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.cluster import NodeChange
-from gary.core.deployments.deployment import GIVE_AGAIN_S, UNHEARD_S, Deployment
+from gary.core.deployments.deployment import RESEND_INTERVAL_S, UNHEARD_S, Deployment
 from gary.core.deployments.failover_delay import Waits
 from gary.core.deployments.home_nodes import HOMES_SINCE
 from gary.core.deployments.membership_proofs import digest, proofs
@@ -370,7 +370,7 @@ def test_a_member_that_says_so_again_and_again_is_given_the_document_once_in_a_w
     for _ in range(100):
         giver.hear(C, Without(ID, has_left=False))
     assert (given(), giver.counted["given_again_refused"]) == (1, 99)
-    giver.now += GIVE_AGAIN_S
+    giver.now += RESEND_INTERVAL_S
     giver.hear(C, Without(ID, has_left=False))
     assert given() == 2
 
@@ -474,7 +474,8 @@ def test_who_deployed_what_another_did_not_know_when_it_deployed_is_told(epoch: 
     talk(members)
     assert epochs(members) == {epoch}
     assert members[A].told == [
-        f"superseded: generation 2 was superseded by generation 3, deployed on {B[-2:]} without knowing of it"
+        f"superseded: generation 2 was superseded by generation 3, deployed on {B[-2:]}, "
+        "a node that had not received it yet"
     ]
     assert members[B].told == []
 

@@ -134,7 +134,7 @@ def test_any_write_is_permitted_or_refused_with_a_reason(
 def test_a_promise_forged_for_another_is_refused_by_everyone_who_hears_it() -> None:
     liar, honest = Copy(B), Copy(C)
     change = liar.write_raw("promises", f"{A}/web/1", b"anything")
-    assert honest.hear([change]) == ("a promise is written by its promiser",)
+    assert honest.hear([change]) == ("cannot write another node's promise to run a replica",)
     assert honest.state.promises == ()
 
 

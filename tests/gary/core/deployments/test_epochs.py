@@ -436,10 +436,10 @@ def test_who_was_granted_and_who_was_revoked_stays_so_in_every_epoch() -> None:
 @pytest.mark.parametrize(
     ("name", "key", "value", "reason"),
     [
-        ("meta", "epoch", b"\x09", "a document is of one epoch"),
-        ("carried", f"{B}/promises/{C}/web/3", encode_carried(Fact(1, 1, b"any")), "stated before it"),
-        ("carried", f"{C}/promises/{C}/web/3", encode_carried(Fact(0, 1, b"any")), "says so itself"),
-        ("breaks", C, b"\x09", "what it promised itself"),
+        ("meta", "epoch", b"\x09", "cannot change the epoch number of a document"),
+        ("carried", f"{B}/promises/{C}/web/3", encode_carried(Fact(1, 1, b"any")), "must come from an earlier epoch"),
+        ("carried", f"{C}/promises/{C}/web/3", encode_carried(Fact(0, 1, b"any")), "under another node's id"),
+        ("breaks", C, b"\x09", "cannot invalidate another node's promises"),
     ],
 )
 def test_a_liar_writes_neither_an_epoch_nor_the_present_of_another(

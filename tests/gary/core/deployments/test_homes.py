@@ -95,7 +95,7 @@ def test_data_of_a_service_that_was_renamed_are_found_by_the_volume() -> None:
 def test_what_has_run_beside_a_second_set_of_data_is_not_started_there_again_though_its_home_is_away() -> None:
     mine = promise(A, "db/1")
     known = said(mine, promise(D, "db/1"), homes=(home(A, since=7), home(D, since=3)))
-    assert reason_not_to_start(known, view(), mine) == Withdrawal("its data are elsewhere", D)
+    assert reason_not_to_start(known, view(), mine) == Withdrawal("the replica's data is on another node", D)
     assert reason_not_to_start(known, view(), promise(D, "db/1")) is None
     assert reason_not_to_start(said(mine, homes=(home(D),), moves=(Move("db/1", 1, ""),)), view(), mine) is None
 
@@ -104,7 +104,9 @@ def test_who_reads_what_another_service_writes_is_not_started_apart_from_it_thou
     reads = service("backup", mounts=(replace(DATA, read_only=True),))
     services = {G1: spec(service("db", mounts=(DATA,), partition=Partition.HOLD), reads)}
     known = state(specs=services, homes=(home(D),), format=2)
-    assert reason_not_to_start(known, view(), promise(A, "backup/1")) == Withdrawal("its data are elsewhere", D)
+    assert reason_not_to_start(known, view(), promise(A, "backup/1")) == Withdrawal(
+        "the replica's data is on another node", D
+    )
     assert reason_not_to_start(known, view(), promise(D, "backup/1")) is None
     assert reason_not_to_start(replace(known, homes=()), view(), promise(A, "backup/1")) is None
 

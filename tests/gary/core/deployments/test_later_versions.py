@@ -134,7 +134,7 @@ def test_a_node_that_went_back_keeps_what_its_later_self_had_added_to_its_promis
 def test_a_fact_of_a_later_kind_is_written_by_the_node_that_it_names() -> None:
     liar, other = Copy(A), Copy(B)
     change = liar.write_raw("meta", f"homes/{B}/web/1", b"x")
-    assert other.hear([change]) == ("a fact of a later kind is written by the node that it names",)
+    assert other.hear([change]) == ("cannot write a metadata entry that belongs to another node",)
 
 
 # A format that not everybody reads
@@ -210,7 +210,7 @@ def test_a_node_neither_takes_nor_gives_away_slots_of_a_service_that_it_does_not
     members[B].hear(A, Invitation(1, ID, ("web/3",), b""))
     members[B].flush()
     (answer,) = [message for _, message in members[B].sent if isinstance(message, Acceptance)]
-    assert answer.declined == (("web/3", "its Gary does not know all that the service needs"),)
+    assert answer.declined == (("web/3", "the node's Gary version does not support this service"),)
 
 
 def test_a_container_of_a_service_that_a_node_does_not_understand_any_more_is_left_as_it_is() -> None:

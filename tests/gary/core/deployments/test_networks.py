@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from ipaddress import IPv4Network
 
@@ -386,14 +387,14 @@ def test_who_cannot_have_the_network_on_its_host_declines() -> None:
     members[B].flush()
     (answer,) = [message for _, message in members[B].sent if isinstance(message, Acceptance)]
     ((slot, reason),) = answer.declined
-    assert (slot, reason.partition(": 10.")[0]) == (
+    assert (slot, re.sub(r"10\.[0-9./]+", "RANGE", reason)) == (
         "web/3",
-        "the addresses of its network mean something else on this host",
+        "the network's address range RANGE is already in use on this host",
     )
 
 
 def test_who_has_no_private_networks_declines_a_service_that_needs_them_and_no_other() -> None:
-    for networks, declined in (((), ()), (("back",), (("web/3", "the host has no private networks"),))):
+    for networks, declined in (((), ()), (("back",), (("web/3", "private networks are not available on the host"),))):
         members = with_a_vacant_slot()
         members[B].has_networks = False
         members[A].write(lambda draft, n=networks: draft.deploy(G3, spec(service(replicas=3, networks=n))))  # type: ignore[misc]

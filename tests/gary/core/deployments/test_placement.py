@@ -95,13 +95,13 @@ def test_a_node_with_just_enough_room_takes_it() -> None:
     ("change", "reason"),
     [
         ({"accepting": False}, "the node is draining"),
-        ({"runtimes": ("process",)}, "no docker runtime"),
+        ({"runtimes": ("process",)}, "the docker runtime is not available"),
         ({"labels": {"disk": "hdd"}}, "constraint node.labels.disk == ssd is not satisfied"),
         ({"labels": {}}, "constraint node.labels.disk == ssd is not satisfied"),
         ({"free_containers": 0}, "no room for another container"),
         ({"free_cpus": 0.99}, "not enough CPU"),
         ({"free_memory_bytes": 99}, "not enough memory"),
-        ({"ports": frozenset({(80, "tcp")})}, "host port 80/tcp is taken"),
+        ({"ports": frozenset({(80, "tcp")})}, "host port 80/tcp is already in use"),
     ],
 )
 def test_a_node_that_cannot_take_it_says_why(change: dict[str, object], reason: str) -> None:
@@ -116,7 +116,7 @@ def test_a_port_of_another_protocol_is_free() -> None:
 def test_any_runtime_will_do_where_the_service_does_not_care() -> None:
     anywhere = Requirement(RuntimeName.ANY, 0.1, 1)
     assert refusal(anywhere, room(runtimes=("process",))) is None
-    assert refusal(anywhere, room(runtimes=())) == "no runtime answers there"
+    assert refusal(anywhere, room(runtimes=())) == "no container runtime is available"
 
 
 @pytest.mark.parametrize(
@@ -220,19 +220,21 @@ def test_a_fixed_host_port_and_the_limit_per_node_bound_the_replicas_of_a_node()
     rooms = [room(A), room(B), room(C)]
     found = distribute(vacancies(7, service(replicas_per_node_max=2)), rooms, {}, {})
     assert sorted(len(slots) for slots in found.invited.values()) == [2, 2, 2]
-    assert found.declined == {"web/7": dict.fromkeys((A, B, C), "at most 2 per node")}
+    assert found.declined == {"web/7": dict.fromkeys((A, B, C), "the limit of replicas per node (2) is reached")}
 
 
 def test_two_services_with_one_host_port_do_not_share_a_node() -> None:
     both = [Vacancy(f"{name}/1", service(name, ports=(Port(80, host=80),))) for name in ("one", "two", "three")]
     found = distribute(both, [room(A), room(B)], {}, {})
     assert sorted(len(slots) for slots in found.invited.values()) == [1, 1]
-    assert found.declined == {"three/1": {A: "host port 80/tcp is taken", B: "host port 80/tcp is taken"}}
+    assert found.declined == {
+        "three/1": {A: "host port 80/tcp is already in use", B: "host port 80/tcp is already in use"}
+    }
 
 
 def test_a_slot_does_not_go_where_it_failed_before() -> None:
     found = distribute(vacancies(1, service(), frozenset({A})), [room(A)], {}, {})
-    assert found.declined == {"web/1": {A: "it failed there before"}}
+    assert found.declined == {"web/1": {A: "the replica has already failed on the node"}}
 
 
 def test_a_global_slot_goes_to_its_own_node_or_to_none() -> None:
@@ -240,7 +242,9 @@ def test_a_global_slot_goes_to_its_own_node_or_to_none() -> None:
     wanted = [Vacancy(f"log/{node}", everywhere) for node in (A, B, C)]
     found = distribute(wanted, [room(A), room(B)], {}, {})
     assert found.invited == {A: (f"log/{A}",), B: (f"log/{B}",)}
-    assert found.declined == {f"log/{C}": dict.fromkeys((A, B), "the slot belongs to another node")}
+    assert found.declined == {
+        f"log/{C}": dict.fromkeys((A, B), "this replica of a global service belongs to another node")
+    }
 
 
 rooms_offered = st.lists(

@@ -95,10 +95,16 @@ def test_bytes_that_are_no_such_fact_are_counted(key: str, raw: bytes) -> None:
 @pytest.mark.parametrize(
     ("fields", "said"),
     [
-        ({"ports": (Port(container=80, host=8080),)}, "only one can have the host's port 8080"),
-        ({"mounts": (Mount(type=MountType.VOLUME, source="data", target="/data"),)}, "two must not write to data"),
-        ({"mounts": (Mount(type=MountType.VOLUME, source="", target="/data"),)}, "two must not write to /data"),
-        ({"network_mode": "host"}, "the host's own network"),
+        ({"ports": (Port(container=80, host=8080),)}, "cannot both publish host port 8080"),
+        (
+            {"mounts": (Mount(type=MountType.VOLUME, source="data", target="/data"),)},
+            "two containers must not write to data",
+        ),
+        (
+            {"mounts": (Mount(type=MountType.VOLUME, source="", target="/data"),)},
+            "two containers must not write to /data",
+        ),
+        ({"network_mode": "host"}, "would use the host's network"),
         ({"network_of": "vpn"}, "shares a container's network"),
         ({"mac_address": "02:00:00:00:00:01"}, "mac_address"),
         ({"is_job": True}, "a job"),

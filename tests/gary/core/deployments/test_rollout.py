@@ -218,14 +218,14 @@ NGINX, BOTH = (Port(80, host=80),), (Port(80, host=80), Port(443, host=443))
 @pytest.mark.parametrize(
     ("before", "after", "taken", "why"),
     [
-        ({}, {"ports": NGINX}, {80}, "host port 80/tcp is taken"),
+        ({}, {"ports": NGINX}, {80}, "host port 80/tcp is already in use"),
         ({}, {"ports": NGINX}, {443}, None),
         ({"ports": NGINX}, {"ports": NGINX}, {80}, None),
-        ({"ports": NGINX}, {"ports": BOTH}, {80, 443}, "host port 443/tcp is taken"),
+        ({"ports": NGINX}, {"ports": BOTH}, {80, 443}, "host port 443/tcp is already in use"),
         ({}, {"ports": (Port(53, "udp", 53),)}, {53}, None),
         ({}, {"ports": (Port(53, host=53, host_ip="10.0.0.1"),)}, {53}, None),
         ({}, {"constraints": (Constraint("node.hostname", True, "elsewhere"),)}, set(), None),
-        ({}, {"runtime": RuntimeName.PROCESS}, set(), "no process runtime"),
+        ({}, {"runtime": RuntimeName.PROCESS}, set(), "the process runtime is not available"),
         ({}, {"resources": Resources(reserve_cpus=3.0)}, set(), "not enough CPU"),
         ({"resources": Resources(reserve_cpus=2.0)}, {"resources": Resources(reserve_cpus=3.0)}, set(), None),
     ],
