@@ -77,6 +77,8 @@ class RetainedData:
 
     def _lose_home(self, deployment: DeploymentId, node: NodeId) -> list[Write]:
         left = [home for home in self.of(deployment) if home.node != node]
+        if len(left) == len(self.of(deployment)):
+            return []  # The node only advertised the deployment on behalf of another node.
         return self.remember(deployment, left) or self.forget(deployment)
 
     def forget(self, deployment: DeploymentId) -> list[Write]:

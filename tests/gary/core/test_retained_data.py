@@ -60,3 +60,11 @@ def test_what_another_host_no_longer_says_to_have_is_gone() -> None:
     data.owner_tells(A, ["d1"], is_forgotten=False)
     assert data.owner_tells(A, [], is_forgotten=False)
     assert data.of("d1") == HOMES
+
+
+def test_nothing_is_written_when_a_node_without_data_stops_advertising_a_deployment() -> None:
+    data = RetainedData({})
+    data.remember("d1", (*HOMES, AWAY))
+    data.owner_tells(B, ["d1"], is_forgotten=False)
+    assert data.owner_tells(B, [], is_forgotten=False) == []
+    assert data.of("d1") == (*HOMES, AWAY)
