@@ -19,6 +19,7 @@ from gary.core.effects import ReadLogs, StopLogs
 from gary.core.engines import Engines
 from gary.core.write_queue import WriteQueue
 from gary.identity import DeploymentId, Slot
+from gary.reasons import health_check_output
 from gary.runtime.base import Container, ContainerState
 
 LINES_MAX = 100
@@ -29,8 +30,6 @@ SLOTS_MAX = 32
 """The maximum number of failures that a host stores per deployment. The oldest is dropped first."""
 READ_TIMEOUT_S = 3.0
 """The maximum time for which reading a failed container's logs delays its removal or restart."""
-CHECK_FAILED = "its health check failed"
-"""The prefix that runtimes put before the health check's output in the reason of an unhealthy container."""
 
 Line = tuple[str, str]
 """A log line: the stream (``stdout`` or ``stderr``) and the text."""
@@ -146,7 +145,7 @@ class Failures:
         runtime, labels, number = self._engines.runtime_of(container.id), container.labels, self._next_number()
         assert runtime is not None
         check_reason = container.reason if container.state is ContainerState.RUNNING else ""
-        output = check_reason.removeprefix(CHECK_FAILED).removeprefix(": ")[-CHECK_OUTPUT_LENGTH_MAX:]
+        output = health_check_output(check_reason)[-CHECK_OUTPUT_LENGTH_MAX:]
         failure = Failure(_run(container), labels.generation, labels.fingerprint, self._clock.wall_s(), reason, output)
         deadline = self._clock.after(READ_TIMEOUT_S, partial(self._time_out, number))
         self._readings[number] = _Reading((id, labels.slot), failure, deadline)

@@ -18,6 +18,7 @@ from gary.core.path_search import HIDDEN, Search
 from gary.daemon.host_access import check_links
 from gary.mounts.directories import MountDirs
 from gary.mounts.errors import MountError
+from gary.mounts.retention import retained_fingerprints
 from gary.runtime.base import NO_FILES, ContainerRuntime, PathRuntime
 from gary.runtime.errors import RuntimeFailure
 from gary.spec import Mount, Service
@@ -159,14 +160,12 @@ class Files:
     async def _remove_unused(self) -> None:
         if not self.places.in_use() or not (deployments := self._host.deployments()):
             return
-        # Ask the engines too: the core does not know containers that were created under an earlier node ID.
         present = [
             container.labels for runtime in self._runtimes.values() for container in await runtime.containers(None)
         ]
         for deployment in deployments:
             async with self._deployment_locks.setdefault(deployment, asyncio.Lock()), self._threads:
-                if (needed := self._needed.get(deployment, frozenset())) is not None:
-                    kept = needed | {labels.fingerprint for labels in present if labels.deployment == deployment}
+                if (kept := retained_fingerprints(deployment, self._needed, present)) is not None:
                     for key in [key for key in self._guarded if key[0] == deployment and key[1] not in kept]:
                         del self._guarded[key]
                     await asyncio.to_thread(self._host.keep, deployment, kept)

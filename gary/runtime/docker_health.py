@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final
 
+from gary.reasons import health_check_failed
 from gary.runtime.base import Health
 
 RETRIES_DEFAULT: Final = 3
@@ -47,4 +48,4 @@ def failure(body: Mapping[str, Any]) -> str:
     """Return the message for an unhealthy container, including the end of the last health check's output."""
     checks = body["State"]["Health"].get("Log") or [{}]
     output = str(checks[-1].get("Output") or "").strip()[-OUTPUT_CHARACTERS_MAX:]
-    return f"its health check failed: {output}" if output else "its health check failed"
+    return health_check_failed(output)

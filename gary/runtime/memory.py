@@ -15,6 +15,7 @@ from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from gary.reasons import health_check_failed
 from gary.runtime.base import (
     Capacity,
     Container,
@@ -322,7 +323,7 @@ class MemoryEngine:
                 is_paused=False,
             )
         if record.health is Health.UNHEALTHY and behaviour.check_output:
-            return replace(container, health=record.health, reason=f"its health check failed: {behaviour.check_output}")
+            return replace(container, health=record.health, reason=health_check_failed(behaviour.check_output))
         if record.health is not None:
             return replace(container, health=record.health)
         healthy = container.started_at_s + behaviour.healthy_after_s

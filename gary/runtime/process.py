@@ -22,6 +22,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from gary.reasons import health_check_failed
 from gary.runtime import health, linux, logfiles
 from gary.runtime.base import Capacity, Container, ContainerState, Health, LogChunk, PublishedPort, StartRequest
 from gary.runtime.errors import ContainerMissing, EngineUnavailable, NameTaken, PortTaken, StartRefused, StopFailed
@@ -460,7 +461,7 @@ def _container(record: Record, run: Run | None) -> Container:
             found = record.health()
         if found is Health.UNHEALTHY:
             output = logfiles.read(record.check_output, 0)[-CHECK_OUTPUT_BYTES_MAX:].decode(errors="replace").strip()
-            reason = f"its health check failed: {output}" if output else "its health check failed"
+            reason = health_check_failed(output)
     elif run is not None:
         state = ContainerState.EXITED
         ending = record.exit_code()

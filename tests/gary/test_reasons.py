@@ -27,6 +27,7 @@ def test_the_strings_that_released_versions_compare_never_change():
         "UPDATE_WAITING": "before its update it waits for ",
         "CONTENT_KINDS": ("the image", "the path", "the secret", "the config"),
         "ENGINE_DOWN": "its {runtime} engine does not answer",
+        "HEALTH_CHECK_FAILED": "its health check failed",
         "IN_PLACE": "in place ",
         "ORIGINAL_AT": "original at ",
     }
