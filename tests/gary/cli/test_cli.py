@@ -776,7 +776,7 @@ def test_an_agent_does_not_start_on_a_directory_that_others_use(tmp_path: Path) 
     with _spawn("agent", "--state-dir", str(tmp_path), "--transport", "none") as process:
         _, talk = process.communicate(timeout=30)
     assert process.returncode == 1
-    assert talk.startswith(f"error: cannot use state directory {tmp_path}: others may use it")
+    assert talk.startswith(f"error: cannot use state directory {tmp_path}: other users have access")
     assert tmp_path.stat().st_mode & 0o7777 == 0o1777
     assert [entry.name for entry in tmp_path.iterdir()] == ["somebody else's"]
 
