@@ -108,7 +108,7 @@ def test_a_token_may_be_piped_as_powershell_saved_it(monkeypatch: pytest.MonkeyP
         ("env_file", "set A=1", "Windows shell"),
         ("env_file", "```", "Markdown code fence"),
         ("env_file", "A\u200b=1", "invisible character"),
-        ("key", "abc", "none of the old one's grants"),
+        ("key", "abc", "without the old key's permissions"),
     ],
     ids=lambda value: value[:30],
 )
