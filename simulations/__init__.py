@@ -1,1 +1,1 @@
-"""Virtual-time simulation of whole clusters: the daemon's own ``Agent`` in a world without clocks, sockets or files."""
+"""Simulate clusters in virtual time, using the daemon's own ``Agent`` without real clocks, sockets or files."""

@@ -1,4 +1,4 @@
-"""``python -m simulations``: run whole clusters in virtual time and say how it went."""
+"""Entry point of ``python -m simulations``, which simulates clusters in virtual time and reports the results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A scenario's cluster: its hosts, where they are, and how they reach each other."""
+"""Build the simulated cluster for a scenario: its hosts, their zones and racks, and the network links."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from simulations.scenarios.model import Hosts, Scenario, Topology, Way
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a host is."""
+    """The zone and rack of a host."""
 
     zone: str
     rack: str
 
 
 def build(scenario: Scenario) -> tuple[Cluster, list[tuple[Host, Hosts]]]:
-    """The cluster of ``scenario``, and all its hosts with the group that each belongs to. No agent has started."""
+    """Return the cluster for ``scenario``, and each host paired with its host group. No agent is started yet."""
     places: dict[str, Place] = {}
     cluster = Cluster(
         0,

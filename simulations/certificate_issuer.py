@@ -1,6 +1,6 @@
-"""The notary of a simulated cluster: it answers as the real one does, with words in place of certificates.
+"""A fake certificate issuer for simulated clusters, which returns placeholder strings instead of certificates.
 
-Nothing in a simulation checks certificates: the virtual network vouches for every sender.
+A simulation verifies no signatures: the virtual network guarantees the identity of every sender.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from gary.core.io_requests import IoRequest
 
 
 def answer(request: IoRequest[Any], rng: random.Random) -> NotaryAnswer:
-    """Never fails."""
+    """Return placeholder keys or certificates for a certificate request. Issuing always succeeds."""
     match request:
         case CreateCa(root, node):
             return CaCreated(f"<{root}>", f"<key of {root}>", f"<key of {node}>", f"<{node} by <{root}>>")
@@ -41,4 +41,4 @@ def answer(request: IoRequest[Any], rng: random.Random) -> NotaryAnswer:
             return Certified(certificate)
         case RotateCa(root_certificate, _, root):
             return CaRotated(f"<{root}>", f"<key of {root}>", f"<{root} by {root_certificate}>")
-    raise AssertionError(f"no question for a notary: {request}")
+    raise AssertionError(f"not a certificate request: {request}")

@@ -1,7 +1,8 @@
-"""A large cluster in which members die and others join all the time: what that costs, and whether all keep up.
+"""The churn experiment: measure traffic and failure detection in a large cluster whose members are being replaced.
 
-Bare membership cores in virtual time. Every so often one member dies, by turns killed and fallen silent, and a new one
-joins through some other. What each agent sends, and receives, in each second is one sample.
+Only the membership protocol runs, in virtual time. At regular intervals one member dies (alternately killed or
+silenced) and a new one joins through a random member. A sample is the bytes that one agent sends or receives in one
+second.
 """
 
 from __future__ import annotations
@@ -26,12 +27,12 @@ P99_BYTES_MAX: Final = 4000
 _SETTLE_S: Final = 20
 _QUIET_S: Final = 30
 _FACTS_PER_REPLACEMENT: Final = 3
-"""That one is new, and that another is suspect and then dead."""
+"""Each replacement causes three membership updates: one member joins, and another becomes suspect and then dead."""
 
 
 @dataclass(frozen=True, slots=True)
 class Traffic:
-    """Bytes of frames in a second, over all samples."""
+    """Statistics of network traffic over all samples, in bytes per agent per second."""
 
     mean: float
     median: int
@@ -41,11 +42,14 @@ class Traffic:
 
 @dataclass(frozen=True, slots=True)
 class Churn:
-    """What came of it. ``sent`` and ``received`` are by agents that were there for the whole second.
+    """The results of the churn experiment.
 
-    ``told_lacking``: of all that agents had to learn, the share that they were told because a digest showed that they
-    lacked it. ``comparisons``: of whole views, begun per agent and minute. ``false_deaths``: members held dead anywhere
-    that were not. ``astray``: agents whose view is not that of most others after a quiet while.
+    - ``sent``, ``received``: traffic of the agents that were up for the whole sampled second.
+    - ``told_lacking``: the share of membership updates that were sent because a digest showed that an agent lacked
+      them.
+    - ``comparisons``: full comparisons of the member list started per agent per minute.
+    - ``false_deaths``: live members that some agent declared dead.
+    - ``astray``: agents whose member list differs from the majority's after a quiet period.
     """
 
     agents: int
@@ -62,7 +66,7 @@ class Churn:
 
 
 def traffic(samples: Sequence[int]) -> Traffic:
-    """The figures of some samples."""
+    """Return the mean, median, 99th percentile and maximum of traffic samples."""
     ordered = sorted(samples)
     return Traffic(
         fmean(ordered),
@@ -72,8 +76,8 @@ def traffic(samples: Sequence[int]) -> Traffic:
     )
 
 
-class _Replacing:
-    """One dies and one joins, at even intervals; the deaths are by turns of either kind."""
+class _MemberReplacer:
+    """Replaces members one at a time. Victims are alternately killed and silenced."""
 
     def __init__(self, swarm: Swarm, rng: random.Random) -> None:
         self._swarm = swarm
@@ -84,7 +88,7 @@ class _Replacing:
         self.joined_at: dict[str, float] = {}
 
     def replace_one(self) -> None:
-        """The next death and the next newcomer."""
+        """Kill or silence a random member, and let a new one join."""
         place = self._rng.randrange(len(self.live))
         victim, self.live[place] = self.live[place], self.live[-1]
         self.live.pop()
@@ -108,13 +112,13 @@ def churn(
     replaced_per_minute: float = REPLACED_PER_MINUTE,
     config: SwimConfig | None = None,
 ) -> Churn:
-    """Replace a share of ``agents`` each minute, for ``duration_s`` after it has gone on for a while."""
+    """Run the experiment: replace a share of ``agents`` each minute, and measure for ``duration_s`` after a warm-up."""
     witnesses = Witnesses()
     swarm = Swarm(config or SwimConfig(), seed, told=witnesses.told)
     swarm.form(agents)
     gc.collect()
     gc.freeze()
-    replacing = _Replacing(swarm, random.Random(seed))
+    replacing = _MemberReplacer(swarm, random.Random(seed))
     each_s = 60.0 / (agents * replaced_per_minute)
     turns = int((_SETTLE_S + duration_s) / each_s)
     for turn in range(turns):
@@ -154,8 +158,13 @@ def churn(
     )
 
 
-def _deaths(replacing: _Replacing, witnesses: Witnesses, live: Sequence[Agent]) -> tuple[list[Spread], list[Spread]]:
-    """When each death was known, among those that were there at the time and are to the end."""
+def _deaths(
+    replacing: _MemberReplacer, witnesses: Witnesses, live: Sequence[Agent]
+) -> tuple[list[Spread], list[Spread]]:
+    """Return the detection times for killed and for silenced members.
+
+    Only agents that were members at the time of the death and are still alive count as observers.
+    """
     killed: list[Spread] = []
     silent: list[Spread] = []
     for node, died_at in replacing.died_at.items():
@@ -166,8 +175,8 @@ def _deaths(replacing: _Replacing, witnesses: Witnesses, live: Sequence[Agent]) 
     return killed, silent
 
 
-def _newcomers(replacing: _Replacing, witnesses: Witnesses) -> list[Spread]:
-    """How each newcomer got around, after the first knew it, among those that were there at the time."""
+def _newcomers(replacing: _MemberReplacer, witnesses: Witnesses) -> list[Spread]:
+    """Return how long each new member took to become known to the existing members, from when the first knew it."""
     spreads: list[Spread] = []
     for node, joined_at in replacing.joined_at.items():
         there = [agent.index for agent in replacing.live if replacing.joined_at.get(agent.swim.node, -1.0) < joined_at]
@@ -177,39 +186,39 @@ def _newcomers(replacing: _Replacing, witnesses: Witnesses) -> list[Spread]:
 
 
 def table(result: Churn) -> str:
-    """The result in Markdown."""
+    """Format the results as Markdown tables with a summary."""
     sent, received, killed, silent = result.sent, result.received, result.killed, result.silent
     return "\n".join(
         (
-            "| bytes per agent and second | mean | median | p99 | most |",
+            "| bytes per agent per second | mean | median | p99 | max |",
             "| --- | ---: | ---: | ---: | ---: |",
             f"| sent | {sent.mean:.0f} | {sent.median} | {sent.p99:,} | {sent.most:,} |",
             f"| received | {received.mean:.0f} | {received.median} | {received.p99:,} | {received.most:,} |",
             "",
-            "| known | to the first | to 99.9 % | to all |",
+            "| time until known | to the first agent | to 99.9 % | to all |",
             "| --- | ---: | ---: | ---: |",
-            f"| a member that is killed | {killed.first_s:.1f} s | {killed.most_s:.1f} s | {killed.all_s:.1f} s |",
-            f"| one that falls silent | {silent.first_s:.1f} s | {silent.most_s:.1f} s | {silent.all_s:.1f} s |",
-            f"| a newcomer, after the first knows | | {result.newcomer.most_s:.1f} s | {result.newcomer.all_s:.1f} s |",
+            f"| killed member | {killed.first_s:.1f} s | {killed.most_s:.1f} s | {killed.all_s:.1f} s |",
+            f"| silent member | {silent.first_s:.1f} s | {silent.most_s:.1f} s | {silent.all_s:.1f} s |",
+            f"| new member, after the first agent | | {result.newcomer.most_s:.1f} s | {result.newcomer.all_s:.1f} s |",
             "",
-            f"{result.agents:,} agents, of which {result.replaced} died and as many joined. "
-            f"{result.told_lacking:.1%} of what they had to learn they were told because a digest showed that they "
-            f"lacked it; each began {result.comparisons:.2f} comparisons of whole views a minute. "
-            f"Members held dead by mistake: {result.false_deaths}. Views that were not those of the others "
-            f"{_QUIET_S} s after the last change: {result.astray}.",
+            f"{result.agents:,} agents, of which {result.replaced} died and were replaced. {result.told_lacking:.1%} "
+            "of membership updates were sent because a digest showed that they were missing. Each agent started "
+            f"{result.comparisons:.2f} full member list comparisons per minute. Live members declared dead: "
+            f"{result.false_deaths}. Agents with a diverging member list {_QUIET_S} s after the last change: "
+            f"{result.astray}.",
             "",
         )
     )
 
 
 def problems(result: Churn) -> list[str]:
-    """What does not hold of what ought to."""
+    """Return a message for each result that exceeds its limit."""
     found: list[str] = []
     for name, measured in (("sent", result.sent), ("received", result.received)):
         if measured.mean > MEAN_BYTES_MAX or measured.p99 > P99_BYTES_MAX:
-            found.append(f"{name} by each in a second: {measured.mean:.0f} B on average, {measured.p99} B at p99")
+            found.append(f"too much traffic {name} per agent: mean {measured.mean:.0f} B/s, p99 {measured.p99} B/s")
     if result.false_deaths:
-        found.append(f"{result.false_deaths} members held dead by mistake")
+        found.append(f"{result.false_deaths} live members were declared dead")
     if result.astray:
-        found.append(f"{result.astray} agents end with another view than the others")
+        found.append(f"{result.astray} agents ended with a member list that differs from the majority's")
     return found

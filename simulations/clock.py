@@ -1,4 +1,4 @@
-"""Virtual time: a queue of things that happen, in a defined order."""
+"""The simulator's virtual clock: a queue of scheduled events that run in a deterministic order."""
 
 from __future__ import annotations
 
@@ -9,60 +9,60 @@ from operator import itemgetter
 from typing import Any, Final
 
 SLOTS_PER_S: Final = 1000
-"""So finely is the future divided. What is in one slot is put in order when its time comes."""
+"""The number of time buckets per second. The events of a bucket are sorted only when the clock reaches it."""
 
-_Happening = tuple[Any, ...]
-"""When it happens, negated, so that what comes next is the last of a sorted list; what is called; with what."""
+_Event = tuple[Any, ...]
+"""A scheduled event: its time (negated, so that the next event sorts last), the callback, and its arguments."""
 _negated: Final = itemgetter(0)
 
 
 class Clock:
-    """Time moves only when the next thing happens. Equal times are served in the order of their scheduling.
+    """A virtual clock that jumps from one event to the next. Simultaneous events run in the order they were scheduled.
 
-    Thousands of agents have tens of thousands of timers, most of them far off. One heap of them all would be walked
-    through for each; so there is one of what comes next, and the rest waits in slots (a calendar queue, Brown, 1988).
+    Thousands of agents have tens of thousands of timers, most of them far in the future. A single heap would be slow,
+    so only imminent events are kept sorted and the rest wait in time buckets (a calendar queue; Brown, 1988).
     """
 
     def __init__(self) -> None:
         self.now = 0.0
-        # All that is in the slot ``_slot`` or before it, sorted.
-        self._near: list[_Happening] = []
+        # The events of bucket ``_slot`` and earlier buckets, sorted.
+        self._near: list[_Event] = []
         self._slot = 0
-        # What is in later slots, in the order of its scheduling, and a heap of these slots.
-        self._far: dict[int, list[_Happening]] = {}
+        # The events of later buckets in scheduling order, and a heap of those buckets' numbers.
+        self._far: dict[int, list[_Event]] = {}
         self._slots: list[int] = []
 
     def after(self, delay_s: float, action: Callable[..., None], *arguments: Any) -> None:
-        """Let ``action(*arguments)`` happen; after no time at all if ``delay_s`` is negative."""
+        """Schedule ``action(*arguments)`` after ``delay_s`` seconds. A negative delay counts as zero."""
         at = self.now + delay_s if delay_s > 0.0 else self.now
         slot = int(at * SLOTS_PER_S)
         if slot <= self._slot:
-            # To the left of what happens at the same time, which was scheduled before it.
+            # Insert to the left of simultaneous events, so that the ones scheduled earlier run first.
             insort_left(self._near, (-at, action, *arguments), key=_negated)
             return
-        happenings = self._far.get(slot)
-        if happenings is None:
-            happenings = self._far[slot] = []
+        events = self._far.get(slot)
+        if events is None:
+            events = self._far[slot] = []
             heappush(self._slots, slot)
-        happenings.append((-at, action, *arguments))
+        events.append((-at, action, *arguments))
 
     def run_until(self, at: float) -> None:
-        """Let everything happen that is due by ``at``; then it is ``at``."""
+        """Run all events that are due by the time ``at``, and advance the clock to ``at``."""
         last = int(at * SLOTS_PER_S)
         while True:
             near = self._near
             if near:
-                happening = near[-1]
-                negated: float = happening[0]
+                event = near[-1]
+                negated: float = event[0]
                 if negated < -at:
                     break
                 near.pop()
                 self.now = -negated
-                happening[1](*happening[2:])
+                event[1](*event[2:])
             elif self._slots and self._slots[0] <= last:
                 self._slot = heappop(self._slots)
                 self._near = self._far.pop(self._slot)
-                # Sorting keeps the order of equal times, of which the first to be scheduled comes to stand last.
+                # The sort is stable, so among simultaneous events the first one scheduled ends up last and runs first.
                 self._near.reverse()
                 self._near.sort(key=_negated)
             else:

@@ -1,6 +1,7 @@
-"""A cluster of whole agents in virtual time: its hosts, what happens to them, what operators ask, what is to be seen.
+"""A simulated cluster of complete agents: add hosts, inject failures, run commands and inspect the result.
 
-One seed decides everything: the same seed gives the same trace, in any process, whatever its hash seed.
+The random seed determines everything: the same seed gives the same trace in any process, regardless of Python's hash
+seed.
 """
 
 from __future__ import annotations
@@ -47,25 +48,27 @@ from simulations.timing import Timing
 from simulations.visibility import Sight
 
 FORMING_S = 2.0
-"""Within so long an agent has looked at its engine and says what it has to offer."""
+"""The time within which a new agent has queried its container engine and advertised its capacity."""
 TUNNEL_PORT = 51820
 
 
 class Watcher(Protocol):
-    """Sees everything just before it happens. Checkers are watchers. ``watches``: the kinds of effects that it sees."""
+    """An observer of agents' effects and disk writes, such as a checker. ``watches`` lists the effect types it
+    receives.
+    """
 
     @property
     def watches(self) -> tuple[type, ...]: ...
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
-        """``host``'s agent has asked for ``effect``."""
+        """Observe an ``effect`` that the agent on ``host`` has requested, just before it is performed."""
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
-        """``writes`` are on the disk of ``host``, and its agent does not know yet."""
+        """Observe ``writes`` that have reached the disk of ``host``, before its agent is notified."""
 
 
 class Cluster:
-    """``count`` hosts with agents that have not started. All randomness comes from ``seed``."""
+    """A simulated cluster of ``count`` hosts whose agents have not started. All randomness comes from ``seed``."""
 
     def __init__(
         self,
@@ -99,9 +102,10 @@ class Cluster:
         self.wire = MemoryWire() if has_private_networks else None
         self._commands = 0
         self.resolving: set[int] = set()
-        """The commands by which operators have themselves shown a spec to an agent, before they deploy it there."""
-        self._sight = Sight()
-        # Its own, so that what operators ask changes nothing about what else happens by chance.
+        """The numbers of the ``resolve`` commands, in which an operator shows a spec to an agent before deploying it.
+        """
+        self._view_checker = Sight()
+        # A separate generator, so that operator commands do not change the other random events.
         self._operators_rng = random.Random(f"operators {seed}")
         self.operator_key = KeyPair(self._operators_rng.randbytes(SEED_SIZE_BYTES))
         self.driver = Driver(self.clock, self.network, self.rng, self.counters, partial(self.kill, with_host=False))
@@ -112,7 +116,7 @@ class Cluster:
             self.add(capacity)
 
     def watch(self, *watchers: Watcher) -> None:
-        """Let them see everything from now on, in this order."""
+        """Register ``watchers`` for effects and disk writes. They are called in the given order."""
         for watcher in watchers:
             self.driver.watch_writes(partial(watcher.wrote, self))
             for kind in watcher.watches:
@@ -120,7 +124,7 @@ class Cluster:
 
     @property
     def trace(self) -> str:
-        """A digest of everything that happened, in order."""
+        """Return a hash of all events of the simulation so far, in order."""
         return self.driver.trace
 
     def add(
@@ -132,7 +136,7 @@ class Cluster:
         version: str = "simulated",
         vouches: bool = True,
     ) -> Host:
-        """One more host, whose agent has not started."""
+        """Add a host to the cluster without starting its agent."""
         index = len(self.hosts)
         name, address = f"n{index}", f"10.{index >> 8}.{index & 255}.1:7946"
         timing = Timing(random.Random(f"timing {self.seed} {index}"))
@@ -143,13 +147,13 @@ class Cluster:
         self.hosts.append(host)
         return host
 
-    # What happens to hosts
+    # Starting, stopping and disconnecting hosts
 
     def start(self, host: Host) -> None:
-        """Start the host's agent, on the disk as it is."""
+        """Start the host's agent with the state that is currently on its disk."""
         host.life += 1
         try:
-            host.agent = self._begun(host, random.Random(self.rng.random()))
+            host.agent = self._create_agent(host, random.Random(self.rng.random()))
         except StorageFailed:
             raise
         except Exception as error:
@@ -172,8 +176,8 @@ class Cluster:
         self.driver.input(host, life, lambda a, now: a.start(now))
         self.driver.engine_changed(host)
 
-    def _begun(self, host: Host, rng: random.Random) -> AnyAgent:
-        """A new agent on the host's disk. Raises ``StorageFailed``."""
+    def _create_agent(self, host: Host, rng: random.Random) -> AnyAgent:
+        """Create an agent from the state on the host's disk. Raises ``StorageFailed``."""
         settings = Settings(
             host.name,
             host.labels,
@@ -197,7 +201,7 @@ class Cluster:
                 wall_s=wall_s,
                 agent_wait_s=self._agent_wait_s,
             )
-            self._plug_in(host, agent.public_key)
+            self._attach_private_network(host, agent.public_key)
             return agent
         entropy = rng.randbytes
         stored = host.storage.load()
@@ -211,7 +215,7 @@ class Cluster:
             host.storage.write(writes)
         except StorageFailed as error:
             identity = refused(identity, writes, error)
-        self._plug_in(host, identity.key.public)
+        self._attach_private_network(host, identity.key.public)
         return Agent(
             settings=settings,
             boot=identity,
@@ -224,18 +228,18 @@ class Cluster:
             agent_wait_s=self._agent_wait_s,
         )
 
-    def _plug_in(self, host: Host, public_key: bytes) -> None:
-        """Give the host its private network, if the cluster has any."""
+    def _attach_private_network(self, host: Host, public_key: bytes) -> None:
+        """Attach a simulated private network driver to the host, if the cluster uses private networks."""
         if self.wire is not None and host.private_network is None:
             host.private_network = MemoryNetwork(wireguard_public(public_key), self.wire)
 
     def form(self, hosts: Sequence[Host] | None = None) -> None:
-        """Start ``hosts`` (None: all) as members of one cluster, who have known each other for long."""
+        """Start ``hosts`` (default: all) as an established cluster in which all members already know each other."""
         self.found(hosts)
         self.acquaint(hosts)
 
     def found(self, hosts: Sequence[Host] | None = None) -> None:
-        """Start ``hosts`` (None: all) as members of one cluster, who have not heard of each other yet."""
+        """Start ``hosts`` (default: all) with the credentials of one cluster, but without knowledge of each other."""
         hosts = self.hosts if hosts is None else hosts
         rng = random.Random(self.rng.random())
         seed, cluster, secret = (
@@ -252,7 +256,7 @@ class Cluster:
         self.run(FORMING_S)
 
     def acquaint(self, hosts: Sequence[Host] | None = None) -> None:
-        """Let ``hosts`` (None: all) know exactly each other, as if it had been so for long."""
+        """Set the member list of each of ``hosts`` (default: all) to exactly these hosts, without joining."""
         hosts = self.hosts if hosts is None else hosts
         agents = sorted((host.agent for host in hosts if host.agent is not None), key=lambda agent: agent.node)
         published = [publication for agent in agents if (publication := agent.swim.publication(agent.node))]
@@ -265,17 +269,17 @@ class Cluster:
             agent.adopt(roll, epochs, profiles, self.clock.now, older)
 
     def restart(self, host: Host) -> None:
-        """Kill the agent alone and start it again: its containers run on."""
+        """Kill and restart the host's agent. Its containers keep running."""
         self.kill(host, with_host=False)
         self.start(host)
 
     def stop(self, host: Host) -> None:
-        """End the agent in order, as it is before an upgrade: it tells the others that it will be back."""
+        """Stop the agent gracefully, as before an upgrade: it announces to its peers that it will return."""
         self.driver.input(host, host.life, _pause)
         self.kill(host, with_host=False)
 
     def kill(self, host: Host, with_host: bool = True) -> None:
-        """End the agent at once; with its host everything it runs ends, too."""
+        """Kill the agent immediately. With ``with_host``, the host loses power and its containers stop too."""
         if host.agent is not None:
             self.counters["hosts_lost" if with_host else "agents_lost"] += 1
         host.agent = None
@@ -299,33 +303,33 @@ class Cluster:
             host.engine.lose_power(self.clock.now)
 
     def pause(self, host: Host) -> None:
-        """The agent's process stands still, as if stopped by a signal. Its containers run on."""
+        """Pause the agent's process, as SIGSTOP does. Its containers keep running."""
         host.stands_still = True
 
     def resume(self, host: Host) -> None:
-        """It goes on: first with the timers that went off meanwhile, then with what has arrived, as a real one may."""
+        """Resume a paused agent. It handles overdue timers first and queued inputs second, as a real agent may."""
         host.stands_still = False
         overdue, waiting, host.overdue, host.waiting = host.overdue, host.waiting, [], []
-        for go_on in (*overdue, *waiting):
-            go_on()
+        for callback in (*overdue, *waiting):
+            callback()
 
     def partition(self, *sides: Sequence[Host]) -> None:
-        """Only hosts of one side hear each other; without sides: all do."""
+        """Partition the network so that only hosts on the same side can communicate. No sides removes the partition."""
         self.network.partition({host.address: number for number, side in enumerate(sides) for host in side})
 
     def cut(self, host: Host) -> None:
-        """Pull the network cable of one host."""
+        """Disconnect one host from all others."""
         self.partition([other for other in self.hosts if other is not host], [host])
 
     def heal(self) -> None:
-        """Whoever has power hears everybody again."""
+        """Remove all network partitions and impairments."""
         self.network.heal()
 
     def run(self, seconds: float) -> None:
         self.clock.run_until(self.clock.now + seconds)
 
     def run_until(self, condition: Callable[[], bool], timeout_s: float, step_s: float = 0.1) -> bool:
-        """Let time pass until ``condition`` holds; False if it does not within ``timeout_s``."""
+        """Advance virtual time until ``condition`` holds. Return False if ``timeout_s`` passes first."""
         end = self.clock.now + timeout_s
         while not condition():
             if self.clock.now >= end:
@@ -334,8 +338,9 @@ class Cluster:
         return True
 
     def act(self, host: Host, call: Callable[[Agent, float], list[Effect]]) -> None:
-        """Let the agent on ``host``, one of the present version, do what none of its own inputs would make it do: an
-        attacker's, for instance.
+        """Run ``call`` on the host's agent and perform the returned effects, for example to imitate an attacker.
+
+        The agent must be of the current version, not of a release.
         """
 
         def take(agent: AnyAgent, now: float) -> list[Effect]:
@@ -344,10 +349,10 @@ class Cluster:
 
         self.driver.input(host, host.life, take)
 
-    # What operators do
+    # Operator commands
 
     def command(self, host: Host, operation: str, arguments: Mapping[str, Any], wait_s: float = 30.0) -> Reply:
-        """Give a command on ``host`` and let time pass until its answer; raises ``TimeoutError`` if none comes."""
+        """Run a command on ``host`` and advance virtual time until it is answered. Raises ``TimeoutError``."""
         try:
             items = list(self.operator(host, wait_s=wait_s).command(operation, arguments))
         except CommandError as error:
@@ -355,7 +360,7 @@ class Cluster:
         return Reply(self._commands, items[-1] if items else {})
 
     def operator(self, host: Host, key: KeyPair | None = None, wait_s: float = 30.0) -> Operator:
-        """Somebody with the cluster's operator key, or another one, who sits at ``host``."""
+        """Return a client for the agent on ``host`` that signs commands with ``key`` (default: the operator key)."""
         return Operator(
             load=lambda: key or self.operator_key,
             entropy=self._operators_rng.randbytes,
@@ -366,14 +371,14 @@ class Cluster:
     def _ask(
         self, host: Host, operation: str, arguments: Mapping[str, Any], wait_s: float
     ) -> Iterator[Mapping[str, Any]]:
-        """What the agent on ``host`` answers, once it has answered all."""
+        """Send a request to the agent on ``host``, wait for its last reply, and yield the items of all replies."""
         number = self.post(host, operation, arguments)
         if not self.run_until(lambda: any(reply.last for reply in host.replies[number]), wait_s, 0.01):
-            raise TimeoutError(f"{operation} on {host.name} was not answered in {wait_s} s of virtual time")
+            raise TimeoutError(f"{operation} on {host.name} timed out after {wait_s} s of virtual time")
         yield from said_in(host.replies.pop(number))
 
     def post(self, host: Host, operation: str, arguments: Mapping[str, Any]) -> int:
-        """Run a command without waiting; its replies gather in ``host.replies``."""
+        """Send a command without waiting and return its number. Its replies are collected in ``host.replies``."""
         self._commands += 1
         self.counters["commands"] += 1
         number = self._commands
@@ -384,7 +389,7 @@ class Cluster:
         return number
 
     def join_all(self, hosts: Sequence[Host] | None = None) -> None:
-        """Start ``hosts`` (None: all), and let all join the first of them."""
+        """Start ``hosts`` (default: all) and let the others join the first one with an invitation token."""
         first, *others = self.hosts if hosts is None else hosts
         for host in (first, *others):
             self.start(host)
@@ -394,18 +399,18 @@ class Cluster:
             self.post(host, "join", {"token": token})
 
     def invite(self, host: Host, uses: int = 1, expires_s: int = 3600) -> str:
-        """A token with which so many hosts can join the cluster of ``host``."""
+        """Return an invitation token that lets ``uses`` hosts join the cluster of ``host``."""
         return str(self.answer(host, "invite", {"uses": uses, "expires_s": expires_s})["token"])
 
     def join(self, host: Host, other: Host) -> Reply:
-        """Let ``host`` join the cluster of ``other``."""
+        """Join ``host`` to the cluster of ``other``."""
         return self.command(host, "join", {"token": self.invite(other), "peer": other.address})
 
     def deploy(self, host: Host, spec: Spec) -> Reply:
         return self.command(host, "deploy", {"spec": to_json(spec)})
 
     def upload(self, host: Host, ticket: Ticket, content: Content) -> None:
-        """Bring ``content`` through ``host`` to whoever has issued ``ticket``. Raises ``CommandError``."""
+        """Upload ``content`` through ``host`` to the node that issued ``ticket``. Raises ``CommandError``."""
         ended: list[int] = []
         number = self.post_upload(host, ticket, content, ended.append)
         while not ended:
@@ -413,34 +418,34 @@ class Cluster:
         list(said_in(host.replies.pop(number)))
 
     def post_upload(self, host: Host, ticket: Ticket, content: Content, ended: Callable[[int], None]) -> int:
-        """Upload without waiting. ``ended`` is told its number when ``host.replies`` has the outcome."""
+        """Start an upload and return its number. ``ended`` is called with it once ``host.replies`` has the outcome."""
         self._commands += 1
         number = self._commands
 
-        def tell(outcome: object) -> None:
+        def on_done(outcome: object) -> None:
             host.replies[number] = []
             if isinstance(outcome, IoFailure):
-                error = CommandError(ErrorCode.UNAVAILABLE, f"the upload has failed: {outcome.reason}", "try again")
+                error = CommandError(ErrorCode.UNAVAILABLE, f"cannot upload: {outcome.reason}", "try again")
                 host.replies[number].append(Reply(number, error=error.to_json()))
             self.clock.after(0.0, ended, number)
 
-        self.couriers.upload(host, ticket, content, tell)
+        self.couriers.upload(host, ticket, content, on_done)
         return number
 
     def answer(self, host: Host, operation: str, arguments: Mapping[str, Any] | None = None) -> Any:
-        """The answer to a command that has to succeed."""
+        """Run a command and return its result. Raises ``AssertionError`` if the command fails."""
         reply = self.command(host, operation, arguments or {})
         if reply.error is not None:
-            raise AssertionError(f"{operation} on {host.name}: {reply.error}")
+            raise AssertionError(f"{operation} on {host.name} failed: {reply.error}")
         return reply.item
 
-    # What an observer sees
+    # Inspection
 
     def live(self) -> list[Host]:
         return [host for host in self.hosts if host.agent is not None]
 
     def running(self, slot: str | None = None) -> dict[str, list[str]]:
-        """The slots that really run on hosts with power, with the hosts' names."""
+        """Return the names of the hosts that have a running container, for each slot (or only for ``slot``)."""
         found: dict[str, list[str]] = {}
         for host in self.hosts:
             for container in self._containers(host):
@@ -452,17 +457,17 @@ class Cluster:
         return host.engine.present(self.clock.now)
 
     def started(self) -> dict[str, float]:
-        """Every container that runs, by id, and when it was started: equal before and after, nothing was restarted."""
+        """Return the start time of each running container by ID. Compare two results to detect restarts."""
         running = (c for host in self.hosts for c in self._containers(host) if c.state is ContainerState.RUNNING)
         return {container.id: container.started_at_s for container in running}
 
     def host_of(self, node: NodeId) -> Host:
-        """The host whose agent lives as ``node``."""
+        """Return the host whose running agent has the ID ``node``."""
         return next(host for host in self.live() if host.node == node)
 
     def sees_all(self) -> bool:
-        """Every live agent holds exactly the live agents alive."""
-        return not self._sight.mistaken(self.live())
+        """Whether every running agent considers exactly the running agents alive."""
+        return not self._view_checker.mistaken(self.live())
 
 
 def _pause(agent: AnyAgent, now: float) -> list[Effect]:
@@ -470,7 +475,7 @@ def _pause(agent: AnyAgent, now: float) -> list[Effect]:
 
 
 def said_in(replies: Sequence[Reply]) -> Iterator[Mapping[str, Any]]:
-    """The items of an answer. Raises the ``CommandError`` that it ends with."""
+    """Yield the items of a command's replies. Raises ``CommandError`` if a reply contains an error."""
     for reply in replies:
         error = None if reply.error is None else error_in(reply.error)
         if error is not None:

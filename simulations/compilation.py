@@ -1,8 +1,7 @@
-"""The same software, compiled: what runs for every input of every agent, made into machine code by mypyc.
+"""Compile the simulator's most frequently executed modules with mypyc, for ``gary simulate --compiled``.
 
-The plain form is the default. The compiled one is built once for each state of the sources, beside them in a cache; it
-gives equal traces, about one and a half times as fast. It needs a C compiler and mypy, which the extra ``compiled``
-brings.
+Plain Python is the default. The compiled build is cached for each state of the sources, produces the same traces, and
+is about 1.5 times as fast. It needs a C compiler and mypy, which the ``compiled`` extra installs.
 """
 
 from __future__ import annotations
@@ -31,21 +30,21 @@ MODULES: Final = tuple(
     for module in modules.split()
 )
 SETTINGS: Final = "[mypy]\nignore_missing_imports = True\nfollow_untyped_imports = True\n"
-# What the C compiler could still do takes it half as long again, and makes nothing faster.
-QUICKLY: Final = {"MYPYC_OPT_LEVEL": "1", "MYPYC_DEBUG_LEVEL": "0"}
+# Higher optimization levels make compiling 50% slower and do not speed up the simulation.
+_FAST_BUILD_ENVIRONMENT: Final = {"MYPYC_OPT_LEVEL": "1", "MYPYC_DEBUG_LEVEL": "0"}
 
 
 class CompilationFailed(Exception):
-    """The world: what it takes to compile is not there, or does not work."""
+    """Compiling failed because a required tool is missing or does not work."""
 
 
 def compiled(cache: Path) -> Path:
-    """The directory that holds the compiled packages; made if it is not there. Raises ``CompilationFailed``."""
+    """Return the directory of the compiled packages, building it if it is not cached. Raises ``CompilationFailed``."""
     source = Path(__file__).parents[1]
-    made = cache / f"compiled-{_digest(source)}"
-    if made.exists():
-        return made
-    print("compiling; that takes about a minute, once", file=sys.stderr)
+    target = cache / f"compiled-{_digest(source)}"
+    if target.exists():
+        return target
+    print("compiling the simulator; this takes about a minute and is cached", file=sys.stderr)
     building = cache / f"building-{os.getpid()}"
     try:
         building.mkdir(parents=True)
@@ -55,7 +54,7 @@ def compiled(cache: Path) -> Path:
         done = subprocess.run(
             [sys.executable, "-m", "mypyc", *MODULES],
             cwd=building,
-            env={**os.environ, **QUICKLY},
+            env={**os.environ, **_FAST_BUILD_ENVIRONMENT},
             capture_output=True,
             text=True,
             check=False,
@@ -63,42 +62,42 @@ def compiled(cache: Path) -> Path:
         if done.returncode != 0:
             last = "\n".join((done.stdout + done.stderr).splitlines()[-5:])
             raise CompilationFailed(
-                f"the simulations cannot be compiled: {last}\n"
-                f"It takes a C compiler, Python's headers and, in Gary's checkout: pip install '.[compiled]'"
+                f"cannot compile the simulator: {last}\nInstall a C compiler and the Python headers, and run in "
+                "Gary's checkout: pip install '.[compiled]'"
             )
         shutil.rmtree(building / "build", ignore_errors=True)
-        _put(building, made)
+        _move_into_place(building, target)
     except OSError as error:
-        raise CompilationFailed(f"the simulations cannot be compiled in {cache}: {error}") from error
+        raise CompilationFailed(f"cannot compile the simulator in {cache}: {error}") from error
     finally:
         shutil.rmtree(building, ignore_errors=True)
-    return made
+    return target
 
 
-def _put(building: Path, made: Path) -> None:
-    """What was built takes its place, unless another process has just built the same."""
+def _move_into_place(building: Path, target: Path) -> None:
+    """Move a finished build into place, unless another process has just done the same."""
     try:
-        building.rename(made)
+        building.rename(target)
     except OSError:
-        if not made.exists():
+        if not target.exists():
             raise
 
 
 def default_cache(environment: Mapping[str, str]) -> Path:
-    """``gary`` in the user's XDG cache directory."""
+    """Return the ``gary`` directory in the user's XDG cache directory."""
     return Path(environment.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "gary"
 
 
 def take_over(directory: Path, module: str, arguments: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
-    """Go on as ``python -m MODULE`` with the packages in ``directory``."""
+    """Replace this process with ``python -m MODULE``, importing packages from ``directory`` first."""
     path = os.pathsep.join([str(directory), *filter(None, [environment.get("PYTHONPATH")])])
-    # -P: what lies in the working directory does not come before that.
-    words = [sys.executable, "-P", "-m", module, *arguments]
-    os.execve(words[0], words, {**environment, "PYTHONPATH": path})
+    # -P keeps packages in the working directory from shadowing the compiled ones.
+    command = [sys.executable, "-P", "-m", module, *arguments]
+    os.execve(command[0], command, {**environment, "PYTHONPATH": path})
 
 
 def _digest(source: Path) -> str:
-    """Of this Python and of all sources."""
+    """Return a hash of the Python version and all source files, used as the cache key."""
     digest = hashlib.sha256(sys.version.encode())
     for package in PACKAGES:
         for file in sorted(f for f in (source / package).rglob("*") if f.is_file() and f.parent.name != "__pycache__"):

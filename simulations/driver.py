@@ -1,6 +1,6 @@
-"""The simulation's driver, as ``gary.daemon`` is the real one: it gives agents inputs, and performs their effects.
+"""The simulated counterpart of ``gary.daemon``: it passes inputs to agents and performs the effects they return.
 
-Everything takes as long as it would, by virtual time: disks, engines, the network, a process that stands still.
+Disk writes, engine calls, network traffic and process pauses all take realistic amounts of virtual time.
 """
 
 from __future__ import annotations
@@ -64,39 +64,38 @@ from simulations.network import SILENT, Endpoint, Network
 _pack_time: Final = struct.Struct("<d").pack
 INSPECT_S = 0.002
 SHAPE_S = 0.06
-"""What ``gary.network.linux`` takes where little changes."""
+"""The time that ``gary.network.linux`` needs to apply a small change to the host's network."""
 LOOK_S = 0.005
 DIAL_S = 0.01
 LOOK_PAUSE_S = 0.05
 ENGINE_RETRY_S = 1.0
 PROGRAMS_PAUSE_S = 3.0
-KEPT = 0.5
-"""The chance that a write is on the disk though its agent ended before it heard so."""
-CONSULT_S = 0.1
+WRITE_SURVIVAL_CHANCE = 0.5
+"""The probability that a pending write reaches the disk when its agent is killed."""
+CERTIFICATE_REQUEST_S = 0.1
 RENEW_S = 0.02
-KNOCK_AGAIN_S = 0.5
-KNOCK_WAIT_S = 10.0
+JOIN_RETRANSMIT_S = 0.5
+JOIN_TIMEOUT_S = 10.0
 
 UNANSWERED = "the docker engine does not answer: no answer within"
 OPERATE_S_MAX = 120.0
 LOOK_S_MAX = 30.0
-"""So long a real client waits for an engine that hangs (``gary.runtime.docker``)."""
+"""How long the real Docker client (``gary.runtime.docker``) waits for an engine that hangs."""
 
-FAR_S = 3600.0
-"""Timers for longer than this go off if the clocks leap past them."""
+LONG_TIMER_S = 3600.0
+"""Timers longer than this many seconds fire when a simulated time jump skips past them."""
 
 Input = Callable[[AnyAgent, float], list[Effect]]
-"""What an agent is given, at its own ``now``."""
+"""A function that passes one input to an agent at the agent's local time, and returns the effects."""
 Take = Callable[[AnyAgent, Any, float], list[Effect]]
-"""How an agent takes what is ``given``, at its own ``now``: for inputs of which there are so many that each needs no
-function of its own."""
+"""Like ``Input``, but with the input as an argument. This avoids creating a closure for each frequent input."""
 
-_TOLD_MAX: Final = 100
-"""So many pieces of the trace are hashed at once."""
+_TRACE_BUFFER_MAX: Final = 100
+"""The number of trace entries that are buffered before they are hashed."""
 
 
 class _Kind:
-    """A kind of effects: its ``name`` in a trace, who is ``watching`` them, and who does ``perform`` them."""
+    """The handling of one effect type: its ``name`` in the trace, its observers, and the function that performs it."""
 
     def __init__(self, kind: type, perform: Callable[[Host, int, Any], None]) -> None:
         self.name: Final = kind.__name__.encode()
@@ -105,9 +104,10 @@ class _Kind:
 
 
 class Driver:
-    """For all hosts of one cluster. ``kill(host)`` ends an agent alone; ``rng`` decides what happens by chance.
+    """Runs the agents of all hosts in one simulated cluster.
 
-    ``ended``: told of an agent that an exception has ended, as its process would have; None: the exception goes on.
+    ``kill(host)`` kills an agent but not its host, and ``rng`` makes the random decisions. ``ended`` is called when an
+    exception crashes an agent; if it is None, the exception propagates.
     """
 
     def __init__(
@@ -126,56 +126,56 @@ class Driver:
         self._counters = counters
         self._kill = kill
         self._hashed = hashlib.sha256()
-        self._told: list[bytes] = []
+        self._trace_buffer: list[bytes] = []
         self._watching_writes: list[Callable[[Host, Sequence[Write]], None]] = []
         self._watching_starts: list[Callable[[Host, StartRequest], None]] = []
-        self._timed_out = self._time_out  # bound once: there are as many of these as there are timers
-        self._kinds = {kind: _Kind(kind, perform) for kind, perform in self._performing().items()}
+        self._timed_out = self._time_out  # Bound once, because every timer needs this method.
+        self._kinds = {kind: _Kind(kind, perform) for kind, perform in self._effect_handlers().items()}
 
     @property
     def trace(self) -> str:
-        """A digest of everything that happened, in order."""
+        """Return a hash of all events of the simulation so far, in order."""
         self._hash()
         return self._hashed.hexdigest()
 
     def _hash(self) -> None:
-        self._hashed.update(b"".join(self._told))
-        self._told.clear()
+        self._hashed.update(b"".join(self._trace_buffer))
+        self._trace_buffer.clear()
 
     def watch(self, kind: type, see: Callable[[Host, Effect], None]) -> None:
-        """``see`` every effect of ``kind`` just before it is performed."""
+        """Call ``see`` for every effect of type ``kind``, just before it is performed."""
         self._kinds[kind].watching.append(see)
 
     def watch_writes(self, see: Callable[[Host, Sequence[Write]], None]) -> None:
-        """``see`` what is on a disk, just before its agent knows."""
+        """Call ``see`` for every completed disk write, just before the agent is notified."""
         self._watching_writes.append(see)
 
     def watch_starts(self, see: Callable[[Host, StartRequest], None]) -> None:
-        """``see`` what was asked for of each container that has just begun to run."""
+        """Call ``see`` with the start request of each container that has just started."""
         self._watching_starts.append(see)
 
     def input(self, host: Host, life: int, call: Input) -> None:
-        """What comes from outside waits for a process that stands still; one that is starved gets to it late."""
-        self._give(host, life, _call, call)
+        """Pass an input to the host's agent. It is queued if the agent is paused, and delayed if it is short of CPU."""
+        self._deliver(host, life, _call, call)
 
     def received(self, host: Host, life: int, sender: str, lane: Lane, frame: bytes) -> None:
-        """Likewise, what comes from the network."""
-        self._give(host, life, _receive, (sender, lane, frame))
+        """Pass a network frame to the host's agent, queued or delayed like any other input."""
+        self._deliver(host, life, _receive, (sender, lane, frame))
 
-    def _give(self, host: Host, life: int, take: Take, given: Any) -> None:
+    def _deliver(self, host: Host, life: int, take: Take, given: Any) -> None:
         if host.stands_still:
             self._counters["inputs_waited"] += 1
-            host.waiting.append(partial(self._give, host, life, take, given))
+            host.waiting.append(partial(self._deliver, host, life, take, given))
         elif host.late_s or host.late_at > self._clock.now:
             self._counters["inputs_late"] += 1
-            # In the order in which it came: what is late holds up what comes after it.
+            # Inputs keep their order: a delayed input also delays the ones after it.
             host.late_at = max(host.late_at, self._clock.now + self._rng.uniform(0.0, host.late_s))
             self._clock.after(host.late_at - self._clock.now, self._handle, host, life, take, given)
         else:
             self._handle(host, life, take, given)
 
     def _handle(self, host: Host, life: int, take: Take, given: Any) -> None:
-        """Let the agent have it, if it still lives."""
+        """Run an input on the agent and perform its effects, unless the agent has exited or restarted since."""
         agent = host.agent
         if agent is None or host.life != life:
             return
@@ -191,7 +191,7 @@ class Driver:
             self._perform(host, life, effects)
 
     def farewell(self, host: Host, life: int, node: NodeId) -> bytes:
-        """What the agent tells ``node``, which it has expelled and which comes back."""
+        """Return the message that the agent sends when the expelled ``node`` tries to reconnect."""
         agent = host.agent
         is_there = host.life == life and not host.stands_still
         return agent.farewell(node) if is_there and agent is not None else b""
@@ -202,15 +202,15 @@ class Driver:
     def _perform(self, host: Host, life: int, effects: list[Effect]) -> None:
         if not effects:
             return
-        told = self._told
-        told.append(_pack_time(self._clock.now))
-        told.append(host.mark)
+        trace_buffer = self._trace_buffer
+        trace_buffer.append(_pack_time(self._clock.now))
+        trace_buffer.append(host.mark)
         for effect in effects:
             kind = self._kinds[type(effect)]
-            told.append(kind.name)
+            trace_buffer.append(kind.name)
             for see in kind.watching:
                 see(host, effect)
-            if isinstance(effect, Send):  # these three are nearly all, and are not looked up
+            if isinstance(effect, Send):  # These three types are nearly all effects, so call them directly.
                 self._send(host, life, effect)
             elif isinstance(effect, SetTimer):
                 self._set_timer(host, life, effect)
@@ -218,11 +218,11 @@ class Driver:
                 self._cancel_timer(host, life, effect)
             else:
                 kind.perform(host, life, effect)
-        if len(told) > _TOLD_MAX:
+        if len(trace_buffer) > _TRACE_BUFFER_MAX:
             self._hash()
 
-    def _performing(self) -> Mapping[type, Callable[[Host, int, Any], None]]:
-        """Who performs which effect."""
+    def _effect_handlers(self) -> Mapping[type, Callable[[Host, int, Any], None]]:
+        """Return the function that performs each effect type."""
         return {
             Send: self._send,
             SetTimer: self._set_timer,
@@ -232,9 +232,9 @@ class Driver:
             CreateContainer: self._create_container,
             StartContainer: self._start_container,
             StopContainer: self._stop_container,
-            Observe: lambda host, life, effect: self._look_soon(host, life, 0.0),
+            Observe: lambda host, life, effect: self._schedule_listing(host, life, 0.0),
             Reply: lambda host, life, effect: host.replies.setdefault(effect.command, []).append(effect),
-            Notify: lambda host, life, effect: self._told.append(repr(effect.event).encode()),
+            Notify: lambda host, life, effect: self._trace_buffer.append(repr(effect.event).encode()),
             ReadLogs: self._read_logs,
             StopLogs: lambda host, life, effect: None,
             RequestIo: self._ask,
@@ -243,18 +243,18 @@ class Driver:
         }
 
     def _send(self, host: Host, life: int, effect: Send) -> None:
-        self._told.append(effect.frame)
+        self._trace_buffer.append(effect.frame)
         assert host.agent is not None
         self._network.send(host.address, host.agent.node, effect.peer, effect.lane, effect.frame)
 
     def _set_timer(self, host: Host, life: int, effect: SetTimer) -> None:
         host.timers.add(effect.timer.token)
-        if effect.delay_s > FAR_S:
+        if effect.delay_s > LONG_TIMER_S:
             host.far_timers.append((self._clock.now + effect.delay_s / host.clock_rate, effect.timer))
         self._clock.after(effect.delay_s / host.clock_rate, self._timed_out, host, life, effect.timer)
 
     def pass_over(self, host: Host, for_s: float) -> None:
-        """All clocks of ``host`` are ``for_s`` further at once: what was to happen meanwhile happens now."""
+        """Advance the clocks of ``host`` by ``for_s`` at once, and fire the long timers that were due meanwhile."""
         host.clock_ahead_s += for_s
         far, host.far_timers = host.far_timers, []
         for due_s, timer in far:
@@ -267,7 +267,7 @@ class Driver:
         host.timers.discard(effect.timer.token)
 
     def _time_out(self, host: Host, life: int, timer: Timer) -> None:
-        """A timer, if it was not cancelled. Of a process that stood still they go off before it reads anything."""
+        """Fire a timer unless it was cancelled. For a paused agent, queue it to fire before any other input."""
         if host.life != life or timer.token not in host.timers:
             return
         if host.stands_still:
@@ -275,22 +275,22 @@ class Driver:
             host.overdue.append(partial(self._time_out, host, life, timer))
         else:
             host.timers.remove(timer.token)
-            self._give(host, life, _timer, timer)
+            self._deliver(host, life, _timer, timer)
 
     def _set_alarm(self, host: Host, life: int, effect: SetAlarm) -> None:
-        self._clock.after(effect.delay_s / host.clock_rate, self._go_off, host, life, effect.alarm)
+        self._clock.after(effect.delay_s / host.clock_rate, self._fire_alarm, host, life, effect.alarm)
 
-    def _go_off(self, host: Host, life: int, alarm: Alarm) -> None:
+    def _fire_alarm(self, host: Host, life: int, alarm: Alarm) -> None:
         if host.stands_still:
             self._counters["inputs_waited"] += 1
-            host.overdue.append(partial(self._give, host, life, _alarm, alarm))
+            host.overdue.append(partial(self._deliver, host, life, _alarm, alarm))
         else:
-            self._give(host, life, _alarm, alarm)
+            self._deliver(host, life, _alarm, alarm)
 
     def _persist(self, host: Host, life: int, effect: Persist) -> None:
         if host.timing.write_factor > 1.0:
             self._counters["writes_slow"] += 1
-        # One after the other: what is written first is durable first.
+        # Writes become durable one at a time, in the order they were issued.
         host.written_at = max(self._clock.now, host.written_at) + host.timing.write()
         host.unwritten.append(effect.writes)
         self._clock.after(host.written_at - self._clock.now, self._write, host, life, effect.token)
@@ -308,15 +308,15 @@ class Driver:
             self.input(host, life, lambda a, now: a.persisted(token, now))
 
     def _commit(self, host: Host) -> None:
-        """The disk takes the first of what it was given; raises ``StorageFailed`` if it refuses."""
+        """Commit the oldest pending write to the host's disk. Raises ``StorageFailed`` if the disk rejects it."""
         writes = host.unwritten.pop(0)
         host.storage.write(writes)
         for see in self._watching_writes:
             see(host, writes)
 
     def lose_unwritten(self, host: Host) -> None:
-        """Of what the disk was given in order it has the beginning, by chance; each write as a whole or not at all."""
-        while host.unwritten and host.storage.failing is None and self._rng.random() < KEPT:
+        """Simulate a crash during writing: commit a random prefix of the pending writes and drop the rest."""
+        while host.unwritten and host.storage.failing is None and self._rng.random() < WRITE_SURVIVAL_CHANCE:
             self._commit(host)
             self._counters["writes_kept"] += 1
         self._counters["writes_lost"] += len(host.unwritten)
@@ -324,17 +324,17 @@ class Driver:
 
     def _create_container(self, host: Host, life: int, effect: CreateContainer) -> None:
         self._clock.after(
-            host.timing.create(_pulled(effect.request)),
+            host.timing.create(_image_to_pull(effect.request)),
             self._operate,
             host,
             life,
             effect.operation,
-            lambda: self._make(host, effect.request, host.engine.create),
+            lambda: self._run_container_request(host, effect.request, host.engine.create),
         )
 
     def _start_container(self, host: Host, life: int, effect: StartContainer) -> None:
         self._clock.after(
-            host.timing.start(_pulled(effect.request)),
+            host.timing.start(_image_to_pull(effect.request)),
             self._operate,
             host,
             life,
@@ -342,7 +342,9 @@ class Driver:
             lambda: self._start(host, effect.request),
         )
 
-    def _make(self, host: Host, request: StartRequest, make: Callable[[StartRequest, float], Container]) -> Container:
+    def _run_container_request(
+        self, host: Host, request: StartRequest, make: Callable[[StartRequest, float], Container]
+    ) -> Container:
         image = self.couriers.image_for(host, request.service)
         container = make(request, self._clock.now)
         if request.service.mounts:
@@ -352,8 +354,8 @@ class Driver:
         return container
 
     def _start(self, host: Host, request: StartRequest) -> Container:
-        container = self._make(host, request, host.engine.start)
-        if container.started_at_s == self._clock.now:  # Otherwise it has run before.
+        container = self._run_container_request(host, request, host.engine.start)
+        if container.started_at_s == self._clock.now:  # Otherwise the container was already running.
             for see in self._watching_starts:
                 see(host, request)
         return container
@@ -373,12 +375,14 @@ class Driver:
             return
         if host.engine_hangs:
             give_up = partial(self._operated, host, life, operation, None, f"{UNANSWERED} {OPERATE_S_MAX:g} s")
-            self._hang(host, OPERATE_S_MAX, partial(self._do, host, life, operation, act), give_up)
+            self._hang(host, OPERATE_S_MAX, partial(self._run_operation, host, life, operation, act), give_up)
         else:
-            self._do(host, life, operation, act, is_awaited=True)
+            self._run_operation(host, life, operation, act, is_awaited=True)
 
-    def _do(self, host: Host, life: int, operation: int, act: Callable[[], Container | None], is_awaited: bool) -> None:
-        """The engine does what it was asked, and says so to whoever still waits for it."""
+    def _run_operation(
+        self, host: Host, life: int, operation: int, act: Callable[[], Container | None], is_awaited: bool
+    ) -> None:
+        """Perform an engine operation, and report the result to the agent if it is still waiting."""
         container, reason = None, ""
         try:
             container = act()
@@ -387,36 +391,36 @@ class Driver:
         if not is_awaited:
             return
         if container is not None and self._lies(host):
-            if self._rng.random() < 0.5:  # It says that it runs, and it does not.
+            if self._rng.random() < 0.5:  # Report success although the container is gone.
                 host.engine.vanish(container.id)
-            else:  # It says that it does not run, and it does.
-                container, reason = None, "the engine lies"
+            else:  # Report failure although the container runs.
+                container, reason = None, "simulated false error from the container engine"
         self._operated(host, life, operation, container, reason)
 
     def _operated(self, host: Host, life: int, operation: int, container: Container | None, reason: str) -> None:
         self.input(host, life, lambda a, now: a.operated(operation, container, reason, now))
 
     def _hang(self, host: Host, limit_s: float, go_on: Callable[[bool], None], give_up: Callable[[], None]) -> None:
-        """The engine takes a request and does not answer. Its client waits no longer than ``limit_s``."""
+        """Leave a request to a hung engine unanswered, and call ``give_up`` after the client's timeout ``limit_s``."""
         self._counters["engine_hung"] += 1
         request = Request(go_on)
         host.hanging.append(request)
         self._clock.after(limit_s, self._give_up, host, request, give_up)
 
-    def _give_up(self, host: Host, request: Request, tell: Callable[[], None]) -> None:
+    def _give_up(self, host: Host, request: Request, on_timeout: Callable[[], None]) -> None:
         if request in host.hanging:
             self._counters["engine_given_up"] += 1
             request.is_awaited = False
-            tell()
+            on_timeout()
 
     def _lies(self, host: Host) -> bool:
-        """Whether the engine's next answer is not true."""
+        """Decide at random whether the container engine's next response is false."""
         lies = bool(host.engine_lies) and self._rng.random() < host.engine_lies
         self._counters["engine_lied"] += lies
         return lies
 
     def set_engine_hanging(self, host: Host, *, hangs: bool) -> None:
-        """Let the engine answer nothing; or do all that it was asked meanwhile, and answer whoever still waits."""
+        """Make the host's engine hang, or let it recover and process the requests that it received meanwhile."""
         host.engine_hangs = hangs
         if not hangs:
             hanging, host.hanging = host.hanging, []
@@ -438,29 +442,29 @@ class Driver:
             return
         match question:
             case SendJoinRequest():
-                self._knock(host, life, number, question)
+                self._send_join_request(host, life, number, question)
             case InstallCredentials(credentials):
                 host.credentials = credentials
                 self._network.changed()
                 self._answer(host, life, RENEW_S, number, None)
             case Dial(address):
-                reason = self._network.reaches(host.address, address)
+                reason = self._network.connect_error(host.address, address)
                 failures = [f"{address}: {reason}"] if reason else []
                 self._answer(host, life, DIAL_TIMEOUT_S if reason == SILENT else DIAL_S, number, failures)
             case InspectDisk():
                 self._answer(host, life, INSPECT_S, number, DiskFacts("the disk", FREE_BYTES_LOW))
             case ListVolumes():
-                # The engines here have none that could be listed.
+                # Simulated engines have no volumes to list.
                 self._answer(host, life, INSPECT_S, number, VolumesSeen())
             case RemoveVolume():
                 self._answer(host, life, INSPECT_S, number, IoFailure("no such volume"))
             case ApplyNetwork(wanted):
                 assert host.private_network is not None
-                self._answer(host, life, SHAPE_S, number, _shaped(host.private_network, wanted))
+                self._answer(host, life, SHAPE_S, number, _apply_network(host.private_network, wanted))
             case AnswerNames(networks):
                 assert host.private_network is not None
                 named = host.private_network.with_names(networks)
-                self._answer(host, life, INSPECT_S, number, _shaped(host.private_network, named))
+                self._answer(host, life, INSPECT_S, number, _apply_network(host.private_network, named))
             case ProbeTunnel(tried):
                 assert host.private_network is not None
                 self._answer(host, life, DIAL_S, number, host.private_network.carried_now(tried))
@@ -468,61 +472,66 @@ class Driver:
                 assert host.private_network is not None
                 self._answer(host, life, INSPECT_S, number, host.private_network.taken_now())
             case _:
-                self._answer(host, life, CONSULT_S, number, certificate_issuer.answer(question, self._rng))
+                self._answer(host, life, CERTIFICATE_REQUEST_S, number, certificate_issuer.answer(question, self._rng))
 
     def _answer(self, host: Host, life: int, delay_s: float, number: int, answer: object) -> None:
         self._later(host, life, delay_s, lambda a, now: a.answered(number, answer, now))
 
-    def _knock(self, host: Host, life: int, number: int, knock: SendJoinRequest) -> None:
-        """A guest's connection: it says one thing, and hears one answer or why there is none."""
-        # Several may come with one token; as on a real transport their connections tell them apart.
-        guest = f"{knock.guest}:{number}.{host.name}"
+    def _send_join_request(self, host: Host, life: int, number: int, request: SendJoinRequest) -> None:
+        """Send a join request over a temporary connection, and pass the response or the failure to the agent."""
+        # Several hosts may use one token. As on the real transport, their connections distinguish them.
+        client = f"{request.guest}:{number}.{host.name}"
         is_answered = False
 
-        def hear(answer: bytes | IoFailure) -> None:
+        def on_response(answer: bytes | IoFailure) -> None:
             nonlocal is_answered
             if not is_answered:
                 is_answered = True
-                self._network.dismiss(guest)
+                self._network.dismiss(client)
                 self.input(host, life, lambda a, now: a.answered(number, answer, now))
 
         self._network.welcome(
-            guest,
+            client,
             host.address,
             Endpoint(
-                guest,
-                lambda: knock.credentials,
-                lambda sender, lane, frame: hear(frame) if frame.startswith(knock.addressee) else None,
-                lambda peer, reason: hear(IoFailure(reason)),
+                client,
+                lambda: request.credentials,
+                lambda sender, lane, frame: on_response(frame) if frame.startswith(request.addressee) else None,
+                lambda peer, reason: on_response(IoFailure(reason)),
             ),
         )
 
-        def say() -> None:
-            """Again and again: what TCP does when something is lost."""
+        def transmit() -> None:
+            """Send the request repeatedly until it is answered, to imitate TCP retransmission."""
             if not is_answered:
-                self._network.send(host.address, guest, Peer("", knock.address), Lane.BULK, knock.frame)
-                self._clock.after(KNOCK_AGAIN_S, say)
+                self._network.send(host.address, client, Peer("", request.address), Lane.BULK, request.frame)
+                self._clock.after(JOIN_RETRANSMIT_S, transmit)
 
-        say()
-        self._clock.after(KNOCK_WAIT_S, hear, IoFailure("no answer"))
+        transmit()
+        self._clock.after(JOIN_TIMEOUT_S, on_response, IoFailure("no answer"))
 
     def engine_changed(self, host: Host) -> None:
-        self._look_soon(host, host.life, LOOK_S)
+        self._schedule_listing(host, host.life, LOOK_S)
 
-    def _look_soon(self, host: Host, life: int, delay_s: float) -> None:
-        """Look at the engine's containers: once for all changes that come close together, as the daemon does."""
+    def _schedule_listing(self, host: Host, life: int, delay_s: float) -> None:
+        """Schedule a listing of the engine's containers. Changes close together share one listing, as in the daemon."""
         at = self._clock.now + delay_s
         if host.agent is None or (host.look_at is not None and host.look_at <= at):
             return
         host.look_at = at
-        self._clock.after(delay_s, self._look, host, life, at)
+        self._clock.after(delay_s, self._list_containers, host, life, at)
 
-    def _look(self, host: Host, life: int, at: float) -> None:
+    def _list_containers(self, host: Host, life: int, at: float) -> None:
         if host.life != life or host.agent is None or host.look_at != at:
             return
         if host.engine_hangs:
-            give_up = partial(self._unseen, host, life, f"{UNANSWERED} {LOOK_S_MAX:g} s")
-            self._hang(host, LOOK_S_MAX, lambda is_awaited: self._look(host, life, at) if is_awaited else None, give_up)
+            give_up = partial(self._listing_failed, host, life, f"{UNANSWERED} {LOOK_S_MAX:g} s")
+            self._hang(
+                host,
+                LOOK_S_MAX,
+                lambda is_awaited: self._list_containers(host, life, at) if is_awaited else None,
+                give_up,
+            )
             return
         host.look_at = None
         now = self._clock.now
@@ -531,7 +540,7 @@ class Driver:
             found = [c for node in host.agent.observed_nodes for c in host.engine.containers(node, now)]
         except RuntimeFailure as error:
             self._counters["engine_refused"] += 1
-            self._unseen(host, life, str(error))
+            self._listing_failed(host, life, str(error))
             return
         host.unseen_since = None
         if found and self._lies(host):
@@ -539,28 +548,28 @@ class Driver:
         self._later(host, life, LOOK_S, lambda a, at: a.observed("docker", found, capacity, at))
         due = host.engine.next_change_s(now)
         if due is not None:
-            self._look_soon(host, life, max(LOOK_PAUSE_S, due - now))
+            self._schedule_listing(host, life, max(LOOK_PAUSE_S, due - now))
 
-    def _unseen(self, host: Host, life: int, reason: str) -> None:
-        """The engine has not said what it runs; it is asked again."""
+    def _listing_failed(self, host: Host, life: int, reason: str) -> None:
+        """Report to the agent that listing the containers failed, and schedule a retry."""
         if host.life == life:
             host.look_at = None
             self._later(host, life, LOOK_S, lambda a, at: a.observed("docker", None, None, at, reason))
-            self._look_soon(host, life, ENGINE_RETRY_S)
+            self._schedule_listing(host, life, ENGINE_RETRY_S)
             if host.unseen_since is None and host.sees_programs:
                 host.unseen_since = self._clock.now
-                self._look_at_programs(host, life, host.unseen_since)
+                self._report_processes(host, life, host.unseen_since)
 
-    def _look_at_programs(self, host: Host, life: int, since: float) -> None:
-        """Tell the agent whose programs run on, again and again while its engine does not answer."""
+    def _report_processes(self, host: Host, life: int, since: float) -> None:
+        """Periodically report to the agent which containers' processes are alive, while the engine is unavailable."""
         if host.life == life and host.unseen_since == since:
             living = host.engine.living(self._clock.now)
             self.input(host, life, partial(_see_programs, living))
-            self._clock.after(PROGRAMS_PAUSE_S, self._look_at_programs, host, life, since)
+            self._clock.after(PROGRAMS_PAUSE_S, self._report_processes, host, life, since)
 
 
-def _pulled(request: StartRequest) -> str | None:
-    """The image that the engine pulls by itself."""
+def _image_to_pull(request: StartRequest) -> str | None:
+    """Return the image that the engine must pull itself, or None if it is pinned and Gary fetches it."""
     return request.service.image if request.service.pin is None else None
 
 
@@ -585,7 +594,7 @@ def _see_programs(living: Collection[str], agent: AnyAgent, now: float) -> list[
     return agent.programs_seen("docker", living, now)
 
 
-def _shaped(network: MemoryNetwork, wanted: Wanted) -> IoFailure | None:
+def _apply_network(network: MemoryNetwork, wanted: Wanted) -> IoFailure | None:
     try:
         network.shape(wanted)
     except NetworkFailed as error:

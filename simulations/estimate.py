@@ -1,4 +1,4 @@
-"""What a run will take, before it begins."""
+"""Estimate how much memory a simulation needs, before it starts."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from simulations.scenarios.model import Scenario
 BASE_BYTES: Final = 60_000_000
 AGENT_BYTES: Final = 100_000
 HEARD_BYTES: Final = 100
-"""Of each agent's view, for each member that it has heard: what differs from what all began with."""
+"""Memory per agent for each member that it has received a message from, beyond the shared initial member list."""
 HEARD_PER_S: Final = 2.0
 ADVERTISED_BYTES: Final = 150
-"""Of each agent, for each copy of a document: what its holder advertises has changed since all began with the same."""
+"""Memory per agent for each document copy in the cluster, because the copy changes its holder's advertisement."""
 COPY_BYTES: Final = 150_000
-"""A document, its history and its disk, for each member of a deployment."""
+"""Memory for one copy of a deployment's document, including its history and its simulated disk storage."""
 MEMBERS_OF_A_DEPLOYMENT: Final = 3
 
 
 def memory_bytes(scenario: Scenario) -> int:
-    """About how much memory a run of it takes."""
+    """Return the approximate memory, in bytes, that running ``scenario`` needs."""
     copies = sum(
         group.count * max(MEMBERS_OF_A_DEPLOYMENT, min(group.replicas, scenario.nodes))
         for group in scenario.deployments
@@ -31,7 +31,7 @@ def memory_bytes(scenario: Scenario) -> int:
 
 
 def available_bytes(meminfo: Path = Path("/proc/meminfo")) -> int | None:
-    """How much memory programs can have on this machine now; None where nobody says."""
+    """Return the memory available on this machine in bytes, or None if ``/proc/meminfo`` does not report it."""
     try:
         lines = meminfo.read_text(encoding="ascii").splitlines()
     except OSError:

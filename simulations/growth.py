@@ -1,7 +1,7 @@
-"""What a larger cluster costs each of its members, and how much longer everything takes in it.
+"""The growth experiment: measure how traffic, memory and failure detection time scale with cluster size.
 
-Bare membership cores in virtual time, in clusters that begin formed: idle traffic, detection of deaths, spreading of
-news, and what a member takes in the memory of one real node.
+Only the membership protocol runs, in virtual time, in clusters that start fully formed. The experiment measures idle
+traffic, the time to detect a death, the time to spread an update, and a real node's memory use per member.
 """
 
 from __future__ import annotations
@@ -27,21 +27,22 @@ AGENTS_MIN: Final = 4 * VICTIMS
 IDLE_GROWTH_MAX: Final = 0.2
 MEMBER_BYTES_MAX: Final = 512
 FRAME_OVERHEAD_BYTES: Final = 96
-"""What carries a frame over TLS and TCP, at least: 22 bytes for the TLS record, 8 for nng's length, 52 for IPv4 and TCP
-with timestamps, 14 for Ethernet. Acknowledgements of TCP that ride on nothing come on top of it."""
+"""The minimum overhead of a frame: 22 bytes for the TLS record, 8 for nng's length, 52 for IPv4 and TCP with
+timestamps, and 14 for Ethernet. Separate TCP acknowledgements add to this.
+"""
 _SETTLE_S: Final = 2.0
 _IDLE_S: Final = 5.0
-_APART_S: Final = 0.7
+_BETWEEN_DEATHS_S: Final = 0.7
 _PATIENCE_S: Final = 60.0
 _RECORDS: Final = 500
-_CHANCE: Final = 1.3
-# What gossip misses comes with one of the next pings, wherever it did not miss anybody in a small cluster.
+_NOISE_MARGIN: Final = 1.3
+# An agent that gossip misses gets the update with a later ping. In a small cluster gossip may miss no agent.
 _PINGS_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class Spread:
-    """When something was known, in seconds after it happened: to the first agent, to 99.9 % of all, to all."""
+    """Seconds from an event until it is known to the first agent, to 99.9% of the agents, and to all of them."""
 
     first_s: float
     most_s: float
@@ -50,10 +51,12 @@ class Spread:
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """One size. ``idle_bytes`` and ``idle_frames`` are sent per agent and second.
+    """The measurements for one cluster size.
 
-    ``killed`` and ``silent`` are means over some victims; ``news``: of a new member, after the first has heard of it.
-    ``member_bytes``: memory that one member takes in a node that has joined a cluster of this size.
+    - ``idle_bytes``, ``idle_frames``: sent per agent per second.
+    - ``killed``, ``silent``: mean times to detect a killed or a silent member.
+    - ``news``: the time for a new member to become known, from when the first agent knows it.
+    - ``member_bytes``: memory per member in a node that has joined a cluster of this size.
     """
 
     agents: int
@@ -66,14 +69,14 @@ class Growth:
 
 
 class Witnesses:
-    """Who has been told of which member, that it is new or dead, and when."""
+    """Records when each agent learns that a member has joined or died."""
 
     def __init__(self) -> None:
         self.new_at: defaultdict[str, dict[int, float]] = defaultdict(dict)
         self.dead_at: defaultdict[str, dict[int, float]] = defaultdict(dict)
 
     def told(self, agent: Agent, change: MemberChanged, now: float) -> None:
-        """Take note of what the application of ``agent`` is told."""
+        """Record a membership change that ``agent`` has reported."""
         if change.before is None:
             self.new_at[change.member.node].setdefault(agent.index, now)
         elif change.member.status is Status.DEAD:
@@ -81,14 +84,14 @@ class Witnesses:
 
 
 def spread(times: Sequence[float], since: float) -> Spread:
-    """How something got around that was told at ``times``."""
+    """Return how long after ``since`` the first, 99.9% and all of the notification ``times`` lie."""
     ordered = sorted(times)
     most = ordered[min(len(ordered) - 1, int(len(ordered) * 0.999))]
     return Spread(ordered[0] - since, most - since, ordered[-1] - since)
 
 
 def mean_of(spreads: Sequence[Spread]) -> Spread:
-    """The mean of each of the three."""
+    """Return the field-by-field mean of several propagation times."""
     return Spread(
         mean(each.first_s for each in spreads),
         mean(each.most_s for each in spreads),
@@ -97,7 +100,7 @@ def mean_of(spreads: Sequence[Spread]) -> Spread:
 
 
 def grow(agents: int, seed: int, config: SwimConfig | None = None) -> Growth:
-    """Measure a cluster of ``agents``; equal seeds give equal results, memory aside."""
+    """Measure a cluster of ``agents``. Equal seeds give equal results, except for memory use."""
     config = config or SwimConfig()
     member_bytes = bytes_per_member(agents, config)
     witnesses = Witnesses()
@@ -118,26 +121,28 @@ def grow(agents: int, seed: int, config: SwimConfig | None = None) -> Growth:
 
 
 def _newcomer(swarm: Swarm, witnesses: Witnesses) -> Spread:
-    """One more joins, and all get to know it."""
+    """Add one member, and measure how long it takes until all agents know it."""
     count = len(swarm.agents)
     newcomer = swarm.add(seeds=swarm.agents[count // 2 : count // 2 + 1])
     told = witnesses.new_at[newcomer.swim.node]
     took_s = swarm.run_until(lambda: len(told) == count, _PATIENCE_S)
-    assert took_s is not None, f"{count - len(told)} of {count} have not heard of a newcomer after {_PATIENCE_S:g} s"
+    assert took_s is not None, (
+        f"{count - len(told)} of {count} agents do not know the new member after {_PATIENCE_S:g} s"
+    )
     return spread(list(told.values()), min(told.values()))
 
 
 def _deaths(swarm: Swarm, witnesses: Witnesses, rng: random.Random) -> tuple[Spread, Spread]:
-    """Some are killed and some fall silent, one after another."""
+    """Kill some members and silence others, one at a time. Return the mean detection times for both groups."""
     victims = rng.sample(swarm.agents, 2 * VICTIMS)
     died_at: dict[str, float] = {}
     for victim in victims:
         died_at[victim.swim.node] = swarm.now
         (swarm.kill if len(died_at) <= VICTIMS else swarm.silence)(victim)
-        swarm.run(_APART_S)
+        swarm.run(_BETWEEN_DEATHS_S)
     live = {agent.index for agent in swarm.agents} - {victim.index for victim in victims}
     took_s = swarm.run_until(lambda: all(live <= witnesses.dead_at[node].keys() for node in died_at), _PATIENCE_S)
-    assert took_s is not None, f"not all know of {2 * VICTIMS} deaths after {_PATIENCE_S:g} s"
+    assert took_s is not None, f"some agents have not detected all {2 * VICTIMS} deaths after {_PATIENCE_S:g} s"
     spreads = [
         spread([at for index, at in witnesses.dead_at[node].items() if index in live], died)
         for node, died in died_at.items()
@@ -146,16 +151,16 @@ def _deaths(swarm: Swarm, witnesses: Witnesses, rng: random.Random) -> tuple[Spr
 
 
 def bytes_per_member(count: int, config: SwimConfig) -> float:
-    """Memory, in bytes, that each of ``count`` members takes in a node that joins them and has heard each of them.
+    """Return the memory in bytes per member in a node that has received a message from each of ``count`` members.
 
-    It is what hangs on such a node beyond one that knows one member only.
+    The baseline is a node that knows only one member.
     """
     alone, joined = (_size_bytes(_joined(members, config)) for members in (1, count))
     return (joined - alone) / (count - 1)
 
 
 def _size_bytes(root: object) -> int:
-    """What all objects that hang on ``root`` take, code aside, in Python's steps of 16 bytes."""
+    """Return the total size of the objects reachable from ``root``, except code, each rounded up to 16 bytes."""
     seen: set[int] = set()
     todo, size_bytes = [root], 0
     while todo:
@@ -168,7 +173,7 @@ def _size_bytes(root: object) -> int:
 
 
 def _joined(count: int, config: SwimConfig) -> Swim:
-    """A node that has joined a cluster of ``count``, each of whom has spoken to it."""
+    """Return a node that has joined a cluster of ``count`` members and received a frame from each."""
     swim = Swim(
         node=node_id(0),
         address=address_of(0),
@@ -197,10 +202,10 @@ def _joined(count: int, config: SwimConfig) -> Swim:
 
 
 def table(rows: Sequence[Growth]) -> str:
-    """The results as a table in Markdown."""
+    """Format the results as a Markdown table."""
     lines = [
-        "| agents | idle, sent by each | frames | killed: first / 99.9 % / all know | silent: the same "
-        "| a newcomer is known to 99.9 % / all | memory of a member |",
+        "| agents | idle traffic per agent | frames | killed member detected by first / 99.9 % / all | silent member "
+        "| new member known to 99.9 % / all | memory per member |",
         "| ---: | ---: | ---: | ---: | ---: | ---: | ---: |",
     ]
     lines += [
@@ -214,31 +219,35 @@ def table(rows: Sequence[Growth]) -> str:
 
 
 def problems(rows: Sequence[Growth]) -> list[str]:
-    """What does not hold of what ought to: hardly more idle traffic, times as the logarithm, little memory."""
+    """Return a message for each violated limit: nearly constant idle traffic, logarithmic times, and low memory use."""
     smallest, largest = min(rows, key=_agents), max(rows, key=_agents)
     found: list[str] = []
     if largest.idle_bytes > smallest.idle_bytes * (1 + IDLE_GROWTH_MAX):
         found.append(
-            f"{largest.agents} agents send {largest.idle_bytes:.0f} B/s each, {smallest.idle_bytes:.0f} before"
+            f"idle traffic per agent grew from {smallest.idle_bytes:.0f} to {largest.idle_bytes:.0f} B/s at "
+            f"{largest.agents} agents"
         )
-    # What is proportional to the logarithm grows by its ratio; a part of it need not grow at all.
-    factor = max(1.0, log(largest.agents) / log(smallest.agents)) * _CHANCE
+    # Times may grow at most in proportion to the logarithm of the cluster size.
+    factor = max(1.0, log(largest.agents) / log(smallest.agents)) * _NOISE_MARGIN
     for name in ("killed", "silent"):
         before, after = getattr(smallest, name).all_s, getattr(largest, name).all_s
         if after > before * factor:
             found.append(
-                f"{name}: all of {largest.agents} know after {after:.1f} s, of {smallest.agents} {before:.1f} s"
+                f"detecting a {name} member takes {after:.1f} s with {largest.agents} agents, but {before:.1f} s with "
+                f"{smallest.agents}"
             )
     if largest.news.most_s > smallest.news.all_s * factor + _PINGS_S:
-        found.append(f"99.9 % of {largest.agents} know a newcomer after {largest.news.most_s:.1f} s only")
+        found.append(
+            f"a new member takes {largest.news.most_s:.1f} s to become known to 99.9 % of {largest.agents} agents"
+        )
     if largest.member_bytes > MEMBER_BYTES_MAX:
-        found.append(f"a member takes {largest.member_bytes:.0f} B where there are {largest.agents}")
+        found.append(f"a node uses {largest.member_bytes:.0f} B of memory per member in a cluster of {largest.agents}")
     return found
 
 
 def plots(rows: Sequence[Growth]) -> dict[str, str]:
-    """Two plots over the number of agents, as SVG, by the names of their files."""
-    from simulations.plots import lines  # An extra brings what this needs.
+    """Return SVG plots of times and of resource use against the number of agents, keyed by file name."""
+    from simulations.plots import lines  # Needs the optional matplotlib.
 
     times = {
         "killed: first knows": [(row.agents, row.killed.first_s) for row in rows],
@@ -248,8 +257,8 @@ def plots(rows: Sequence[Growth]) -> dict[str, str]:
         "newcomer: 99.9 % know": [(row.agents, row.news.most_s) for row in rows],
     }
     traffic = {
-        "sent by each idle agent, bytes a second": [(row.agents, row.idle_bytes) for row in rows],
-        "memory of a member, bytes": [(row.agents, row.member_bytes) for row in rows],
+        "idle traffic per agent, bytes per second": [(row.agents, row.idle_bytes) for row in rows],
+        "memory per member, bytes": [(row.agents, row.member_bytes) for row in rows],
     }
     return {
         "growth-times.svg": lines(

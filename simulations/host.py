@@ -1,4 +1,4 @@
-"""A virtual machine: its disk and its engine outlive its agent."""
+"""A simulated host. Its disk and container engine keep their state when its agent restarts."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from simulations.releases.agent import ReleasedAgent
 from simulations.timing import Timing
 
 WALL_S = 1_700_000_000.0
-"""When virtual time began, in seconds since 1970."""
+"""The Unix time at which virtual time starts."""
 NOTHING = Credentials("", "", ())
 
 AnyAgent = Agent | ReleasedAgent
@@ -30,7 +30,7 @@ AnyAgent = Agent | ReleasedAgent
 
 @dataclass(eq=False)
 class Request:
-    """What an engine that hangs has taken and not answered. ``go_on`` is told whether the answer ``is_awaited``."""
+    """An unanswered request to a hung container engine. ``go_on(is_awaited)`` runs it when the engine recovers."""
 
     go_on: Callable[[bool], None]
     is_awaited: bool = True
@@ -38,20 +38,39 @@ class Request:
 
 @dataclass(eq=False)
 class Host:
-    """``life`` grows with each start of the agent, and ``boots`` each time the host loses power.
+    """A simulated host with its agent, disk, container engine, clock and injected faults.
 
-    Of its disk: ``storage.failing`` makes it refuse; ``backup`` is an old copy of it; ``unwritten``: what it was given
-    and does not have yet, which it will at ``written_at``. Of its engine: ``engine.go_down`` stops it; while it
-    ``engine_hangs``, what it is asked waits in ``hanging``; ``engine_lies``: the chance that an answer is not true.
-    ``unseen_since``: since when it has not answered its agent; None: it has. ``sees_programs``: the agent sees whose
-    programs live meanwhile.
-    ``wall_skew_s``: by how much its clock is wrong; ``drift`` lets it run fast or slow. ``credentials``: what its
-    transport shows. While it ``stands_still`` its agent does nothing; ``late_s`` is how late it does everything, and
-    ``late_at`` when it will have got to what has come so far. ``timers``: the tokens of those of gossip that are set,
-    and ``far_timers`` when the longest are due. ``mark``: its name in a trace. ``release``: the released version whose
-    agent it runs from the next start on; empty: the present one. ``machine`` grows when another one takes its place,
-    which has nothing of what was on it. ``private_network``: what connects its containers to others', if anything; it
-    ``lacks_network`` if it cannot have that. ``holdings``: its images and blobs. ``files``: what containers mount.
+    Identity:
+
+    - ``life`` increases with each agent start or exit, and ``boots`` with each power loss.
+    - ``machine`` increases when the host is replaced by an empty one.
+    - ``release``: the released Gary version that runs from the next start; empty for the current version.
+    - ``mark``: the host's name in the trace. ``credentials``: the certificates that its transport presents.
+
+    Disk:
+
+    - ``storage.failing`` makes writes fail, and ``backup`` is an old copy of the disk.
+    - ``unwritten``: pending writes, which complete by ``written_at``.
+    - ``holdings``: images and blobs. ``files``: files that containers mount.
+
+    Container engine:
+
+    - ``engine.go_down`` stops it. While ``engine_hangs``, requests wait in ``hanging``.
+    - ``engine_lies``: the probability of a false response.
+    - ``unseen_since``: when the engine stopped responding, or None.
+    - ``sees_programs``: whether the agent can still see the containers' processes meanwhile.
+
+    Time:
+
+    - ``wall_skew_s``: the error of the wall clock. ``drift`` makes the clock run fast or slow.
+    - ``stands_still``: the agent is paused.
+    - ``late_s``: the maximum delay of each input. ``late_at``: when all inputs so far will have been handled.
+    - ``timers``: the tokens of the active gossip timers. ``far_timers``: the due times of the very long ones.
+
+    Network:
+
+    - ``private_network``: the driver that connects its containers to those of other hosts, if any.
+    - ``lacks_network``: the host does not support private networks.
     """
 
     name: str
@@ -59,7 +78,7 @@ class Host:
     engine: MemoryEngine
     storage: MemoryStorage
     timing: Timing
-    # What every input touches lies together: with thousands of hosts, each line of cache counts.
+    # Fields that every input reads are adjacent, because CPU cache use matters with thousands of hosts.
     agent: AnyAgent | None = None
     life: int = 0
     stands_still: bool = False
@@ -103,20 +122,20 @@ class Host:
 
     @property
     def wall_offset_s(self) -> float:
-        """What its wall clock adds to its own time to get seconds since 1970."""
+        """Return the offset to add to the host's own time to get Unix time."""
         return WALL_S + self.wall_skew_s
 
     @property
     def platform(self) -> str:
-        """As images name it."""
+        """Return the host's platform in image notation, such as ``linux/amd64``."""
         return platform(self.engine.architecture)
 
     def local_s(self, now: float) -> float:
-        """What its agent takes for ``now``: its clock may run fast or slow, and never goes back."""
+        """Convert virtual time to the host's monotonic clock, which may run fast or slow."""
         return now * self.clock_rate + self.clock_ahead_s
 
     def drift(self, rate: float, now: float) -> None:
-        """From ``now`` on its clock does ``rate`` seconds in each."""
+        """Make the host's clock advance ``rate`` seconds per virtual second, starting at ``now``."""
         self.clock_ahead_s = self.local_s(now) - now * rate
         self.clock_rate = rate
 

@@ -1,4 +1,4 @@
-"""Looking at hosts and their agents from outside, at one moment."""
+"""Show the current state of simulated hosts and their agents, for ``gary simulate replay``."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from simulations.host import Host
 
 
 def overview(cluster: Cluster) -> Table:
-    """A row for each host."""
-    table = Table("host", "agent", "sees alive", "documents", "promises", "runs", "writes wait")
+    """Return a table with one summary row per host."""
+    table = Table("host", "agent", "live members", "documents", "promises", "running", "pending writes")
     for host in cluster.hosts:
         running = [c.labels.slot for c in host.engine.present(cluster.clock.now) if c.state.value == "running"]
         if host.agent is None:
@@ -24,7 +24,7 @@ def overview(cluster: Cluster) -> Table:
         gauges = host.agent.gauges()
         table.add_row(
             host.name,
-            "stands still" if host.stands_still else host.agent.node[:8],
+            "paused" if host.stands_still else host.agent.node[:8],
             f"{gauges['alive_members']:.0f}",
             f"{gauges['deployments']:.0f}",
             f"{gauges['promises']:.0f}",
@@ -35,7 +35,7 @@ def overview(cluster: Cluster) -> Table:
 
 
 def whole_state(cluster: Cluster, host: Host) -> dict[str, Any]:
-    """All about a host, its disk and engine and its agent, ready for JSON."""
+    """Return the full state of a host, including its disk, containers and agent, as JSON-serializable data."""
     now = cluster.clock.now
     stored = host.storage.load()
     state: dict[str, Any] = {

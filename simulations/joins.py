@@ -1,4 +1,4 @@
-"""Letting hosts into the cluster while everything else goes on: somebody gives a token, and the host joins with it."""
+"""Join simulated hosts to the cluster during a run: request an invitation token, join with it, and retry."""
 
 from __future__ import annotations
 
@@ -15,13 +15,15 @@ from simulations.host import Host
 
 AGAIN_S: Final = 5.0
 EXPIRES_S: Final = 24 * 3600
-"""Longer than clocks jump and faults last."""
+"""The lifetime of an invitation token, longer than any simulated clock jump or fault."""
 
 
 @dataclass(slots=True)
 class _Attempt:
-    """``host`` wants in. ``asked``: on whom, and with which command, what goes on now waits. ``again_s``: when to try
-    something else.
+    """One host's attempt to join the cluster.
+
+    ``asked`` and ``number`` identify the host and the command whose reply is pending. ``again_s`` is when to start
+    over.
     """
 
     host: Host
@@ -32,7 +34,7 @@ class _Attempt:
 
 
 class Joins:
-    """Hosts that belong to the cluster and whose disks know nobody of it."""
+    """Joins hosts that should be in the cluster but have no record of its members on disk."""
 
     def __init__(self, cluster: Cluster, rng: random.Random) -> None:
         self._cluster = cluster
@@ -40,7 +42,7 @@ class Joins:
         self._attempts: dict[str, _Attempt] = {}
 
     def start(self, host: Host) -> None:
-        """Let its agent start, and join if need be. On a disk that takes nothing it is tried again, as services are."""
+        """Start the host's agent and join it if necessary. If the disk fails, retry as a service manager would."""
         if host.agent is not None:
             return
         try:
@@ -52,44 +54,44 @@ class Joins:
             self.see_to(host)
 
     def see_to(self, host: Host) -> None:
-        """Let it join, if it has to: it is in no other's cluster, its disk knows nobody, or lost the root's secret."""
+        """Start joining ``host`` if it is alone in its cluster, has no peers on disk, or has lost the CA key."""
         if host.agent is None:
             return
-        if self._is_astray(host) or not host.storage.load().records[Table.PEER] or _lacks_secret(host):
+        if self._is_alone_in_cluster(host) or not host.storage.load().records[Table.PEER] or _lacks_ca_key(host):
             self._attempts.setdefault(host.name, _Attempt(host, self._cluster.clock.now))
 
     def look(self) -> None:
-        """Go on with whoever wants in."""
+        """Advance all pending join attempts, and restart those that have timed out."""
         for name, attempt in list(self._attempts.items()):
             agent = attempt.host.agent
             if agent is None:
-                continue  # Once it is back it has to join still, and its disk may take itself for a cluster by then.
-            if len(agent.alive) > 1 and not _lacks_secret(attempt.host):
+                continue  # Keep the attempt: after a restart the host may consider itself a cluster of its own.
+            if len(agent.alive) > 1 and not _lacks_ca_key(attempt.host):
                 del self._attempts[name]
             elif attempt.asked is not None:
-                self._go_on(attempt)
+                self._advance(attempt)
             if name in self._attempts and self._cluster.clock.now >= attempt.again_s:
                 self._begin(attempt)
 
-    def _is_astray(self, host: Host) -> bool:
+    def _is_alone_in_cluster(self, host: Host) -> bool:
         clusters = [(other, other.agent.swim.cluster) for other in self._cluster.live() if other.agent is not None]
         mine = next(cluster for other, cluster in clusters if other is host)
         return all(other is host or cluster != mine for other, cluster in clusters)
 
     def _begin(self, attempt: _Attempt) -> None:
         out = expelled(self._cluster)
-        able = [h for h in self._cluster.live() if h is not attempt.host and _invites(h)]
-        # One that is alone is a cluster as well, if it wants into no other one.
+        able = [h for h in self._cluster.live() if h is not attempt.host and _can_invite(h)]
+        # A lone host counts as a cluster too, unless it is trying to join another one.
         alone = [h for h in able if h.name not in self._attempts and h.node not in out]
         others = [h for h in able if h.agent is not None and len(h.agent.alive) > 1] or alone
         attempt.again_s = self._cluster.clock.now + AGAIN_S
         attempt.has_token, attempt.asked = False, None
-        if others and attempt.host.node not in out:  # Whom a cluster has expelled nobody invites.
+        if others and attempt.host.node not in out:  # An expelled node is never invited.
             attempt.asked = self._rng.choice(others)
             arguments = {"uses": 1, "expires_s": EXPIRES_S}
             attempt.number = self._cluster.post(attempt.asked, "invite", arguments)
 
-    def _go_on(self, attempt: _Attempt) -> None:
+    def _advance(self, attempt: _Attempt) -> None:
         assert attempt.asked is not None
         replies = attempt.asked.replies.get(attempt.number, [])
         last: Reply | None = next((reply for reply in replies if reply.last), None)
@@ -104,12 +106,12 @@ class Joins:
             attempt.asked = None
 
 
-def _lacks_secret(host: Host) -> bool:
-    """Whether it ought to vouch for the cluster, and nobody gives it what that takes but who lets it in again."""
+def _lacks_ca_key(host: Host) -> bool:
+    """Whether the host should hold the CA key but lacks it. Only joining again restores the key."""
     return host.vouches and host.agent is not None and host.agent.standing.lacks_secret
 
 
-def _invites(host: Host) -> bool:
-    """Whether it vouches for a cluster and can do something."""
+def _can_invite(host: Host) -> bool:
+    """Whether the host can issue invitations: its agent is running, is not paused, and holds the CA key."""
     agent = host.agent
     return agent is not None and agent.standing.vouches and not host.stands_still

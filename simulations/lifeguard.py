@@ -1,11 +1,11 @@
-"""The experiment of the Lifeguard paper, repeated with this library's own core.
+"""Reproduce the failure detection experiment of the Lifeguard paper with Gary's gossip library.
 
-Dadgar, Phillips and Currey, "Lifeguard: Local Health Awareness for More Accurate Failure Detection" (2018), section V:
-128 agents with memberlist's settings for a LAN, some of which are anomalous again and again. How often is a member that
-is well held dead, and how fast is one that is not?
+See Dadgar, Phillips and Currey, "Lifeguard: Local Health Awareness for More Accurate Failure Detection" (2018), section
+V. 128 agents use memberlist's LAN settings, and some of them repeatedly stall (are "anomalous"). The experiment
+measures how often healthy members are declared dead, and how fast stalled ones are.
 
-The variants are configurations of ``gossip.SwimConfig``: plain SWIM, each of Lifeguard's three parts by itself, all of
-them, and what Gary runs with.
+The variants are ``gossip.SwimConfig`` values: plain SWIM, each of Lifeguard's three components, all three together, and
+Gary's defaults.
 """
 
 from __future__ import annotations
@@ -24,14 +24,15 @@ EXPERIMENT_S: Final = 120.0
 ALPHA: Final = 5.0
 BETA: Final = 6.0
 READ_S: Final = 0.0001
-"""How long an agent needs for each frame that waited for it. With infinitely fast agents nobody falls behind, and only
-anomalies longer than a suspicion do any harm."""
+"""The time that an agent needs to process each queued frame. With infinitely fast agents no backlog would build up, and
+only stalls longer than the suspicion timeout would matter.
+"""
 
 
 def swim(alpha: float = ALPHA) -> SwimConfig:
-    """SWIM as in memberlist without Lifeguard, for a LAN; a suspicion lasts alpha x log10 N x the probe interval.
+    """Return memberlist's LAN settings without Lifeguard. A suspicion lasts alpha x log10(N) x the probe interval.
 
-    Rounds of gossip come every 0.2 s on average. All members are probed in turn, and all are told news.
+    Gossip rounds run every 0.2 s on average. All members are probed in turn, and all receive updates.
     """
     return SwimConfig(
         probe_interval_s=1.0,
@@ -86,9 +87,10 @@ VARIANTS: Final[dict[str, SwimConfig]] = {
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """One run: ``anomalous`` agents do not keep up for ``duration_s``, are well for ``interval_s``, and so on.
+    """One experiment run, in which ``anomalous`` agents alternately stall for ``duration_s`` and work for
+    ``interval_s``.
 
-    With an ``interval_s`` of 0 there is one anomaly only.
+    If ``interval_s`` is 0, they stall only once.
     """
 
     variant: str
@@ -103,11 +105,11 @@ class Trial:
 
 @dataclass(frozen=True, slots=True)
 class Grid:
-    """Which trials make up an experiment.
+    """The parameter combinations that make up an experiment.
 
-    The interval experiment runs each of ``variants`` with each of ``anomalous``, ``durations_s``, ``intervals_s`` and
-    ``seeds``; the threshold experiment runs each of ``threshold_variants`` with ``threshold_anomalous`` agents that do
-    not keep up once, for ``threshold_s``, with each of ``threshold_seeds``.
+    The interval experiment runs every combination of ``variants``, ``anomalous``, ``durations_s``, ``intervals_s`` and
+    ``seeds``. The threshold experiment runs every combination of ``threshold_variants`` and ``threshold_seeds``, with
+    ``threshold_anomalous`` agents that stall once for ``threshold_s``.
     """
 
     variants: tuple[str, ...]
@@ -123,7 +125,7 @@ class Grid:
     kind: Anomaly = Anomaly.BLOCKED
 
     def trials(self) -> list[Trial]:
-        """All of them, those first that take longest."""
+        """Return one trial per parameter combination, with the slowest trials first."""
         intervals = [
             Trial(variant, anomalous, duration_s, interval_s, seed, self.kind, self.agents)
             for seed, anomalous, duration_s, interval_s, variant in product(
@@ -178,12 +180,13 @@ GRIDS: Final[dict[str, Grid]] = {
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What was counted.
+    """The measurements of one trial.
 
-    ``false_positives``: deaths told to any application about agents that were never anomalous;
-    ``false_positives_at_healthy``: of these, at agents that were never anomalous either. ``detection_s`` and
-    ``dissemination_s``: until the first healthy agent, and until all of them, held each anomalous one dead (in a trial
-    with one anomaly). ``messages`` and ``size_bytes``: frames sent by all agents during the experiment.
+    - ``false_positives``: death notifications about agents that never stalled.
+    - ``false_positives_at_healthy``: those among them that were reported by agents that never stalled either.
+    - ``detection_s``, ``dissemination_s``: for each stalled agent, the time until the first and until all healthy
+      agents declared it dead. Only trials with a single stall measure these.
+    - ``messages``, ``size_bytes``: the frames that all agents sent during the experiment.
     """
 
     false_positives: int
@@ -207,7 +210,7 @@ def run(trial: Trial) -> Outcome:
     swarm.form(trial.agents)
     swarm.run(QUIESCE_S)
     began, sent = swarm.now, _sent(swarm)
-    # The first agent let all others in; which ones are anomalous is of no other importance.
+    # Skip the first agent, which plays the role of the join seed. Otherwise the choice does not matter.
     victims = swarm.agents[1 : 1 + trial.anomalous]
     while True:
         for agent in victims:
@@ -244,7 +247,7 @@ def _sent(swarm: Swarm) -> tuple[int, int]:
 def _latencies(
     deaths: Sequence[tuple[float, Agent, str]], victims: Sequence[Agent], agents: int, began: float
 ) -> tuple[tuple[float, ...], tuple[float, ...]]:
-    """For each victim that was detected: when the first, and when the last healthy agent held it dead."""
+    """Return the times until the first, and until the last, healthy agent declared each detected victim dead."""
     first: list[float] = []
     last: list[float] = []
     for victim in victims:

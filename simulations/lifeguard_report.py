@@ -1,7 +1,7 @@
-"""What the Lifeguard experiment says: one row for each variant, what ought to hold among them, and how it is shown.
+"""Summarize the Lifeguard experiment: tables and plots per protocol variant, and checks against the paper.
 
-Figures without a unit are counts. Latencies are seconds from the beginning of an anomaly. Relative figures are shares
-of what plain SWIM has.
+Numbers without a unit are counts. Latencies are seconds since an agent began to stall. Percentages are relative to
+plain SWIM.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from simulations.lifeguard import VARIANTS, Outcome, Trial
 from simulations.swarm import Anomaly
 
 BASE: Final = "SWIM"
-ALL_OF_IT: Final = "Lifeguard"
+FULL_LIFEGUARD: Final = "Lifeguard"
 PAPER: Final[dict[str, tuple[float, float]]] = {
     "SWIM": (1.0, 1.0),
     "LHA-Probe": (0.677, 0.329),
@@ -26,14 +26,14 @@ PAPER: Final[dict[str, tuple[float, float]]] = {
     "Buddy System": (0.941, 0.446),
     "Lifeguard": (0.0153, 0.0189),
 }
-"""False positives, and those at healthy members, as shares of SWIM's (section V-F)."""
+"""The paper's false positives (total, and at healthy members), relative to plain SWIM (section V-F)."""
 
 Result = tuple[Trial, Outcome]
 
 
 @dataclass(frozen=True, slots=True)
 class Latency:
-    """Seconds; half of all, and 99 of 100, are at most so long. ``samples``: how many there are."""
+    """The median and 99th percentile of a latency in seconds, and the number of samples."""
 
     p50_s: float
     p99_s: float
@@ -42,7 +42,7 @@ class Latency:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A variant. Latencies are None where the threshold experiment was not run or found nobody."""
+    """The results of one protocol variant. Latencies are None if they were not measured or no death was detected."""
 
     variant: str
     false_positives: int
@@ -55,7 +55,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """Something that ought to hold, what was found, and whether it does."""
+    """An expected result, the measured value, and whether the expectation is met."""
 
     claim: str
     found: str
@@ -63,26 +63,26 @@ class Verdict:
 
 
 def rows(results: Sequence[Result]) -> list[Row]:
-    """A row for each variant, in the order of ``VARIANTS``."""
+    """Return one result row per protocol variant, in the order of ``VARIANTS``."""
     return [
         _row(variant, [result for result in results if result[0].variant == variant]) for variant in _names(results)
     ]
 
 
 def verdicts(results: Sequence[Result]) -> list[Verdict]:
-    """What makes the experiment a reproduction of the paper's, as far as the trials that were run can tell."""
-    of = {row.variant: row for row in rows(results)}
-    base, whole = of[BASE], of[ALL_OF_IT]
+    """Compare the results with the findings of the Lifeguard paper, as far as the trials that ran allow."""
+    by_variant = {row.variant: row for row in rows(results)}
+    base, whole = by_variant[BASE], by_variant[FULL_LIFEGUARD]
     found = [
         _at_most("false positives with all of Lifeguard", whole, base, lambda row: row.false_positives, 0.05),
-        _at_most("and at healthy members", whole, base, lambda row: row.false_positives_at_healthy, 0.05),
-        _ordering(of),
+        _at_most("false positives at healthy members", whole, base, lambda row: row.false_positives_at_healthy, 0.05),
+        _ordering(by_variant),
         _at_most("messages", whole, base, lambda row: row.messages, 1.12),
     ]
     if base.detection and whole.detection:
         found.append(_at_most("median time to the first detection", whole, base, _median_detection, 1.05))
         found.append(_at_most("median time until all know", whole, base, _median_dissemination, 1.05))
-    faster = of.get("Lifeguard, alpha 4")
+    faster = by_variant.get("Lifeguard, alpha 4")
     if faster and faster.dissemination:
         found.append(_at_most("median time until all know, alpha 4", faster, base, _median_dissemination, 0.85))
         if faster.messages:
@@ -90,17 +90,17 @@ def verdicts(results: Sequence[Result]) -> list[Verdict]:
     return found
 
 
-# Written down
+# JSON
 
 
 def to_json(results: Sequence[Result]) -> str:
-    """All trials with what was counted, one to a line."""
+    """Serialize all trials and their outcomes as JSON, one trial per line."""
     lines = [json.dumps({**asdict(trial), "outcome": asdict(outcome)}) for trial, outcome in results]
     return '{"trials": [\n' + ",\n".join(lines) + "\n]}\n"
 
 
 def from_json(text: str) -> list[Result]:
-    """What ``to_json`` wrote."""
+    """Parse trials and outcomes from the output of ``to_json``."""
     results: list[Result] = []
     for item in json.loads(text)["trials"]:
         outcome = item.pop("outcome")
@@ -110,14 +110,14 @@ def from_json(text: str) -> list[Result]:
     return results
 
 
-# Shown
+# Tables and plots
 
 ACCURACY: Final = ("variant", "FP", "of SWIM", "in the paper", "FP-", "of SWIM", "in the paper")
 COST: Final = ("variant", "first knows: p50", "p99", "all know: p50", "p99", "messages", "bytes")
 
 
 def tables(results: Sequence[Result]) -> list[Table]:
-    """Accuracy, and what it costs, for a terminal."""
+    """Return the accuracy table and the cost table for the terminal."""
     shown = []
     for headings, lines in ((ACCURACY, accuracy(results)), (COST, cost(results))):
         table = Table(*headings)
@@ -130,17 +130,17 @@ def tables(results: Sequence[Result]) -> list[Table]:
 
 
 def accuracy_markdown(results: Sequence[Result]) -> str:
-    """False positives of each variant, for a document."""
+    """Return a Markdown table of each variant's false positives."""
     return _markdown(ACCURACY, accuracy(results))
 
 
 def cost_markdown(results: Sequence[Result]) -> str:
-    """Latency and traffic of each variant, for a document."""
+    """Return a Markdown table of each variant's latency and traffic."""
     return _markdown(COST, cost(results))
 
 
 def accuracy(results: Sequence[Result]) -> list[list[str]]:
-    """The cells under ``ACCURACY``, of those variants that had repeated anomalies."""
+    """Return the rows of the accuracy table, for the variants that were run with repeated stalls."""
     table = [row for row in rows(results) if row.messages]
     base = next(row for row in table if row.variant == BASE)
     lines = []
@@ -153,7 +153,7 @@ def accuracy(results: Sequence[Result]) -> list[list[str]]:
 
 
 def cost(results: Sequence[Result]) -> list[list[str]]:
-    """The cells under ``COST``."""
+    """Return the rows of the cost table: latency and traffic per variant."""
     table = rows(results)
     base = next(row for row in table if row.variant == BASE)
     lines = []
@@ -170,13 +170,13 @@ def cost(results: Sequence[Result]) -> list[list[str]]:
 
 
 def verdicts_markdown(results: Sequence[Result]) -> str:
-    """The verdicts, for a document."""
+    """Return a Markdown table of the expected results and whether each was met."""
     lines = [[verdict.claim, verdict.found, "yes" if verdict.holds else "**no**"] for verdict in verdicts(results)]
-    return _markdown(("ought to be", "is", "holds"), lines)
+    return _markdown(("expected", "measured", "met"), lines)
 
 
 def origins_markdown(results: Sequence[Result]) -> str:
-    """Where the false positives come from: by how long anomalies are, and how far apart."""
+    """Return a Markdown table of false positives by the duration of the stalls and the interval between them."""
     trials = [result for result in results if result[0].interval_s]
     places = sorted({(trial.duration_s, trial.interval_s) for trial, _ in trials})
     lines = [
@@ -196,12 +196,12 @@ def origins_markdown(results: Sequence[Result]) -> str:
         ]
         for duration_s, interval_s in places
     ]
-    return _markdown(("anomalous for", "well for", *_names(trials)), lines)
+    return _markdown(("anomalous for", "healthy for", *_names(trials)), lines)
 
 
 def plots(results: Sequence[Result]) -> dict[str, str]:
-    """SVG by file name: false positives, and messages, by how many agents are anomalous."""
-    from simulations.plots import lines  # An extra brings what this needs.
+    """Return SVG plots of false positives and messages against the number of stalling agents, keyed by file name."""
+    from simulations.plots import lines  # Needs the optional matplotlib.
 
     def by_count(figure: Callable[[Outcome], float]) -> dict[str, list[tuple[float, float]]]:
         trials = [result for result in results if result[0].interval_s]
@@ -218,7 +218,7 @@ def plots(results: Sequence[Result]) -> dict[str, str]:
     return {
         "lifeguard-false-positives.svg": lines(
             by_count(lambda outcome: outcome.false_positives),
-            title="Members that are well, held dead",
+            title="Healthy members declared dead",
             x=anomalous,
             y="false positives",
             logarithmic=True,
@@ -257,7 +257,7 @@ def _latency(samples_s: list[float]) -> Latency | None:
 
 
 def percentile(ordered: Sequence[float], percent: int) -> float:
-    """The smallest of ``ordered``, ascending and not empty, that so many percent of them are not above."""
+    """Return the nearest-rank percentile of ``ordered``, which must be sorted and not empty."""
     return ordered[max(0, math.ceil(len(ordered) * percent / 100) - 1)]
 
 
@@ -276,11 +276,11 @@ def _at_most(what: str, row: Row, base: Row, figure: Callable[[Row], float], sha
     return Verdict(f"{what}: at most {share:.0%} of SWIM's", _percent(ours, theirs), ours <= share * theirs)
 
 
-def _ordering(of: dict[str, Row]) -> Verdict:
+def _ordering(by_variant: dict[str, Row]) -> Verdict:
     names = ("LHA-Suspicion", "LHA-Probe", "Buddy System", "SWIM")
-    suspicion, probe, buddy, plain = (of[name].false_positives for name in names)
+    suspicion, probe, buddy, plain = (by_variant[name].false_positives for name in names)
     return Verdict(
-        "false positives: LHA-Suspicion far below LHA-Probe, below Buddy System, below SWIM",
+        "false positives: LHA-Suspicion far below LHA-Probe, and LHA-Probe < Buddy System < SWIM",
         f"{suspicion}, {probe}, {buddy}, {plain}",
         suspicion * 3 < probe < buddy < plain,
     )

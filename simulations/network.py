@@ -1,13 +1,13 @@
-"""A network between virtual hosts: delays, losses, cuts, connections. It carries frames; it does not look into them.
+"""A simulated network with latency, packet loss, partitions and connections. It treats frames as opaque bytes.
 
-Hosts talk over connections, as the real transport does. The first frame from one host to another dials, which costs
-round trips and a handshake. What goes one way on one lane of a connection keeps its order: a packet that is lost and
-sent again holds up everything behind it. A host's uplink carries so many bytes a second, and what does not fit waits,
-up to a limit. Each lane is a connection of its own, so that a probe never waits behind a document.
+Hosts communicate over connections, as with the real transport. The first frame between two hosts opens a connection,
+which costs round trips and a handshake. Frames on one lane keep their order, so a retransmitted packet delays the ones
+behind it. Each lane is a separate connection, so a probe never waits behind a document. A host's uplink has limited
+bandwidth and a bounded queue.
 
-``sent`` says how much was, and ``counters`` what really happened: ``dials`` made, ``refused``; and for each kind of
-trouble how many frames it struck: ``lost``, ``cut``, ``stalled``, ``duplicated``, ``overtaken``, ``queued``,
-``overflowed``, ``slowed``.
+``sent`` gives the traffic totals. ``counters`` counts connections (``dials``, ``refused``) and the frames affected by
+each kind of fault: ``lost``, ``cut``, ``stalled``, ``duplicated``, ``overtaken``, ``queued``, ``overflowed`` and
+``slowed``.
 """
 
 from __future__ import annotations
@@ -25,28 +25,31 @@ from gossip.transport import REFUSED, Credentials, Farewell
 from simulations.clock import Clock
 
 RETRANSMIT_S = 0.2
-"""After so long TCP sends again what was lost (Linux' shortest retransmission timeout, RFC 6298 with TCP_RTO_MIN)."""
+"""The delay before TCP retransmits a lost packet: Linux's minimum timeout (RFC 6298 with TCP_RTO_MIN)."""
 DIAL_ROUND_TRIPS = 2.0
-"""One for TCP's handshake, one more for that of TLS 1.2 with what can go along with it."""
+"""The round trips needed to connect: one for the TCP handshake and one for TLS 1.2."""
 UPLINK_QUEUE_S = 1.0
-"""What would wait longer than that for its turn on a host's uplink is dropped."""
+"""A frame that would wait longer than this in a host's send queue is dropped."""
 CONNECTIONS_MAX = 64
-"""A host that needs another one hangs up on whom it has not talked to for the longest time."""
+"""The connection limit per host. Beyond it, the least recently used connection is closed."""
 
 SILENT = "no answer"
-"""Why nobody can connect to a host that is down or out of reach. One that is up refuses at least."""
+"""The connection error for a host that is down or unreachable. A host that is up refuses the connection instead."""
 
 _PROBE: Final = Lane.PROBE
 
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """How frames get from one host to another, one way. All chances are for a single frame.
+    """The properties of a one-way network link. All probabilities apply per frame.
 
-    ``delay_s``: drawn uniformly from it; with a chance of ``tails`` there come as many as ``tail_s`` seconds on top, on
-    average, exponentially distributed. ``loss``: it vanishes. ``stalls``: a packet is lost and sent again, and what is
-    behind it waits. ``duplication``: it comes twice. ``reordering``: it does not wait for what was sent before.
-    ``bytes_per_s``: how much a sender can send in all; 0: without limit.
+    - ``delay_s``: the range of the uniformly distributed latency.
+    - ``tails``: the probability of an extra delay, exponentially distributed with mean ``tail_s``.
+    - ``loss``: the probability that the frame is dropped.
+    - ``stalls``: the probability of a retransmission, which also delays later frames.
+    - ``duplication``: the probability that the frame arrives twice.
+    - ``reordering``: the probability that it may overtake earlier frames.
+    - ``bytes_per_s``: the sender's total bandwidth; 0 means unlimited.
     """
 
     delay_s: tuple[float, float] = (0.0002, 0.001)
@@ -60,16 +63,17 @@ class Link:
 
     @property
     def is_plain(self) -> bool:
-        """Frames take their time, and that is all."""
-        troubles = (self.tails, self.loss, self.stalls, self.duplication, self.reordering, self.bytes_per_s)
-        return not any(troubles)
+        """Whether the link has only latency, with no faults and no bandwidth limit."""
+        faults = (self.tails, self.loss, self.stalls, self.duplication, self.reordering, self.bytes_per_s)
+        return not any(faults)
 
 
 @dataclass(slots=True, eq=False)
 class Endpoint:
-    """``credentials()``: what it shows and trusts now, with words in place of certificates
-    (``simulations.certificate_issuer``).
-    ``farewell(node)``: what it tells an expelled node that connects.
+    """The callbacks through which the network reaches one node.
+
+    ``credentials()`` returns the placeholder certificates that the node presents and trusts (see
+    ``simulations.certificate_issuer``). ``farewell(node)`` returns its message to an expelled node that connects.
     """
 
     node: str
@@ -81,16 +85,16 @@ class Endpoint:
 
 @dataclass(frozen=True, slots=True)
 class Impairment:
-    """Trouble between hosts. ``strikes(source, target)``: addresses; ``worsen``: what becomes of the link."""
+    """A network fault. ``strikes(source, target)`` selects links by address, and ``worsen`` degrades them."""
 
     strikes: Callable[[str, str], bool]
     worsen: Callable[[Link], Link] | None
-    """None: nothing gets through."""
+    """None blocks all traffic on the selected links."""
 
 
 @dataclass(slots=True, init=False)
 class _Path:
-    """One way between two addresses. ``version``: of the network, when the rest was found out."""
+    """Cached state for one direction between two addresses, valid while the network still has this ``version``."""
 
     version: int
     link: Link
@@ -101,10 +105,10 @@ class _Path:
     target: Endpoint | None
     connected_origin: Endpoint | None
     connected_target: Endpoint | None
-    """Between which a connection was made, which is of no use to others."""
+    """The endpoints of the established connection. A restarted agent has a new endpoint and must connect again."""
     probe_at: float
     bulk_at: float
-    """When the last frame of a lane arrived, or will."""
+    """The arrival time of the last frame sent on each lane."""
 
     def __init__(self, link: Link) -> None:
         self.version = -1
@@ -118,14 +122,14 @@ class _Path:
 
     @property
     def used_at(self) -> float:
-        """When the last frame arrived, or will."""
+        """Return the arrival time of the last frame sent on this path."""
         return max(self.probe_at, self.bulk_at)
 
 
 class _Source:
-    """What an address sends: its ``paths``, by the address to which they lead, and how much it has sent in all.
+    """The sending state of one address: its ``paths`` by destination, and its traffic totals.
 
-    ``free_at``: when its uplink will have sent what it was given.
+    ``free_at`` is the time at which its send queue will be empty.
     """
 
     def __init__(self) -> None:
@@ -136,10 +140,10 @@ class _Source:
 
 
 class Network:
-    """Knows who lives at which address, and which pairs cannot hear each other.
+    """The simulated network, which tracks the node at each address and the faults between addresses.
 
-    ``between(source, target)``: the link between two addresses when all is well. ``handshake_s``: the time that both
-    ends of a new connection compute. ``counters``: where to count.
+    ``between(source, target)`` returns the fault-free link between two addresses. ``handshake_s`` is the CPU time that
+    both ends need for a new connection. Statistics are added to ``counters``.
     """
 
     def __init__(
@@ -162,8 +166,8 @@ class Network:
         self._endpoints: dict[str, Endpoint] = {}
         self._silent: set[str] = set()
         self._sides: dict[str, int] = {}
-        self._deaf: set[tuple[str, str]] = set()
-        self._guests: dict[str, tuple[str, Endpoint]] = {}
+        self._blocked_directions: set[tuple[str, str]] = set()
+        self._joining: dict[str, tuple[str, Endpoint]] = {}
         self._expelled: set[tuple[str, str]] = set()
         self._farewells: dict[tuple[str, str], float] = {}
         self._shut: set[str] = set()
@@ -172,11 +176,11 @@ class Network:
         self._version = 0
         self._sources: dict[str, _Source] = {}
 
-    # How it is made
+    # Configuration
 
     @property
     def link(self) -> Link:
-        """The one between all hosts for which no other was said."""
+        """Return the default link, which is used if no ``between`` function was given."""
         return self._link
 
     @link.setter
@@ -185,13 +189,15 @@ class Network:
         self.changed()
 
     def changed(self) -> None:
-        """Somebody shows or trusts something else: what is known about who can talk to whom is not true any more."""
+        """Invalidate the cached connectivity between hosts, for example after a node's certificates have changed."""
         self._version += 1
 
     @property
     def is_cut(self) -> bool:
-        """Whether anybody cannot hear somebody."""
-        return bool(self._sides or self._deaf or any(i.worsen is None for i in self._impairments.values()))
+        """Whether traffic is blocked between any two hosts."""
+        return bool(
+            self._sides or self._blocked_directions or any(i.worsen is None for i in self._impairments.values())
+        )
 
     def attach(self, address: str, endpoint: Endpoint) -> None:
         self._endpoints[address] = endpoint
@@ -199,91 +205,91 @@ class Network:
         self.changed()
 
     def detach(self, address: str, *, host_is_up: bool) -> None:
-        """The process is gone. A host that is up refuses connections; one that is down says nothing."""
+        """Remove the agent at ``address``. Connections to it are refused if its host is up, and time out otherwise."""
         self._endpoints.pop(address, None)
         if not host_is_up:
             self._silent.add(address)
         self.changed()
 
     def welcome(self, guest: str, address: str, endpoint: Endpoint) -> None:
-        """Somebody at ``address`` who is no node yet; frames for it go by its name, on the connection that it made."""
-        self._guests[guest] = (address, endpoint)
+        """Register the temporary connection of a joining node at ``address``. Frames to it are routed by its name."""
+        self._joining[guest] = (address, endpoint)
 
     def dismiss(self, guest: str) -> None:
-        """The guest has gone."""
-        self._guests.pop(guest, None)
+        """Remove the temporary connection of a joining node."""
+        self._joining.pop(guest, None)
 
     def expel(self, address: str, node: str) -> None:
-        """Who lives at ``address`` has nothing to do with ``node`` any more."""
+        """Make the agent at ``address`` reject all traffic to and from the expelled ``node``."""
         self._expelled.add((address, node))
         self.changed()
 
-    # What goes wrong with it
+    # Faults
 
     def impair(self, impairment: Impairment) -> Callable[[], None]:
-        """Let there be trouble, until the function that this returns is called."""
+        """Apply a network fault, and return a function that removes it."""
         self._impaired += 1
         number = self._impaired
         self._impairments[number] = impairment
         self.changed()
 
-        def mend() -> None:
+        def remove() -> None:
             if self._impairments.pop(number, None) is not None:
                 self.changed()
 
-        return mend
+        return remove
 
     def partition(self, sides: Mapping[str, int]) -> None:
-        """Addresses on different sides do not hear each other; an empty mapping heals."""
+        """Block traffic between addresses on different sides. An empty mapping removes the partition."""
         self._sides = dict(sides)
         self.changed()
 
     def deafen(self, source: str, target: str) -> None:
-        """``target`` no longer hears ``source``; the other direction stays."""
-        self._deaf.add((source, target))
+        """Block traffic from ``source`` to ``target``, but not in the other direction."""
+        self._blocked_directions.add((source, target))
         self.changed()
 
     def shut(self, address: str) -> None:
-        """Nobody connects to ``address`` any more; the connections that there are stay."""
+        """Block new connections to ``address``. Existing connections keep working."""
         self._shut.add(address)
 
     def heal(self) -> None:
-        """Nothing is wrong with it any more."""
+        """Remove all partitions and impairments."""
         self._sides = {}
-        self._deaf.clear()
+        self._blocked_directions.clear()
         self._impairments.clear()
         self.changed()
 
     @property
     def sent(self) -> dict[str, int]:
-        """How many ``frames`` and ``bytes`` have been sent in all."""
+        """Return the total number of ``frames`` and ``bytes`` sent."""
         sources = self._sources.values()
         return {"frames": sum(s.frames for s in sources), "bytes": sum(s.size_bytes for s in sources)}
 
     @property
     def sent_bytes(self) -> dict[str, int]:
-        """By the address of the sender."""
+        """Return the number of bytes sent so far, by sender address."""
         return {address: source.size_bytes for address, source in self._sources.items()}
 
-    def reaches(self, source: str, target: str) -> str:
-        """Why nobody at ``source`` can connect to ``target``; empty if they can."""
+    def connect_error(self, source: str, target: str) -> str:
+        """Return the error of connecting from ``source`` to ``target``, or an empty string if it would succeed."""
         if self._is_cut(source, target) or self._is_cut(target, source) or target in self._silent | self._shut:
             return SILENT
         return "" if target in self._endpoints else REFUSED
 
-    # What it carries
+    # Sending
 
     def send(self, source: str, sender: str, peer: Peer, lane: Lane, frame: bytes) -> None:
-        """Carry ``frame`` from ``sender`` at the address ``source``; tells its endpoint if nobody takes it."""
+        """Send ``frame`` from node ``sender`` at address ``source``. Notify the sender if the connection is refused."""
         sending = self._sources.get(source) or self._source(source)
         sending.frames += 1
         sending.size_bytes += len(frame)
-        if self._guests and (sender in self._guests or peer.node in self._guests):
-            self._send_as_guest(source, sender, peer, lane, frame)
+        if self._joining and (sender in self._joining or peer.node in self._joining):
+            self._send_join_frame(source, sender, peer, lane, frame)
             return
         path = sending.paths.get(peer.address) or self._path(sending, peer.address)
         if path.version != self._version:
-            self._find_out(path, source, peer.address)
+            self._refresh_path(path, source, peer.address)
         refusal = path.refusal
         if refusal is None and path.target is not None and peer.node and peer.node != path.target.node:
             refusal = "another node answers there"
@@ -294,14 +300,14 @@ class Network:
             if path.origin is not None:
                 delay_s = 2 * self._delay_s(path.link)
                 if (peer.address, sender) in self._expelled and path.target is not None:
-                    self._bid_farewell(path.target, path.origin, delay_s)
+                    self._notify_expelled(path.target, path.origin, delay_s)
                 self._clock.after(delay_s, path.origin.unreachable, peer, refusal)
         else:
-            assert path.target is not None, "who is not there refuses"
-            self._carry(path, path.target, sending, source, sender, peer.address, lane, frame)
+            assert path.target is not None, "a path without a target must be refused"
+            self._deliver(path, path.target, sending, source, sender, peer.address, lane, frame)
 
-    def _bid_farewell(self, target: Endpoint, origin: Endpoint, delay_s: float) -> None:
-        """``target`` has expelled ``origin``, and says so now and then."""
+    def _notify_expelled(self, target: Endpoint, origin: Endpoint, delay_s: float) -> None:
+        """Notify ``origin`` that ``target`` has expelled it, at most once per ``FAREWELL_AGAIN_S``."""
         pair, now = (target.node, origin.node), self._clock.now
         if now < self._farewells.get(pair, -math.inf) + FAREWELL_AGAIN_S:
             return
@@ -310,7 +316,7 @@ class Network:
             self._farewells[pair] = now
             self._clock.after(delay_s, origin.received, target.node, Lane.PROBE, frame)
 
-    def _carry(
+    def _deliver(
         self,
         path: _Path,
         target: Endpoint,
@@ -329,7 +335,7 @@ class Network:
             at += 2.0 * DIAL_ROUND_TRIPS * (at - self._clock.now) + self._handshake_s
         copies, overtakes = 1, False
         if not path.is_plain:
-            at, copies, overtakes = self._trouble(link, sending, len(frame), at)
+            at, copies, overtakes = self._apply_faults(link, sending, len(frame), at)
         if not overtakes:
             if lane is _PROBE:
                 at = path.probe_at = max(at, path.probe_at)
@@ -338,8 +344,10 @@ class Network:
         for _ in range(copies):
             self._clock.after(at - self._clock.now, target.received, sender, lane, frame)
 
-    def _trouble(self, link: Link, sending: _Source, size_bytes: int, at: float) -> tuple[float, int, bool]:
-        """What becomes of a frame on a link that is not plain: when it arrives, how often, and whether out of turn."""
+    def _apply_faults(self, link: Link, sending: _Source, size_bytes: int, at: float) -> tuple[float, int, bool]:
+        """Apply the link's faults to a frame. Return its arrival time, number of copies, and whether it may be
+        reordered.
+        """
         random_, counters = self._random, self.counters
         if link.loss and random_() < link.loss:
             counters["lost"] += 1
@@ -373,7 +381,7 @@ class Network:
         return source
 
     def _path(self, sending: _Source, to: str) -> _Path:
-        """A new way; with too many, that on which nothing has arrived for the longest time is given up."""
+        """Create a path to the address ``to``. At the connection limit, drop the least recently used path."""
         paths = sending.paths
         if len(paths) >= CONNECTIONS_MAX:
             del paths[_longest_unused(paths)]
@@ -381,7 +389,7 @@ class Network:
         return path
 
     def _connect(self, path: _Path, source: str, to: str) -> None:
-        """There is a connection now, which serves both ways."""
+        """Establish a connection, which serves both directions."""
         self.counters["dials"] += 1
         path.connected_origin, path.connected_target = path.origin, path.target
         path.probe_at = path.bulk_at = 0.0
@@ -389,7 +397,7 @@ class Network:
         back = answering.paths.get(source) or self._path(answering, source)
         back.connected_origin, back.connected_target = path.target, path.origin
 
-    def _find_out(self, path: _Path, source: str, to: str) -> None:
+    def _refresh_path(self, path: _Path, source: str, to: str) -> None:
         path.version = self._version
         path.origin, path.target = self._endpoints.get(source), self._endpoints.get(to)
         path.is_cut = self._is_cut(source, to) or to in self._silent
@@ -409,12 +417,12 @@ class Network:
         return link
 
     def _is_cut(self, source: str, to: str) -> bool:
-        if self._sides.get(source, 0) != self._sides.get(to, 0) or (source, to) in self._deaf:
+        if self._sides.get(source, 0) != self._sides.get(to, 0) or (source, to) in self._blocked_directions:
             return True
         return any(i.worsen is None and i.strikes(source, to) for i in self._impairments.values())
 
     def _refusal(self, source: str, origin: Endpoint | None, to: str, sender: str) -> str | None:
-        """Why there is no connection; None if there is one."""
+        """Return the reason why the connection is refused, or None if it is accepted."""
         target = self._endpoints.get(to)
         if target is None:
             return REFUSED
@@ -427,9 +435,9 @@ class Network:
     def _delay_s(self, link: Link) -> float:
         return self._rng.uniform(*link.delay_s)
 
-    def _send_as_guest(self, source: str, sender: str, peer: Peer, lane: Lane, frame: bytes) -> None:
-        """A guest's connection has its own endpoint on its side, and frames for it go by its name."""
-        to = self._guests[peer.node][0] if peer.node in self._guests else peer.address
+    def _send_join_frame(self, source: str, sender: str, peer: Peer, lane: Lane, frame: bytes) -> None:
+        """Send a frame to or from a joining node, over its temporary connection."""
+        to = self._joining[peer.node][0] if peer.node in self._joining else peer.address
         link = self.link_between(source, to)
         delay_s = self._delay_s(link)
         if self._is_cut(source, to) or to in self._silent:
@@ -438,10 +446,10 @@ class Network:
         if link.loss and self._rng.random() < link.loss:
             self.counters["lost"] += 1
             return
-        if peer.node in self._guests:
-            self._clock.after(delay_s, self._arrive_at_guest, peer.node, sender, lane, frame)
+        if peer.node in self._joining:
+            self._clock.after(delay_s, self._deliver_to_joining, peer.node, sender, lane, frame)
             return
-        origin = self._guests[sender][1] if sender in self._guests else self._endpoints.get(source)
+        origin = self._joining[sender][1] if sender in self._joining else self._endpoints.get(source)
         refusal = self._refusal(source, origin, to, sender)
         if refusal is None:
             self._clock.after(delay_s, self._endpoints[to].received, sender, lane, frame)
@@ -450,9 +458,9 @@ class Network:
         if origin is not None:
             self._clock.after(2 * delay_s, origin.unreachable, peer, refusal)
 
-    def _arrive_at_guest(self, guest: str, sender: str, lane: Lane, frame: bytes) -> None:
-        if guest in self._guests:
-            self._guests[guest][1].received(sender, lane, frame)
+    def _deliver_to_joining(self, guest: str, sender: str, lane: Lane, frame: bytes) -> None:
+        if guest in self._joining:
+            self._joining[guest][1].received(sender, lane, frame)
 
 
 def _longest_unused(paths: Mapping[str, _Path]) -> str:
@@ -464,6 +472,6 @@ def _longest_unused(paths: Mapping[str, _Path]) -> str:
 
 
 def _trusts(one: Endpoint, other: Endpoint) -> bool:
-    """Whether a root that ``one`` trusts has signed something in the chain that ``other`` shows."""
+    """Whether a root CA that ``one`` trusts has signed a certificate in the chain that ``other`` presents."""
     shown = other.credentials().certificate
     return any(f" by {root}>" in shown for root in one.credentials().roots)

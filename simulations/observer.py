@@ -1,4 +1,4 @@
-"""What there is to see in a cluster from outside, and what became of it: samples, recoveries, promises over time."""
+"""Collect the metrics of a simulation run: periodic samples, replica recovery times, and which host ran each slot."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from simulations.result import Promise, Recovery, Sample
 from simulations.visibility import Sight
 
 RATE_S = 1.0
-"""Traffic is measured over so long at least: agents say most once in a second."""
+"""The minimum interval over which traffic is measured, because agents send most messages once per second."""
 
 
 class Observer:
-    """Looks at a cluster again and again. Times are since ``began_s``."""
+    """Samples a simulated cluster periodically. Recorded times are relative to ``began_s``."""
 
     def __init__(self, cluster: Cluster, began_s: float) -> None:
         self.samples: list[Sample] = []
@@ -29,7 +29,7 @@ class Observer:
         self._cluster = cluster
         self._began_s = began_s
         self._engines = _Engines(cluster)
-        self._sight = Sight()
+        self._view_checker = Sight()
         self._hosts: dict[NodeId, str] = {}
         self._promises = _Promises()
         self._wanted: dict[DeploymentId, Sequence[Slot]] = {}
@@ -46,16 +46,16 @@ class Observer:
 
     @property
     def lost(self) -> Mapping[tuple[str, Slot], float]:
-        """The slots that have run, ought to, and do not, and since when; by the deployment's name."""
+        """Return when each wanted slot that is now down stopped running, keyed by deployment name and slot."""
         return {(self._names[id], slot): since for (id, slot), since in self._lost.items()}
 
     @property
     def promises(self) -> list[Promise]:
-        """Who promised what, in the order of deployments, slots and time."""
+        """Return the periods for which each host promised to run a slot, sorted by deployment, slot and time."""
         return self._promises.spans()
 
     def glance(self) -> None:
-        """See which slots have stopped to run or run again."""
+        """Record the slots that have stopped or resumed running since the last call."""
         if self._engines.look():
             self._compare()
 
@@ -71,7 +71,7 @@ class Observer:
         self._kept = {key for key in running if key in wanted}
 
     def sample(self, faults: int) -> Sample:
-        """See everything. ``faults``: how many are at work."""
+        """Record and return a full sample of the cluster's metrics. ``faults`` is the number of active faults."""
         states = self._states()
         live = self._cluster.live()
         self._hosts.update({host.node: host.name for host in live})
@@ -112,14 +112,14 @@ class Observer:
         return sample
 
     def end(self) -> None:
-        """What has not come back by now never did."""
+        """Record the slots that are still down at the end of the run as never recovered."""
         self.recoveries += [Recovery(name, slot, since, None) for (name, slot), since in sorted(self.lost.items())]
         self._lost.clear()
 
-    # Inside
+    # Helpers
 
     def _states(self) -> dict[DeploymentId, State]:
-        """Of each deployment what the first live member says."""
+        """Return the state of each deployment, as seen by its first running member."""
         found: dict[DeploymentId, State] = {}
         for host in self._cluster.live():
             assert host.agent is not None
@@ -129,15 +129,15 @@ class Observer:
         return found
 
     def _is_removed(self, id: DeploymentId) -> bool:
-        """Otherwise all its members are down, and its slots are wanted all the same."""
+        """Whether any disk records the deployment as removed. If not, its slots stay wanted without members."""
         return any(host.storage.record(Table.TOMBSTONE, id) is not None for host in self._cluster.hosts)
 
     def _converged(self, members: Sequence[Host]) -> float:
-        """The share of the members that see the truth; the expelled see nobody, and nobody sees them."""
-        return (len(members) - len(self._sight.mistaken(members))) / len(members) if members else 1.0
+        """Return the share of ``members`` whose list of live nodes is correct. Expelled nodes are not among them."""
+        return (len(members) - len(self._view_checker.mistaken(members))) / len(members) if members else 1.0
 
     def _measure(self, live: Sequence[Host]) -> None:
-        """What agents send in a second, if it is time."""
+        """Update each agent's send rate, if at least ``RATE_S`` has passed since the last measurement."""
         passed_s = self._cluster.clock.now - self._measured_s
         if passed_s < RATE_S - 1e-6:
             return
@@ -147,21 +147,21 @@ class Observer:
 
 
 class _Engines:
-    """Which slots run, kept as engines change."""
+    """Counts the running containers of each slot, updating the counts when a container engine reports a change."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.running: dict[tuple[DeploymentId, Slot], int] = {}
         self._cluster = cluster
-        self._of: dict[str, list[tuple[DeploymentId, Slot]]] = {}
+        self._slots_by_host: dict[str, list[tuple[DeploymentId, Slot]]] = {}
         self._changed: dict[str, Host] = {}
         self._due: dict[str, tuple[Host, float]] = {}
         self._watched = 0
 
     def look(self) -> bool:
-        """Whether anything may have changed since the last time."""
+        """Update the counts of running containers, and return whether any may have changed."""
         now = self._cluster.clock.now
         for host in self._cluster.hosts[self._watched :]:
-            host.engine.listen(self._noting(host))
+            host.engine.listen(self._change_listener(host))
             self._changed[host.name] = host
         self._watched = len(self._cluster.hosts)
         for host, at in list(self._due.values()):
@@ -169,16 +169,16 @@ class _Engines:
                 self._changed[host.name] = host
         changed, self._changed = self._changed, {}
         for name, host in changed.items():
-            for key in self._of.pop(name, ()):
+            for key in self._slots_by_host.pop(name, ()):
                 self.running[key] -= 1
                 if not self.running[key]:
                     del self.running[key]
-            self._of[name] = [
+            self._slots_by_host[name] = [
                 (container.labels.deployment, container.labels.slot)
                 for container in host.engine.present(now)
                 if container.state is ContainerState.RUNNING
             ]
-            for key in self._of[name]:
+            for key in self._slots_by_host[name]:
                 self.running[key] = self.running.get(key, 0) + 1
             due = host.engine.next_change_s(now)
             self._due.pop(name, None)
@@ -186,7 +186,7 @@ class _Engines:
                 self._due[name] = host, due
         return bool(changed)
 
-    def _noting(self, host: Host) -> Callable[[], None]:
+    def _change_listener(self, host: Host) -> Callable[[], None]:
         def note() -> None:
             self._changed[host.name] = host
 
@@ -194,7 +194,7 @@ class _Engines:
 
 
 class _Promises:
-    """Who promised what from when until when."""
+    """Records the periods during which each host promised to run each slot."""
 
     def __init__(self) -> None:
         self._over: list[Promise] = []
@@ -205,15 +205,15 @@ class _Promises:
         if self._seen.get(state.name) is state:
             return
         self._seen[state.name] = state
-        said = {
+        current = {
             (state.name, promise.slot, promise.node): promise
             for promise in state.promises
             if promise.state is not PromiseState.WITHDRAWN
         }
         for key in [key for key in self._open if key[0] == state.name]:
-            if key not in said or said[key].state.value != self._open[key].state:
+            if key not in current or current[key].state.value != self._open[key].state:
                 self._over.append(replace(self._open.pop(key), until_s=now))
-        for key, promise in said.items():
+        for key, promise in current.items():
             if key not in self._open:
                 host = names.get(promise.node, promise.node[:6])
                 self._open[key] = Promise(host, state.name, promise.slot, promise.state.value, now, None)

@@ -1,4 +1,4 @@
-"""What operators ordered, and what they were told."""
+"""Run operator commands in a simulation, and record their outcomes for the checkers."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from simulations.content.placeholders import blobs_of
 from simulations.host import Host
 
 _NEXT_S = 0.001
-"""So long after one answer comes the next question."""
+"""The delay between a reply and the client's next request."""
 _MAYBE_DONE = (ErrorCode.TIMEOUT, ErrorCode.UNAVAILABLE, ErrorCode.INTERNAL)
 
 Items = Sequence[Mapping[str, Any]]
@@ -30,10 +30,12 @@ Items = Sequence[Mapping[str, Any]]
 
 @dataclass(slots=True, eq=False)
 class Order:
-    """One command. ``told_s``: when its last answer came; None: it never did, and may or may not have been done.
-    ``was_needless``: it was as it should be already, as far as was known there, and so nothing was said to anybody.
-    ``clocks_s``: by so much the clocks of any two hosts differed when it or an earlier one was given. A generation that
-    is dated ahead makes all later ones of its deployment so.
+    """The record of one operator command.
+
+    - ``told_s``: when its last reply arrived. If None, the command may or may not have taken effect.
+    - ``was_needless``: the receiving node already saw the requested state, so it sent no change to its peers.
+    - ``clocks_s``: the largest clock skew between two hosts at the time of this or any earlier command. Earlier ones
+      count because a generation dated in the future also moves all later generations of its deployment.
     """
 
     operation: str
@@ -52,18 +54,18 @@ class Order:
 
     @property
     def is_over(self) -> bool:
-        """Whatever comes of it has come of it: what a relay could not wait for may still be done later."""
+        """Whether the command's outcome is final. One that timed out or failed in transit may still take effect."""
         return self.told_s is not None and (self.error is None or self.error.code not in _MAYBE_DONE)
 
 
 class Errand:
-    """An operator's command, as the command line gives it to the agent at hand, on ``host``.
+    """Executes one operator command against the agent on ``host``, as the CLI would.
 
-    It asks that agent several things, one after the other, and each answer takes its time. ``Operator`` waits for
-    them, and nobody can wait within a moment of virtual time. So the command begins anew with each answer, with the
-    same entropy and by the same clock: it asks the same, has all answers so far at hand, and goes one question further.
+    A command sends several requests in sequence, and ``Operator`` blocks on each. Blocking is impossible inside a
+    virtual-time event, so the command is run again from the start after each reply, with the same entropy and clock. It
+    repeats its requests, gets the recorded replies, and proceeds by one request.
 
-    A deploy with declared ``images`` pins them. An upload is one more question; ``uploaded`` is told of its end.
+    A deploy pins the declared ``images``. An upload counts as a request, and ``uploaded`` is called when it finishes.
     """
 
     def __init__(
@@ -90,17 +92,17 @@ class Errand:
         self.asked = 0
 
     def go_on(self) -> Items | CommandError | None:
-        """Its outcome; None if it has ``asked`` something more."""
-        at_hand = iter(self._answers)
+        """Run the command with the replies so far. Return its outcome, or None if it has sent another request."""
+        recorded = iter(self._answers)
         operator = Operator(
             load=lambda: self._cluster.operator_key,
             entropy=random.Random(self._entropy).randbytes,
             wall_s=lambda: self._wall_s,
-            ask=partial(self._ask, at_hand),
+            ask=partial(self._ask, recorded),
         )
         try:
             if self._images or self._blobs:
-                return [operator.deploy(self._arguments, self._local_artifacts(at_hand))]
+                return [operator.deploy(self._arguments, self._local_artifacts(recorded))]
             return list(operator.command(self._operation, self._arguments))
         except CommandError as error:
             return error
@@ -108,28 +110,28 @@ class Errand:
             return None
 
     def answered(self) -> Items | CommandError | None:
-        """What it asked last has been answered: go on."""
+        """Record the reply to the last request, and continue the command."""
         self._answers.append(self.host.replies.pop(self.asked))
         return self.go_on()
 
-    def _local_artifacts(self, at_hand: Iterator[Sequence[Reply]]) -> LocalArtifacts:
+    def _local_artifacts(self, recorded: Iterator[Sequence[Reply]]) -> LocalArtifacts:
         built = {name: pin for name, pin in self._images.items() if pin.origin is Origin.LOCAL}
         logins = {name: LOGIN for name, pin in self._images.items() if pin.origin is Origin.PRIVATE}
         return LocalArtifacts(
-            partial(self._upload, at_hand), lambda line: None, logins, built, frozenset(built), self._blobs
+            partial(self._upload, recorded), lambda line: None, logins, built, frozenset(built), self._blobs
         )
 
-    def _upload(self, at_hand: Iterator[Sequence[Reply]], node: NodeId, ticket: Ticket, content: Content) -> None:
-        replies = next(at_hand, None)
+    def _upload(self, recorded: Iterator[Sequence[Reply]], node: NodeId, ticket: Ticket, content: Content) -> None:
+        replies = next(recorded, None)
         if replies is None:
             self.asked = self._cluster.post_upload(self.host, ticket, content, self._uploaded)
             raise _NotAnsweredYet
         list(said_in(replies))
 
     def _ask(
-        self, at_hand: Iterator[Sequence[Reply]], operation: str, arguments: Mapping[str, Any]
+        self, recorded: Iterator[Sequence[Reply]], operation: str, arguments: Mapping[str, Any]
     ) -> Iterator[Mapping[str, Any]]:
-        replies = next(at_hand, None)
+        replies = next(recorded, None)
         if replies is None:
             self.asked = self._cluster.post(self.host, operation, arguments)
             raise _NotAnsweredYet
@@ -137,11 +139,11 @@ class Errand:
 
 
 class _NotAnsweredYet(Exception):
-    """The agent at hand has been asked just now."""
+    """Interrupts a command that has just sent a request and must wait for the reply."""
 
 
 class Witness(Protocol):
-    """Sees the cluster when an order is given and when its last answer comes."""
+    """An observer that is called when an operator command is issued and when its last reply arrives."""
 
     def given(self, order: Order) -> None: ...
 
@@ -150,29 +152,29 @@ class Witness(Protocol):
 
 @dataclass
 class Orders:
-    """All commands of a run, in the order in which they were given."""
+    """Issues the operator commands of a simulation run, and records them in order."""
 
     cluster: Cluster
     witness: Witness | None = None
     workshop: ImageBuilder | None = None
     given: list[Order] = field(default_factory=list)
-    _apart_s: float = 0.0
+    _clock_skew_s: float = 0.0
     _waiting: dict[int, tuple[Errand, Order]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        self.cluster.driver.watch(Reply, self._hears)
+        self.cluster.driver.watch(Reply, self._on_reply)
 
     def give(self, host: Host, operation: str, app: str, arguments: Mapping[str, Any]) -> Order:
-        """Let an operator give a command at ``host``, whose agent runs."""
+        """Issue an operator command on ``host``, whose agent must be running, and return its record."""
         clocks = [other.wall_skew_s for other in self.cluster.live()]
-        self._apart_s = max(self._apart_s, max(clocks, default=0.0) - min(clocks, default=0.0))
-        order = Order(operation, app, arguments, host.name, self.cluster.clock.now, clocks_s=self._apart_s)
+        self._clock_skew_s = max(self._clock_skew_s, max(clocks, default=0.0) - min(clocks, default=0.0))
+        order = Order(operation, app, arguments, host.name, self.cluster.clock.now, clocks_s=self._clock_skew_s)
         entropy = f"order {self.cluster.seed} {len(self.given)}"
-        worker_request = Errand(self.cluster, host, operation, arguments, entropy, self._images(order), self._answered)
+        execution = Errand(self.cluster, host, operation, arguments, entropy, self._images(order), self._answered)
         self.given.append(order)
         if self.witness is not None:
             self.witness.given(order)
-        self._proceed(worker_request, order, worker_request.go_on())
+        self._proceed(execution, order, execution.go_on())
         return order
 
     def of(self, app: str) -> Sequence[Order]:
@@ -183,28 +185,28 @@ class Orders:
             return {}
         return self.workshop.images_of(from_json(order.arguments["spec"]))
 
-    def _hears(self, host: Host, effect: Effect) -> None:
+    def _on_reply(self, host: Host, effect: Effect) -> None:
         if isinstance(effect, Reply) and effect.last:
             self.cluster.clock.after(_NEXT_S, self._answered, effect.command)
 
     def _answered(self, number: int) -> None:
         if number in self._waiting:
-            worker_request, order = self._waiting.pop(number)
-            self._proceed(worker_request, order, worker_request.answered())
+            execution, order = self._waiting.pop(number)
+            self._proceed(execution, order, execution.answered())
 
-    def _proceed(self, worker_request: Errand, order: Order, outcome: Items | CommandError | None) -> None:
+    def _proceed(self, execution: Errand, order: Order, outcome: Items | CommandError | None) -> None:
         if outcome is None:
-            self._waiting[worker_request.asked] = (worker_request, order)
+            self._waiting[execution.asked] = (execution, order)
             return
         order.told_s = self.cluster.clock.now
         if isinstance(outcome, CommandError):
             order.error = outcome
         elif outcome:
-            order.was_needless = _says_that_nothing_changed(outcome[-1])
+            order.was_needless = _reports_no_change(outcome[-1])
         if self.witness is not None:
             self.witness.told(order)
 
 
-def _says_that_nothing_changed(item: Mapping[str, Any]) -> bool:
+def _reports_no_change(item: Mapping[str, Any]) -> bool:
     changes = item.get("changes", ())
     return bool(changes) and all(change["action"] == "keep" for change in changes)

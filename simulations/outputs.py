@@ -1,6 +1,6 @@
-"""Where results go. Looked at before a run, which may take hours, and not only after it.
+"""Validate output paths before a simulation starts, since it may take hours, and write the results afterwards.
 
-``file``, ``page``, ``plots`` and ``directory`` are the types of arguments that name such a place.
+``file``, ``page``, ``plots`` and ``directory`` are argparse argument types.
 """
 
 from __future__ import annotations
@@ -12,61 +12,61 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
-NO_PLOTS: Final = "plots need matplotlib; in Gary's checkout: pip install '.[plots]'"
+NO_PLOTS: Final = "plots need matplotlib; to install it, run in Gary's checkout: pip install '.[plots]'"
 
 
 def can_draw() -> bool:
-    """Whether the library that draws is installed."""
+    """Whether matplotlib is installed."""
     return find_spec("matplotlib") is not None
 
 
 def file(text: str) -> Path:
-    """A file that can be written."""
+    """Parse a command-line argument as the path of a writable file."""
     path = Path(text)
     if path.is_dir():
-        raise ArgumentTypeError(f"{path} is a directory; give the name of a file in it")
+        raise ArgumentTypeError(f"{path} is a directory; specify a file name")
     if not path.parent.is_dir():
-        raise ArgumentTypeError(f"there is no directory {path.parent}; make it, or name another place")
+        raise ArgumentTypeError(f"directory {path.parent} does not exist; create it or choose another path")
     if not os.access(path if path.exists() else path.parent, os.W_OK):
-        raise ArgumentTypeError(f"{path} cannot be written; name another place")
+        raise ArgumentTypeError(f"{path} is not writable; choose another path")
     return path
 
 
 def page(text: str) -> Path:
-    """A file that can be written, for a page with plots."""
+    """Parse a command-line argument as the path of an HTML report, and check that matplotlib is installed."""
     if not can_draw():
         raise ArgumentTypeError(NO_PLOTS)
     return file(text)
 
 
 def plots(text: str) -> Path:
-    """A directory in which plots can be written."""
+    """Parse a command-line argument as a writable directory for plots, and check that matplotlib is installed."""
     if not can_draw():
         raise ArgumentTypeError(NO_PLOTS)
     path = Path(text)
     if not path.is_dir() or not os.access(path, os.W_OK):
-        raise ArgumentTypeError(f"{path} is no directory that can be written; make it, or name another one")
+        raise ArgumentTypeError(f"{path} is not a writable directory; create it or choose another path")
     return path
 
 
 def directory(text: str) -> Path:
-    """A directory of the command's own, made if there is none."""
+    """Parse a command-line argument as a writable directory, creating it if necessary."""
     path = Path(text)
     try:
         path.mkdir(parents=True, exist_ok=True)
     except OSError as error:
-        raise ArgumentTypeError(f"{path} cannot be made: {error.strerror}; name another place") from error
+        raise ArgumentTypeError(f"cannot create {path}: {error.strerror}; choose another path") from error
     if not os.access(path, os.W_OK):
-        raise ArgumentTypeError(f"{path} cannot be written; name another place")
+        raise ArgumentTypeError(f"{path} is not writable; choose another path")
     return path
 
 
 def write(what: str, path: Path, text: str) -> int:
-    """Write ``text``, and say where on stderr; gives 0, or 2 if the place became unfit meanwhile."""
+    """Write ``text`` to ``path`` and print the path to stderr. Return the exit code: 0, or 2 if writing fails."""
     try:
         path.write_text(text, encoding="utf-8")
     except OSError as error:
-        print(f"{what}: {path} could not be written: {error.strerror}", file=sys.stderr)
+        print(f"cannot write {what} to {path}: {error.strerror}", file=sys.stderr)
         return 2
     print(f"{what}: {path}", file=sys.stderr)
     return 0

@@ -1,6 +1,6 @@
-"""Plots of experiments and of runs as SVG, equal for equal data.
+"""Draw SVG plots of experiments and simulation runs. Equal data gives identical output.
 
-Only this module knows matplotlib, which the extra ``plots`` brings.
+This is the only module that imports matplotlib, which the ``plots`` extra installs.
 """
 
 from __future__ import annotations
@@ -19,16 +19,18 @@ from matplotlib.ticker import EngFormatter, FixedLocator
 
 Points = Sequence[tuple[float, float]]
 _INK = "#010203"
-"""Becomes the colour of the text around, where plots are shown in a page. Not black, which SVG would not name."""
+"""A placeholder colour that HTML reports replace with the text colour. SVG output would omit pure black."""
 _COLOURS = ("#3b7dd8", "#e0882f", "#3a9d5d", "#c8443c", "#8a63c9", "#7f7f7f", "#c9a227", "#2fa6a6")
 _SPAN = "#c8443c"
 _GAP = 0.35
-"""Between two rows, as a share of a bar's height."""
+"""The gap between two rows, as a fraction of a bar's height."""
 
 
 @dataclass(frozen=True, slots=True)
 class Bar:
-    """``row``: from 0, at the top. ``label`` is written into it if there is room; ``colour``: the number of one."""
+    """A bar in a timeline chart. ``row`` 0 is the top, ``label`` is drawn if it fits, and ``colour`` is a palette
+    index.
+    """
 
     row: int
     from_: float
@@ -47,7 +49,7 @@ def lines(
     logarithmic: bool = False,
     logarithmic_x: bool = False,
 ) -> str:
-    """A line for each of ``series``, points as (x, y); ``logarithmic`` is about y, and shows 0 as well."""
+    """Return an SVG line chart of (x, y) ``series``. ``logarithmic`` scales the y axis, which still shows 0."""
     with mpl.rc_context({"svg.hashsalt": "gary", "svg.fonttype": "none", "font.size": 9.0}):
         figure = Figure(figsize=(6.4, 3.6), layout="constrained")
         axes = figure.subplots()
@@ -74,12 +76,14 @@ def timeline(
     in_bytes: bool = False,
     logarithmic: bool = False,
 ) -> str:
-    """Steps over time in seconds, in front of ``spans`` in which something was wrong. ``name``: unique in its page.
-    ``in_bytes``: with their units. ``logarithmic``: above 100.
+    """Return an HTML step chart over time in seconds, with the fault periods ``spans`` shaded.
+
+    ``name`` must be unique in the page. ``in_bytes`` labels the y axis with byte units, and ``logarithmic`` scales it
+    logarithmically above 100.
     """
     with _for_a_page(name):
         figure, axes = _figure(2.4)
-        # All are as wide, so that equal times are below each other.
+        # Fixed margins align the time axes of all charts on a page.
         figure.subplots_adjust(left=0.085, right=0.985, bottom=0.19, top=0.9)
         for low, high in spans:
             axes.axvspan(low, high, color=_SPAN, alpha=0.07, linewidth=0)
@@ -103,10 +107,10 @@ def timeline(
 
 
 def distribution(values: Sequence[float], marks: Mapping[str, float], *, name: str, x: str) -> str:
-    """How large the share of ``values`` is up to each; with some of them marked."""
+    """Return an HTML chart of the cumulative distribution of ``values``, with vertical lines at ``marks``."""
     with _for_a_page(name):
         figure, axes = _figure(2.4)
-        # All are as wide, so that equal times are below each other.
+        # Fixed margins align the axes of all charts on a page.
         figure.subplots_adjust(left=0.085, right=0.985, bottom=0.19, top=0.9)
         ordered = sorted(values)
         shares = [(number + 1) / len(ordered) for number in range(len(ordered))]
@@ -122,7 +126,7 @@ def distribution(values: Sequence[float], marks: Mapping[str, float], *, name: s
 
 
 def bars(rows: Sequence[str], found: Sequence[Bar], spans: Sequence[tuple[float, float]], *, name: str) -> str:
-    """A row for each of ``rows`` with its bars over time in seconds; those of one time are below each other."""
+    """Return an HTML Gantt chart over time in seconds. Bars that overlap within a row are stacked."""
     places = lanes(len(rows), found)
     tops = list(accumulate((max(1, len(set(of.values()))) + _GAP for of in places), initial=0.0))
     with _for_a_page(name):
@@ -147,7 +151,7 @@ def bars(rows: Sequence[str], found: Sequence[Bar], spans: Sequence[tuple[float,
 
 
 def lanes(rows: int, found: Sequence[Bar]) -> list[dict[Bar, int]]:
-    """For each row, how far down in it each of its bars is: no two that are at one time are in one place."""
+    """Assign each bar a lane within its row, so that bars that overlap in time get different lanes."""
     found_at: list[dict[Bar, int]] = [{} for _ in range(rows)]
     free_from: list[list[float]] = [[] for _ in range(rows)]
     for bar in sorted(found, key=lambda bar: bar.from_):
@@ -190,7 +194,7 @@ def _for_a_page(name: str) -> Iterator[None]:
 
 
 def _for_page(figure: Figure, name: str) -> str:
-    """Without the head of a file, as wide as there is room, in the colours of the page, and with ids of its own."""
+    """Render a figure as inline SVG that fills the page width, uses the page's text colour, and has unique IDs."""
     svg = _svg(figure, transparent=True)
     svg = re.sub(r"<metadata>.*?</metadata>\n?", "", svg[svg.index("<svg") :], flags=re.DOTALL)
     svg = re.sub(r'<svg ([^>]*?)width="[^"]*"', r"<svg \1", svg, count=1)
@@ -203,5 +207,5 @@ def _for_page(figure: Figure, name: str) -> str:
 def _svg(figure: Figure, *, transparent: bool = False) -> str:
     written = io.StringIO()
     figure.savefig(written, format="svg", transparent=transparent, metadata={"Date": None, "Creator": None})
-    # Paths end with blanks, which no other file here does.
+    # Strip the trailing spaces that matplotlib leaves in paths, since plots are committed to the repository.
     return "\n".join(line.rstrip() for line in written.getvalue().splitlines()) + "\n"

@@ -1,6 +1,6 @@
-"""What a run of a scenario showed: plain data, equal for equal seeds but for ``real_s``.
+"""The result of a simulation run, as plain data. Equal seeds give equal results, except for ``real_s``.
 
-Times are seconds of virtual time since the cluster was formed, unless a name says otherwise.
+Times are virtual seconds since the cluster was formed, unless the name indicates otherwise.
 """
 
 from __future__ import annotations
@@ -11,18 +11,19 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 
 FORMAT: Final = 1
-"""Of the JSON. It grows when an older reader would misread it."""
+"""The version of the JSON format. Increase it when an older reader would misread the output."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The cluster at one moment.
+    """The metrics of the cluster at one moment.
 
-    ``up``: agents that run. ``converged``: the share of them whose view of who is alive is the truth. ``wanted``: slots
-    of all deployments; ``kept`` of them run somewhere, ``doubled`` of them more than once; ``lost`` of them ran before
-    and do not now. ``bytes_mean`` and ``bytes_max``: sent by an agent in a second, lately.
-    ``documents``: copies on all agents, ``document_bytes_mean`` and ``document_bytes_max``: how large they are.
-    ``faults``: how many are at work.
+    - ``up``: running agents. ``converged``: the share of them whose list of live nodes is correct.
+    - ``wanted``: the slots (replicas) of all deployments. Of these, ``kept`` are running, ``doubled`` run more than
+      once, and ``lost`` ran earlier but are down now.
+    - ``bytes_mean``, ``bytes_max``: bytes recently sent per agent per second.
+    - ``documents``: document copies on all agents, with sizes ``document_bytes_mean`` and ``document_bytes_max``.
+    - ``faults``: the number of active faults.
     """
 
     at_s: float
@@ -42,7 +43,7 @@ class Sample:
 
 @dataclass(frozen=True, slots=True)
 class Recovery:
-    """A slot that stopped to run at ``lost_s`` and ran again ``took_s`` later; None: it never did."""
+    """The outage of one replica: it stopped at ``lost_s`` and ran again ``took_s`` later (None if it never did)."""
 
     deployment: str
     slot: str
@@ -52,7 +53,7 @@ class Recovery:
 
 @dataclass(frozen=True, slots=True)
 class Happening:
-    """A fault, or a command of an operator. ``until_s``: when it was over; None: it has no end."""
+    """A fault or operator command in the timeline of a run. ``until_s`` is None if it did not end."""
 
     at_s: float
     kind: str
@@ -62,7 +63,7 @@ class Happening:
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """``host`` promised ``slot`` from ``from_s``, and said so until ``until_s``; None: to the end of the run."""
+    """A period in which ``host`` promised to run ``slot``. ``until_s`` is None if it lasted to the end of the run."""
 
     host: str
     deployment: str
@@ -74,7 +75,7 @@ class Promise:
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What ``check`` found to be wrong, in a sentence."""
+    """A violation that the check named ``check`` found. ``said`` is the message."""
 
     check: str
     at_s: float
@@ -83,7 +84,7 @@ class Finding:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A check that ran, and how often it found something."""
+    """A check that ran, with its description and the number of violations that it found."""
 
     name: str
     about: str
@@ -92,7 +93,11 @@ class Check:
 
 @dataclass(slots=True)
 class Result:
-    """``replay``: the command that does the same once more. ``counters``: frames, bytes, commands, faults by kind."""
+    """The result of one simulation run.
+
+    ``replay`` is the command that reproduces it, ``is_whole`` is false if it stopped early, and ``counters`` counts
+    frames, bytes, commands and faults.
+    """
 
     scenario: str
     about: str
@@ -116,19 +121,19 @@ class Result:
 
     @property
     def is_good(self) -> bool:
-        """Whether it ran to its end and no check found anything."""
+        """Whether the run completed and no check found a violation."""
         return self.is_whole and not self.findings
 
     def to_json(self, indent: int | None = 1) -> str:
-        """One object; ``from_json`` reads it. Without ``indent``: on one line."""
+        """Serialize the result as a JSON object that ``from_json`` reads. ``indent=None`` gives a single line."""
         return json.dumps({"format": FORMAT, **asdict(self)}, indent=indent)
 
 
 def from_json(text: str) -> Result:
-    """Raises ``ValueError`` if ``text`` is not what this version's ``to_json`` writes."""
+    """Parse a result written by this version's ``to_json``. Raises ``ValueError`` for anything else."""
     table = json.loads(text)
     if not isinstance(table, dict) or table.pop("format", None) != FORMAT:
-        raise ValueError(f"this is no result of format {FORMAT}")
+        raise ValueError(f"invalid simulation result: expected format {FORMAT}")
     lists: Mapping[str, type[Any]] = {
         "samples": Sample,
         "recoveries": Recovery,
@@ -140,4 +145,4 @@ def from_json(text: str) -> Result:
     try:
         return Result(**{**table, **{name: [kind(**row) for row in table[name]] for name, kind in lists.items()}})
     except (KeyError, TypeError) as error:
-        raise ValueError(f"this is no result: {error}") from error
+        raise ValueError(f"invalid simulation result: {error}") from error

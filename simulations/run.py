@@ -1,4 +1,4 @@
-"""One run of a scenario: form, let things happen, end the faults, wait until all is well, and judge."""
+"""Run one scenario: form the cluster, inject faults, end them, wait for recovery, and run the checks."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ from simulations.checkers.mounts import Mounts
 from simulations.content.image_builder import ImageBuilder, as_written
 from simulations.content.images import LOGIN
 from simulations.content.placeholders import FORMS, external, filled, with_files
+from simulations.fault_schedule import Schedule
 from simulations.faults.base import World
 from simulations.faults.operators import desks
-from simulations.faults.schedule import Schedule
 from simulations.host import Host
 from simulations.joins import Joins
 from simulations.observer import Observer
@@ -41,7 +41,7 @@ from simulations.scenarios.model import Deployments, Scenario
 
 GLANCE_S = 0.1
 BACKUP_S = 60.0
-"""How often each disk is copied."""
+"""The interval between backups of each simulated disk."""
 SAMPLES = 300
 FORMING_TIMEOUT_S = 120.0
 REST_S = 20.0
@@ -49,20 +49,20 @@ ORDERS_KNOWN_S = 1.0
 RELEASE_AGAIN_S = 10.0
 DEPLOY_AGAIN_S = 30.0
 SECRETS_KNOWN_S = 3.0
-"""External secrets are set at the beginning, and who uses one is deployed no sooner than this."""
+"""External secrets are set at time 0, and deployments that use them are deployed no earlier than this."""
 CANARY_SIZE_MIN = 6
-"""Shorter names may be anywhere by chance."""
+"""The minimum length of a string that the leak check searches for. Shorter ones could match by accident."""
 
 
 class Run:
-    """Play ``scenario``, up to ``until_s`` after the cluster was formed. ``replay``: the command that does it again."""
+    """One run of ``scenario``, which stops early at ``until_s``. ``replay`` is the command that reproduces it."""
 
     def __init__(self, scenario: Scenario, replay: str = "", until_s: float = math.inf) -> None:
         self.scenario = scenario
         self._until_s = until_s
         self.cluster, self._hosts = build(scenario)
         self._rng = random.Random(f"happenings {scenario.seed}")
-        self._entering = Joins(self.cluster, self._rng)
+        self._joins = Joins(self.cluster, self._rng)
         self._specs = [spec for group in scenario.deployments for spec in _specs(group)]
         books = DiskRecords()
         bearers = DurableCopies(self.cluster, books)
@@ -77,7 +77,7 @@ class Run:
             World(
                 self.cluster,
                 self._rng,
-                self._entering.start,
+                self._joins.start,
                 self._holders,
                 self._order,
                 self._apps,
@@ -86,7 +86,7 @@ class Run:
             )
         )
         self._observer: Observer | None = None
-        self._wrong: list[Finding] = []
+        self._findings: list[Finding] = []
         self._released: dict[tuple[str, Slot], float] = {}
         self.result = Result(
             scenario=scenario.name,
@@ -100,41 +100,41 @@ class Run:
         )
 
     def steps(self) -> Iterator[float]:
-        """Do it, pausing now and then: gives the seconds since the cluster was formed."""
+        """Run the scenario step by step, yielding the virtual seconds since the cluster was formed."""
         yield from self._form()
         observer = self._observer = Observer(self.cluster, self.cluster.clock.now)
         self._plan()
-        yield from self._let_happen(self.scenario.for_s)
+        yield from self._advance(self.scenario.for_s)
         if self._is_stopped():
             return
         self._schedule.end()
         self._start_all()
         yield from self._recover()
         self.checkers.steadiness.begin(self.cluster)
-        yield from self._let_happen(REST_S)
+        yield from self._advance(REST_S)
         if self._is_stopped():
             return
         self.checkers.steadiness.end(self.cluster)
-        self._expect(observer)
+        self._check_expectations(observer)
         self.result.is_whole = True
 
     def to_the_end(self) -> Result:
-        """Do it without pausing. An error of the simulation's own is a finding: of many runs the others go on."""
+        """Run the scenario to completion. A simulator exception becomes a finding, so that other runs continue."""
         try:
             for _ in self.steps():
                 pass
-        except Exception as error:  # noqa: BLE001 - it is told with the command that does it again
+        except Exception as error:  # noqa: BLE001 - reported together with the replay command
             where = traceback.extract_tb(error.__traceback__)[-1]
-            said = f"{type(error).__name__} in {Path(where.filename).name}, line {where.lineno}: {error}"
-            self._say("simulation", said)
+            message = f"{type(error).__name__} in {Path(where.filename).name}, line {where.lineno}: {error}"
+            self._add_finding("simulation", message)
         return self.report()
 
     def report(self) -> Result:
-        """What it has shown so far; after ``steps`` all of it."""
+        """Return the result so far. It is complete once ``steps`` is exhausted."""
         observer, result = self._observer, self.result
         result.checks = [*self.checkers.checks(), *self._own_checks()]
         seen = [replace(finding, at_s=max(0.0, finding.at_s - result.formed_s)) for finding in self.checkers.findings]
-        result.findings = sorted([*seen, *self._wrong], key=lambda f: (f.at_s, f.check, f.said))
+        result.findings = sorted([*seen, *self._findings], key=lambda f: (f.at_s, f.check, f.said))
         result.happenings = self._schedule.happenings
         result.counters = dict(sorted({**self.cluster.counters, **self.cluster.network.sent}.items()))
         result.trace = self.cluster.trace
@@ -148,7 +148,7 @@ class Run:
             )
         return result
 
-    # What happens
+    # Phases of a run
 
     def _form(self) -> Iterator[float]:
         first = [host for host, group in self._hosts if group.joins_s is None]
@@ -163,13 +163,13 @@ class Run:
             yield 0.0
         self.result.formed_s = self.cluster.clock.now
         if not self.cluster.sees_all():
-            self._say("forming", f"not all see all after {FORMING_TIMEOUT_S:g} s")
+            self._add_finding("forming", f"not all agents see each other after {FORMING_TIMEOUT_S:g} s")
 
     def _plan(self) -> None:
         after = self.cluster.clock.after
         for host, group in self._hosts:
             if group.joins_s is not None:
-                after(group.joins_s + self._rng.uniform(0.0, group.within_s), self._entering.start, host)
+                after(group.joins_s + self._rng.uniform(0.0, group.within_s), self._joins.start, host)
         for name in sorted({file.external for spec in self._specs for file in external_files(spec)}):
             self._deploy(external(name))
         for deployments in self.scenario.deployments:
@@ -184,17 +184,17 @@ class Run:
             host.backup = host.storage.copy()
         self.cluster.clock.after(BACKUP_S, self._back_up)
 
-    def _let_happen(self, seconds: float) -> Iterator[float]:
+    def _advance(self, seconds: float) -> Iterator[float]:
         observer = self._observer
         assert observer is not None
-        # Agents speak once a second: in long runs whole seconds hold as much of that each.
+        # Agents send once per second, so long runs sample whole seconds to get comparable traffic in each sample.
         sample_s = 0.5 if self.scenario.for_s <= 0.5 * SAMPLES else math.ceil(self.scenario.for_s / SAMPLES)
         until = min(self.cluster.clock.now + seconds, self.result.formed_s + self._until_s)
         sampled = self.cluster.clock.now
         while self.cluster.clock.now < until:
             self.cluster.run(min(GLANCE_S, until - self.cluster.clock.now))
             observer.glance()
-            self._entering.look()
+            self._joins.look()
             if self.cluster.clock.now - sampled >= sample_s - GLANCE_S / 2:
                 sampled = self.cluster.clock.now
                 observer.sample(self._schedule.at_work)
@@ -203,34 +203,34 @@ class Run:
                 yield observer.now
 
     def _is_stopped(self) -> bool:
-        """Whether it was to go on so far only."""
+        """Whether the run has reached the time at which it was asked to stop."""
         return self.cluster.clock.now >= self.result.formed_s + self._until_s
 
     def _recover(self) -> Iterator[float]:
-        """Until all is well, or time is over."""
+        """Run until all recovery checks pass or their time limit expires, and record the remaining violations."""
         within_s = self.scenario.expect.whole_within_s
         until = self.cluster.clock.now + within_s
-        # What operators have ordered just now is not known to anybody yet.
-        yield from self._let_happen(ORDERS_KNOWN_S)
+        # Give the latest operator commands time to reach the agents.
+        yield from self._advance(ORDERS_KNOWN_S)
         problems = self._problems()
         while problems and self.cluster.clock.now < until and not self._is_stopped():
             self._release()
-            self._bring_back_images()
-            yield from self._let_happen(1.0)
+            self._redeploy_missing_images()
+            yield from self._advance(1.0)
             problems = self._problems()
-        for checker, said in problems:
-            checker.found(self.cluster, f"{said}, {within_s:g} s after the last fault")
+        for checker, message in problems:
+            checker.found(self.cluster, f"{message} ({within_s:g} s after the last fault)")
 
     def _release(self) -> None:
-        """An operator sees which slots wait for hosts that are gone for good, and lets others start them."""
+        """Run ``gary release`` for slots whose data is on hosts that are permanently gone, as an operator would."""
         now = self.cluster.clock.now
         for app, slot in self._stranded():
             if now >= self._released.get((app, slot), -math.inf) + RELEASE_AGAIN_S:
                 self._released[app, slot] = now
                 self.orders.give(self._rng.choice(self._holders(app)), "release", app, {"app": app, "slot": slot})
 
-    def _bring_back_images(self) -> None:
-        """An operator deploys again what has lost an image, or has never got a private one."""
+    def _redeploy_missing_images(self) -> None:
+        """Redeploy the applications that have lost an image or never received a private one, as an operator would."""
         for spec in without_images(self.cluster):
             if all(self.cluster.clock.now >= order.at_s + DEPLOY_AGAIN_S for order in self.orders.of(spec.name)):
                 self.cluster.counters["images_lost"] += 1
@@ -242,63 +242,71 @@ class Run:
         return {
             (deployment.name, slot): None
             for host in hosts
-            if host.agent is not None and not isinstance(host.agent, FirstAgent)  # 0.1 knows no homes.
+            if host.agent is not None and not isinstance(host.agent, FirstAgent)  # Gary 0.1 has no home nodes.
             for deployment in host.agent.deployments.values()
-            for slot, keeping in deployment.situation().items()
-            if keeping.held and there.isdisjoint(keeping.places)
+            for slot, assignment in deployment.situation().items()
+            if assignment.held and there.isdisjoint(assignment.places)
         }
 
     def _problems(self) -> list[tuple[Checker, str]]:
         problems: list[tuple[Checker, str]] = []
         for checker in self.checkers.healed:
-            problems += [(checker, said) for said in checker.judge(self.cluster)]
+            problems += [(checker, message) for message in checker.judge(self.cluster)]
             if problems:
-                break  # What is wrong with the membership makes the rest wrong, too.
+                break  # An earlier failure, such as in membership, would make the later checks fail too.
         return problems
 
-    def _expect(self, observer: Observer) -> None:
+    def _check_expectations(self, observer: Observer) -> None:
         expect = self.scenario.expect
-        for said in (*self._schedule.unproven, *self._schedule.missed):
-            self._say("faults", said)
+        for message in (*self._schedule.unproven, *self._schedule.missed):
+            self._add_finding("faults", message)
         if self._specs and not any(sample.kept for sample in observer.samples):
-            self._say("kept", "nothing that was deployed ever ran")
+            self._add_finding("kept", "no deployed container ever ran")
         for sample in observer.samples:
             if sample.lost > (1.0 - expect.kept) * sample.wanted:
-                self._say("kept", f"{sample.lost} of {sample.wanted} slots ran no more", sample.at_s)
+                self._add_finding(
+                    "kept",
+                    f"{sample.lost} of {sample.wanted} slots were down at once, more than the scenario allows",
+                    sample.at_s,
+                )
                 break
         for recovery in observer.recoveries:
             if expect.recovery_s is not None and (recovery.took_s is None or recovery.took_s > expect.recovery_s):
-                took = "for ever" if recovery.took_s is None else f"for {recovery.took_s:.1f} s"
-                self._say("recovery", f"{recovery.slot} of {recovery.deployment} did not run {took}", recovery.lost_s)
+                took = "until the end of the run" if recovery.took_s is None else f"for {recovery.took_s:.1f} s"
+                self._add_finding(
+                    "recovery", f"{recovery.slot} of {recovery.deployment} was down {took}", recovery.lost_s
+                )
         if expect.sent_bytes_per_s is not None:
             passed_s = max(1e-9, observer.now) * self.scenario.nodes
             rate = self.cluster.network.sent["bytes"] / passed_s
             if rate > expect.sent_bytes_per_s:
-                self._say("traffic", f"agents sent {rate:.0f} bytes a second on average")
+                self._add_finding(
+                    "traffic", f"agents sent {rate:.0f} bytes per second on average, more than the scenario allows"
+                )
 
     def _own_checks(self) -> list[Check]:
         about = {
-            "simulation": "the simulation itself makes no error",
+            "simulation": "the simulator itself raises no exception",
             "forming": "the cluster forms",
-            "faults": "each fault really happened",
-            "kept": "as many slots run at all times as expected",
+            "faults": "each planned fault has an effect",
+            "kept": "the expected share of slots is running at all times",
             "recovery": "no slot is without a container for longer than expected",
-            "traffic": "agents send no more than expected",
+            "traffic": "agents send no more traffic than expected",
         }
-        return [Check(name, said, sum(f.check == name for f in self._wrong)) for name, said in about.items()]
+        return [Check(name, message, sum(f.check == name for f in self._findings)) for name, message in about.items()]
 
-    def _say(self, check: str, said: str, at_s: float | None = None) -> None:
+    def _add_finding(self, check: str, message: str, at_s: float | None = None) -> None:
         now = self._observer.now if self._observer else 0.0
-        self._wrong.append(Finding(check, now if at_s is None else at_s, said))
+        self._findings.append(Finding(check, now if at_s is None else at_s, message))
 
-    # What faults and operators do through it
+    # Callbacks for faults and operator actions
 
     def _start_all(self) -> None:
         for host, _ in self._hosts:
             if host.agent is None:
-                self._entering.start(host)
+                self._joins.start(host)
             else:
-                self._entering.see_to(host)
+                self._joins.see_to(host)
 
     def _holders(self, app: str) -> list[Host]:
         return [
@@ -333,7 +341,7 @@ def _specs(group: Deployments) -> list[Spec]:
 
 
 def _with_data(group: Deployments) -> tuple[Service, ...]:
-    """One service that writes, and one that reads, if anybody does."""
+    """Return a service that writes to the group's volume and, if it has ``readers``, one that mounts it read-only."""
     mount = Mount(MountType.BIND if group.volume.startswith("/") else MountType.VOLUME, group.volume, "/data")
     if group.volume.startswith("./"):
         beside = group.volume.removeprefix("./")
@@ -344,7 +352,7 @@ def _with_data(group: Deployments) -> tuple[Service, ...]:
 
 
 def _connected(services: tuple[Service, ...], group: Deployments) -> tuple[Service, ...]:
-    """``services`` in all of the deployment's networks, and one more service in each."""
+    """Attach ``services`` to all of the deployment's networks, and add one extra service to each network."""
     networks = tuple(f"net-{number}" for number in range(1, group.networks + 1))
     single = (Service(f"only-{network}", image=group.image, networks=(network,)) for network in networks)
     return *(replace(service, networks=networks) for service in services), *single

@@ -1,14 +1,14 @@
-"""Many membership cores in virtual time, and nothing of Gary above: for experiments with thousands of members.
+"""A lightweight simulator of only the gossip membership protocol, for experiments with thousands of members.
 
-The same seed gives the same run. Frames are the bytes that a transport would carry; a link delays, loses or cuts them.
-A process can be killed (whoever dials it is refused), fall silent, or be anomalous for a while, in one of two ways:
+The same seed gives the same run. Frames are the bytes that a transport would carry, and links delay, drop or block
+them. A process can be killed (connections are refused), fall silent, or be temporarily anomalous in one of two ways:
 
-- ``BLOCKED``: it blocks before each send and after each receive, as in the Lifeguard paper (section V-A). Frames to it
-  wait in its queue. Its loops hang in their first send; time goes on, so suspicions run out. At the end what it wanted
-  to send goes out, then timers that ran out meanwhile go off, in order, and only then the queue is read, in order.
-- ``FROZEN``: timers stand still, too, and go off late, before the queue is read.
+- ``BLOCKED``: it blocks before each send and after each receive, as in the Lifeguard paper (section V-A). Incoming
+  frames are queued and its loops hang in their first send, but suspicions still expire. Afterwards it sends the pending
+  frames, fires the overdue timers, and then reads the queue, each in order.
+- ``FROZEN``: all its timers stop too, and fire late, before the queue is read.
 
-Reading what waited takes time, and what arrives meanwhile waits behind it. Otherwise processes are infinitely fast.
+Reading queued frames takes time, and new frames wait behind them. Otherwise processes are infinitely fast.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ from gossip import (
 
 CLUSTER: Final = bytes(range(16))
 _TIMER, _FRAME, _REFUSAL, _READ, _CALL = range(5)
-# A blocked process hangs in the first send of each of its loops. What is left of a probe comes after that send.
+# A blocked process hangs in the first send of each loop. The remaining steps of a probe come after that send.
 _LOOPS: Final = frozenset({TimerKind.PROBE, TimerKind.GOSSIP, TimerKind.REDIAL, TimerKind.REJOIN})
 _AFTER_A_SEND: Final = frozenset({TimerKind.PROBE_EARLY, TimerKind.PROBE_DIRECT, TimerKind.PROBE_END})
 
 
 class Anomaly(StrEnum):
-    """In which way a process does not keep up."""
+    """The way in which a simulated process stalls."""
 
     BLOCKED = "blocked"
     FROZEN = "frozen"
@@ -54,9 +54,14 @@ class Anomaly(StrEnum):
 
 @dataclass(slots=True)
 class Agent:
-    """One process. ``was_anomalous``: ever. ``skew_s``: how far its clock is ahead of the others'. ``hears``: what its
-    core gets of a frame that arrives; None: all of it. ``events``: what its application was told, and when, if the
-    swarm keeps that. ``timers``: the tokens of those that are set."""
+    """One simulated gossip process.
+
+    - ``was_anomalous``: whether it has ever stalled.
+    - ``skew_s``: how far its clock is ahead of the others.
+    - ``hears``: an optional filter applied to each incoming frame.
+    - ``events``: the notifications to its application with their times, if the simulator records them.
+    - ``timers``: the tokens of its active timers.
+    """
 
     index: int
     swim: Swim
@@ -87,7 +92,7 @@ class Agent:
 
 
 def node_id(index: int) -> str:
-    """The id of an agent: looks like a hash, spreads over all buckets, and needs no randomness."""
+    """Return a deterministic node ID for an agent index. The IDs spread evenly over all hash buckets."""
     return f"{(index * 0x9E3779B97F4A7C15F39CC0605CEDC835) % 2**128:032x}"
 
 
@@ -96,12 +101,16 @@ def address_of(index: int) -> str:
 
 
 class Swarm:
-    """``delay_s``: one-way delays are drawn uniformly from it. ``loss`` and ``duplication``: the chance that a frame
-    vanishes, or comes twice. ``read_s``: how long a process that was anomalous needs for each frame that waited for it.
+    """A simulated network of gossip processes.
 
-    ``cut(sender, receiver)`` says which agents, by index, cannot hear which; those of ``refusing`` cannot be dialled.
-    ``overheard(agent, send)`` hears of every frame that is sent, ``told(agent, change, now)`` of all changes of members
-    that an agent's application would hear of. ``agents`` are all processes that there ever were.
+    - ``delay_s``: the range of the uniformly distributed one-way latency.
+    - ``loss``, ``duplication``: the probability that a frame is dropped, or arrives twice.
+    - ``read_s``: the time to process each frame that was queued during a stall.
+    - ``cut(sender, receiver)``: whether traffic is blocked between two agent indices.
+    - ``refusing``: the indices of agents that refuse connections.
+    - ``overheard(agent, send)``: called for every frame sent.
+    - ``told(agent, change, now)``: called for every membership change that an agent reports.
+    - ``agents``: all processes ever started.
     """
 
     def __init__(
@@ -132,68 +141,68 @@ class Swarm:
         self._order = 0
         self._by_address: dict[str, Agent] = {}
 
-    # Who is there
+    # Adding agents
 
     def add(self, *, seeds: Sequence[Agent] = ()) -> Agent:
-        """A new agent starts; it joins through ``seeds``, which it takes for the peers that it remembers."""
+        """Start a new agent that joins through ``seeds``, as if they were peers stored on its disk."""
         agent = self.admit(len(self.agents), self._swim(len(self.agents), epoch=1))
         self.start(agent, [Peer(seed.node, seed.address) for seed in seeds])
         return agent
 
     def admit(self, index: int, swim: Swim) -> Agent:
-        """A process for ``swim``, which has not started; whoever dials its address gets it."""
+        """Register a process for ``swim`` at its address, without starting it."""
         agent = Agent(index, swim)
         self.agents.append(agent)
         self._by_address[agent.address] = agent
         return agent
 
     def start(self, agent: Agent, seeds: Sequence[Peer] = ()) -> None:
-        """The process starts, with the peers that it remembers."""
+        """Start the agent's protocol, with ``seeds`` as its remembered peers."""
         self.perform(agent, agent.swim.start(self.now, seeds))
 
     def form(self, count: int) -> None:
-        """``count`` agents that have known each other for long."""
+        """Start ``count`` new agents as an established cluster."""
         indices = range(len(self.agents), len(self.agents) + count)
         self.acquaint([self.admit(index, self._swim(index, epoch=1)) for index in indices])
 
     def acquaint(self, agents: Sequence[Agent]) -> None:
-        """Start ``agents``, which have known each other for long."""
+        """Start ``agents`` with each other already in their member lists."""
         roll = Roll([Member(agent.node, agent.address, agent.swim.incarnation, Status.ALIVE) for agent in agents])
         for agent in agents:
             agent.swim.adopt(roll, self.now)
             self.start(agent)
 
     def restart(self, agent: Agent) -> Agent:
-        """The process of a dead agent's successor starts, in its next epoch, with the peers that it remembers."""
+        """Replace an agent with a new process that has the next boot epoch and remembers the same peers."""
         agent.is_up = False
         successor = self.admit(agent.index, self._swim(agent.index, agent.swim.incarnation.epoch + 1))
         self.start(successor, agent.swim.peers())
         return successor
 
     def join_all(self, count: int, timeout_s: float = 60.0) -> None:
-        """``count`` agents start at once, and all but the first join through it. Ends when all see all."""
+        """Start ``count`` agents at once, joining through the first, and run until all see each other."""
         first = self.add()
         for _ in range(count - 1):
             self.add(seeds=(first,))
         deadline = self.now + timeout_s
         while not self.all_see_all():
-            assert self.now < deadline, f"not all see all after {timeout_s:g} s (seed {self.seed})"
+            assert self.now < deadline, f"not all agents see each other after {timeout_s:g} s (seed {self.seed})"
             self.run(0.5)
 
     def all_see_all(self) -> bool:
-        """Whether each agent that is up holds alive exactly those that are up."""
+        """Whether every running agent considers exactly the running agents alive."""
         up = [agent for agent in self.agents if agent.is_up and not agent.is_silent]
         nodes = tuple(sorted(agent.swim.node for agent in up))
         return all(agent.swim.alive() == nodes for agent in up)
 
-    # What happens to them
+    # Faults
 
     def kill(self, agent: Agent) -> None:
-        """The process ends, its host is there: whoever dials it is refused."""
+        """Kill the agent's process. Its host stays up and refuses connections."""
         agent.is_up = False
 
     def silence(self, agent: Agent) -> None:
-        """The host is gone without a word."""
+        """Make the agent's host disappear: frames to it are dropped without an error."""
         agent.is_up = False
         agent.is_silent = True
 
@@ -202,7 +211,7 @@ class Swarm:
         agent.was_anomalous = True
 
     def end_anomaly(self, agent: Agent) -> None:
-        """What was held back happens: sends, then timers in the order in which they ran out, then frames are read."""
+        """End a stall: send the pending frames, fire the overdue timers in order, then read the queued frames."""
         agent.anomaly = None
         agent.hanging.clear()
         sends, agent.held_sends = agent.held_sends, []
@@ -215,14 +224,14 @@ class Swarm:
             self._read_next(agent)
 
     def at(self, when: float, action: Callable[[], None]) -> None:
-        """Let ``action`` happen at ``when``."""
+        """Schedule ``action`` at the virtual time ``when``."""
         self._order += 1
         heapq.heappush(self._heap, (when, self._order, _CALL, None, action))
 
     # Time
 
     def run(self, duration_s: float) -> None:
-        """Let so much time pass."""
+        """Advance virtual time by ``duration_s``, running all events that become due."""
         end = self.now + duration_s
         heap = self._heap
         while heap and heap[0][0] <= end:
@@ -230,7 +239,7 @@ class Swarm:
         self.now = end
 
     def step(self) -> None:
-        """Let the next thing happen."""
+        """Run the next scheduled event."""
         self.now, _, kind, agent, what = heapq.heappop(self._heap)
         if agent is None:
             what()  # type: ignore[operator]
@@ -245,7 +254,7 @@ class Swarm:
             self.perform(agent, agent.swim.unreachable(refused, "connection refused", self.now + agent.skew_s))
 
     def run_until(self, condition: Callable[[], bool], timeout_s: float, step_s: float = 0.05) -> float | None:
-        """Let time pass until ``condition``, looked at each ``step_s``; how long it took, None if longer."""
+        """Run until ``condition`` holds, checking every ``step_s``. Return the time taken, or None on timeout."""
         began = self.now
         while not condition():
             if self.now - began >= timeout_s:
@@ -253,7 +262,7 @@ class Swarm:
             self.run(step_s)
         return self.now - began
 
-    # How effects are performed
+    # Performing effects
 
     def _swim(self, index: int, epoch: int) -> Swim:
         return Swim(
@@ -267,7 +276,7 @@ class Swarm:
         )
 
     def perform(self, agent: Agent, effects: Sequence[Effect]) -> None:
-        """What an input of ``agent`` comes to."""
+        """Perform the effects that ``agent`` returned: send frames, set or cancel timers, and report changes."""
         for effect in effects:
             if type(effect) is Send:
                 if agent.anomaly is Anomaly.BLOCKED:
@@ -284,7 +293,7 @@ class Swarm:
                 self.tell(agent, effect)
 
     def tell(self, agent: Agent, effect: Effect) -> None:
-        """What the application of ``agent`` is told."""
+        """Report a membership change of ``agent`` to the ``told`` callback. Other notifications are ignored."""
         if type(effect) is MemberChanged:
             self._told(agent, effect, self.now)
 
@@ -298,7 +307,7 @@ class Swarm:
             self.perform(agent, agent.swim.timer(timer, self.now + agent.skew_s))
 
     def _waits(self, agent: Agent, kind: TimerKind) -> bool:
-        """Whether a timer of an anomalous process goes off at the end only."""
+        """Whether a timer of a stalled process is deferred until the stall ends."""
         if agent.anomaly is Anomaly.FROZEN or kind in _AFTER_A_SEND or kind in agent.hanging:
             return True
         if kind in _LOOPS:
@@ -330,7 +339,7 @@ class Swarm:
             heapq.heappush(self._heap, (when + high * random_(), self._order, _FRAME, target, item))
 
     def _connected(self, node: str) -> Agent | None:
-        """Whoever speaks as ``node`` has a connection to those that it speaks to."""
+        """Return the running agent with the ID ``node``, for a reply over the connection that it opened."""
         return next((agent for agent in self.agents if agent.is_up and agent.node == node), None)
 
     def _is_cut(self, agent: Agent, target: Agent) -> bool:
@@ -343,9 +352,9 @@ class Swarm:
         if agent.anomaly is not None or agent.held_frames:
             agent.held_frames.append((sender, lane, data))
         else:
-            self._hear(agent, sender, lane, data)
+            self._receive(agent, sender, lane, data)
 
-    def _hear(self, agent: Agent, sender: str, lane: Lane, data: bytes) -> None:
+    def _receive(self, agent: Agent, sender: str, lane: Lane, data: bytes) -> None:
         heard = data if agent.hears is None else agent.hears(data)
         self.perform(agent, agent.swim.receive(sender, lane, heard, self.now + agent.skew_s))
 
@@ -355,9 +364,9 @@ class Swarm:
         heapq.heappush(self._heap, (self.now + self._read_s, self._order, _READ, agent, None))
 
     def _read(self, agent: Agent) -> None:
-        """A frame that waited has been read, unless the process is anomalous once more."""
+        """Process the next queued frame, unless the process has stalled again."""
         agent.is_reading = False
         if agent.anomaly is None and agent.is_up and agent.held_frames:
-            self._hear(agent, *agent.held_frames.popleft())
+            self._receive(agent, *agent.held_frames.popleft())
             if agent.held_frames:
                 self._read_next(agent)

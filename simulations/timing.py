@@ -1,4 +1,4 @@
-"""How long a virtual host's disk and engine take."""
+"""Latencies of a simulated host's disk and container engine."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ from simulations.units import Span
 
 @dataclass(slots=True)
 class Timing:
-    """Drawn uniformly from each span. ``pull_s``: once for each image. With a chance of ``stalls`` a write takes
-    ``stall_s`` longer. ``write_factor``: how many times as long all writes take; ``engine_late_s``: how much longer all
-    that the engine does.
+    """Draws disk and engine latencies uniformly from the configured ranges.
+
+    ``pull_s`` applies once per image. With probability ``stalls``, a write takes ``stall_s`` longer. ``write_factor``
+    multiplies the write time, and ``engine_late_s`` is added to every engine operation.
     """
 
     rng: random.Random
@@ -27,12 +28,12 @@ class Timing:
     _pulled: set[str] = field(default_factory=set)
 
     def write(self) -> float:
-        """How long the next write takes."""
+        """Return the duration of the next disk write."""
         stall_s = self.stall_s if self.stalls and self.rng.random() < self.stalls else 0.0
         return self._drawn(self.write_s) * self.write_factor + stall_s
 
     def create(self, image: str | None) -> float:
-        """How long it takes to create a container of ``image``, which is there from then on. None: no pull."""
+        """Return the time to create a container, including the first pull of ``image``. None means no pull."""
         if image is None:
             return self.engine_late_s
         pull_s = 0.0 if image in self._pulled else self._drawn(self.pull_s)
@@ -40,7 +41,7 @@ class Timing:
         return pull_s + self.engine_late_s
 
     def start(self, image: str | None) -> float:
-        """How long it takes to create and start one."""
+        """Return the time to create and start a container."""
         return self.create(image) + self._drawn(self.start_s)
 
     def stop(self) -> float:

@@ -1,7 +1,7 @@
-"""What was recorded of a run: all that it takes to do it again, and marks by which to see that it is the same.
+"""The trace file of ``gary simulate --record``: the inputs needed to replay a run, and checkpoints to verify it.
 
-Lines of JSON. The first one says what was run, by which version. Each of the others is a mark: at this time everything
-so far had this digest.
+The format is JSON Lines. The first line has the scenario and the Gary version. Each further line is a checkpoint with a
+time and the hash of all events until then.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ FORMAT: Final = 1
 
 
 class TraceError(Exception):
-    """The user's mistake, or another version's file: this trace cannot be replayed here."""
+    """The trace file cannot be replayed, because it is invalid or was recorded by another version."""
 
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """What was run."""
+    """The first line of a trace file: the Gary version, the scenario source and the command-line overrides."""
 
     version: str
     source: Source
     changes: Changes
 
     def scenario(self) -> Scenario:
-        """Raises ``ScenarioError``."""
+        """Return the recorded scenario with its overrides applied. Raises ``ScenarioError``."""
         return self.changes.apply(self.source)
 
     def encode(self) -> str:
@@ -40,7 +40,7 @@ class Head:
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """``at_s``: since the cluster was formed. ``trace``: the digest of everything until then."""
+    """A checkpoint in a trace: the hash of all events until ``at_s`` seconds after the cluster was formed."""
 
     at_s: float
     trace: str
@@ -50,18 +50,18 @@ class Mark:
 
 
 def decode(text: str, version: str) -> tuple[Head, list[Mark]]:
-    """A recorded run, for this ``version`` of the software. Raises ``TraceError``."""
+    """Parse a trace file recorded by Gary ``version`` into its header and checkpoints. Raises ``TraceError``."""
     first, *rest = text.splitlines() or [""]
     try:
         head = json.loads(first)
     except (ValueError, RecursionError):
         head = None
     if not isinstance(head, dict) or head.get("format") != FORMAT or not {"version", "source"} <= head.keys():
-        raise TraceError(f"this is no trace of format {FORMAT}")
+        raise TraceError(f"invalid trace file: expected format {FORMAT}")
     if head["version"] != version:
         raise TraceError(
-            f"this trace is of version {head['version']}, and this is version {version}, which may behave "
-            f"differently; replay it with that version, or run its scenario anew"
+            f"cannot replay a trace of Gary {head['version']} with Gary {version}, which may behave differently; "
+            "replay it with that version, or run its scenario again"
         )
     with _line(1):
         decoded = Head(version, Source(**head["source"]), _changes(head["changes"]))
@@ -74,16 +74,16 @@ def decode(text: str, version: str) -> tuple[Head, list[Mark]]:
 
 @contextmanager
 def _line(number: int) -> Iterator[None]:
-    """What cannot be read is on this line."""
+    """Convert parsing errors into a ``TraceError`` that names line ``number``."""
     try:
         yield
     except (ValueError, TypeError, KeyError, RecursionError) as error:
-        raise TraceError(f"line {number} is damaged; record the run anew") from error
+        raise TraceError(f"line {number} of the trace is invalid; record the run again") from error
 
 
 def _changes(fields: dict[str, Any]) -> Changes:
     changes = Changes(**{**fields, "sets": tuple((key, value) for key, value in fields["sets"])})
     numbers = (changes.nodes, changes.deployments, changes.for_s, changes.seed)
     if not all(number is None or isinstance(number, int | float) for number in numbers):
-        raise TypeError("what is a number is none")
+        raise TypeError("nodes, deployments, for_s and seed must be numbers")
     return changes

@@ -1,8 +1,8 @@
-"""How detection time, false positives and traffic trade: one setting of ``SwimConfig`` at a time is changed.
+"""Measure the trade-off between detection time, false positives and traffic, varying one gossip setting at a time.
 
-128 agents. *Detection* is until all hold a host dead that has vanished, the mean over some. *Held dead by mistake*
-counts deaths told to any application while a third of all frames is lost and nobody dies: so much loss that even many
-ways to reach a member fail now and then. *Traffic* is what each agent sends in a second while nothing happens.
+The cluster has 128 agents. *Detection* is the mean time until all agents declare a vanished host dead. *False
+positives* are death notifications while no agent dies but a third of all frames are lost, which is enough for indirect
+probes to fail occasionally. *Traffic* is the bytes that each idle agent sends per second.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ WINDOWS_S: Final = (0.25, 0.5, 1.0)
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """One configuration and what came of it. ``setting``: which field was changed, to ``value``."""
+    """The measurements for one configuration, in which the field ``setting`` was changed to ``value``."""
 
     setting: str
     value: float
@@ -40,7 +40,7 @@ class Point:
 
 
 def configurations() -> list[tuple[str, float, SwimConfig]]:
-    """All that are tried: the profile ``lan`` with one setting changed, and the profile ``wan``."""
+    """Return the configurations to measure: the ``lan`` profile with one setting changed, and the ``wan`` profile."""
     lan = PROFILES["lan"]
     found = [("suspicion_min_s", value, replace(lan, suspicion_min_s=value)) for value in SUSPICIONS_S]
     found += [("probe_interval_s", value, replace(lan, probe_interval_s=value)) for value in INTERVALS_S]
@@ -49,12 +49,12 @@ def configurations() -> list[tuple[str, float, SwimConfig]]:
 
 
 def measured(trial: tuple[str, float, SwimConfig, int]) -> Point:
-    """``measure`` of all its parts."""
+    """Call ``measure`` with its arguments packed in a tuple, as the parallel runner passes them."""
     return measure(*trial)
 
 
 def measure(setting: str, value: float, config: SwimConfig, seed: int, agents: int = AGENTS) -> Point:
-    """Try one configuration. Equal seeds give equal points."""
+    """Measure detection time, false positives and idle traffic of one configuration, reproducibly for a seed."""
     deaths: list[tuple[float, int, str]] = []
 
     def told(agent: Agent, change: MemberChanged, now: float) -> None:
@@ -79,32 +79,32 @@ def measure(setting: str, value: float, config: SwimConfig, seed: int, agents: i
 
 
 def _detection_s(swarm: Swarm, victim: Agent, deaths: list[tuple[float, int, str]]) -> float:
-    """How long it takes from the moment in which ``victim`` vanishes until all others hold it dead."""
+    """Silence ``victim``, and return the time until all other agents have declared it dead."""
     deaths.clear()
     began, others = swarm.now, sum(agent.is_up and not agent.is_silent for agent in swarm.agents) - 1
     swarm.silence(victim)
     while len({observer for _, observer, node in deaths if node == victim.swim.node}) < others:
-        assert swarm.now - began < DETECTION_TIMEOUT_S, f"{victim.index} is not missed by all"
+        assert swarm.now - began < DETECTION_TIMEOUT_S, f"not all agents detected the death of agent {victim.index}"
         swarm.run(0.25)
     return max(when for when, _, node in deaths if node == victim.swim.node) - began
 
 
 def table(points: Sequence[Point]) -> str:
-    """The points as a table in Markdown; what a profile has chosen is bold."""
+    """Format the results as a Markdown table, with the values that the profiles use in bold."""
     lines = [
-        "| setting | value | all know of a silent member | held dead by mistake | idle, sent by each |",
+        "| setting | value | time until all detect a silent member | false positives | idle traffic per agent |",
         "| --- | ---: | ---: | ---: | ---: |",
     ]
     for point in points:
         value = f"**{point.value:g} s**" if point.is_chosen else f"{point.value:g} s"
-        told = f"{point.detection_s:.1f} s | {point.false_positives} | {point.traffic_bytes_per_s:.0f} B/s"
-        lines.append(f"| `{point.setting}` | {value} | {told} |")
+        cells = f"{point.detection_s:.1f} s | {point.false_positives} | {point.traffic_bytes_per_s:.0f} B/s"
+        lines.append(f"| `{point.setting}` | {value} | {cells} |")
     return "\n".join(lines) + "\n"
 
 
 def drawn(points: Sequence[Point]) -> dict[str, str]:
-    """Plots by file name: detection against false positives, and detection against traffic."""
-    from simulations.plots import lines  # An extra brings what this needs.
+    """Return SVG plots of detection time against false positives and against traffic, keyed by file name."""
+    from simulations.plots import lines  # Needs the optional matplotlib.
 
     mistakes = {setting: _curve(points, setting, by_mistakes=True) for setting in ("suspicion_min_s", "probe_window_s")}
     traffic = {"probe_interval_s": _curve(points, "probe_interval_s", by_mistakes=False)}
@@ -115,15 +115,15 @@ def drawn(points: Sequence[Point]) -> dict[str, str]:
         "tradeoff-mistakes.svg": lines(
             mistakes,
             title=f"{AGENTS} agents, {LOSS:.0%} of all frames lost for {LOSSY_S:g} s",
-            x="until all know of a silent member, s",
-            y="held dead by mistake",
+            x="time until all detect a silent member, s",
+            y="false positives",
             logarithmic=True,
         ),
         "tradeoff-traffic.svg": lines(
             traffic,
-            title=f"{AGENTS} agents, nothing lost",
-            x="until all know of a silent member, s",
-            y="idle, sent by each, B/s",
+            title=f"{AGENTS} agents, no packet loss",
+            x="time until all detect a silent member, s",
+            y="idle traffic per agent, B/s",
         ),
     }
 
@@ -137,14 +137,14 @@ def _curve(points: Sequence[Point], setting: str, *, by_mistakes: bool) -> list[
 
 
 def problems(points: Sequence[Point]) -> list[str]:
-    """What ought to hold of the curves and does not."""
+    """Return a message for each measured curve that slopes in the unexpected direction."""
     by_suspicion = [point for point in points if point.setting == "suspicion_min_s"]
     by_interval = [point for point in points if point.setting == "probe_interval_s"]
     found = []
     if by_suspicion[0].detection_s >= by_suspicion[-1].detection_s:
-        found.append("a shorter suspicion does not find deaths sooner")
+        found.append("a shorter suspicion timeout does not detect dead members sooner")
     if by_suspicion[0].false_positives < by_suspicion[-1].false_positives:
-        found.append("a longer suspicion makes more mistakes")
+        found.append("a longer suspicion timeout causes more false positives")
     if by_interval[0].traffic_bytes_per_s <= by_interval[-1].traffic_bytes_per_s:
-        found.append("fewer probes do not cost less")
+        found.append("a longer probe interval does not reduce traffic")
     return found

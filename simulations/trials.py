@@ -1,4 +1,4 @@
-"""Many independent runs on all cores, with a bar that says how far they are and how long they will take."""
+"""Run many independent simulations in parallel on all cores, with a progress bar."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ R = TypeVar("R")
 
 BACKENDS: Final = ("loky", "dask")
 OBJECTS_PER_COLLECTION: Final = 1_000_000
-"""Agents live as long as the run, and looking through all of them again and again would take a fifth of its time."""
+"""The garbage collection threshold. Agents live for the whole run, and frequent scans would take 20% of its time."""
 
 
 def collect_seldom() -> None:
-    """Let this process look for garbage seldom, and among what has lived for long hardly ever."""
+    """Make Python's garbage collector run rarely, and almost never on long-lived objects."""
     gc.set_threshold(OBJECTS_PER_COLLECTION, 10, 1000)
 
 
 class DaskMissing(Exception):
-    """The world: the library is not installed."""
+    """The ``dask`` backend was requested, but Dask is not installed."""
 
     def __init__(self) -> None:
-        super().__init__("the backend dask needs Dask; in Gary's checkout: pip install '.[dask]'")
+        super().__init__("the dask backend needs Dask; to install it, run in Gary's checkout: pip install '.[dask]'")
 
 
 def run_all(
@@ -42,12 +42,11 @@ def run_all(
     done: Callable[[T, R], None] = lambda trial, result: None,
     console: Console | None = None,
 ) -> list[R]:
-    """The results of ``run`` for all ``trials``, in their order, from ``workers`` processes (0: one for each core).
+    """Call ``run`` for each trial in ``workers`` processes (0: one per core), and return the results in order.
 
-    ``run`` is a function of a module, and trials and results can be pickled. ``done`` hears of each result as soon as
-    it is there. ``backend``: one of ``BACKENDS``; "dask" takes the workers of the Dask cluster at the address
-    ``scheduler``, or processes of this machine. Progress goes to ``console``, by default that of the errors' stream.
-    Raises ``DaskMissing``.
+    ``run`` must be a module-level function, and trials and results must be picklable. ``done`` is called as soon as
+    each result arrives. ``backend`` is one of ``BACKENDS``; "dask" uses the Dask cluster at the address ``scheduler``,
+    or else local processes. Progress is shown on ``console`` (default: stderr). Raises ``DaskMissing``.
     """
     results: dict[int, R] = {}
     columns = (
@@ -86,6 +85,6 @@ def _cluster(workers: int, scheduler: str) -> AbstractContextManager[Any]:
 def _numbered(run: Callable[[T], R], number: int, trial: T) -> tuple[int, R]:
     collect_seldom()
     result = run(trial)
-    # Agents refer to each other in circles. Those of the run that is over would stay for the next ones.
+    # Agents form reference cycles, so without a collection they would stay in memory during later runs.
     gc.collect()
     return number, result

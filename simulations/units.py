@@ -1,7 +1,7 @@
-"""How people write quantities: ``250ms``, ``8GB``, ``100Mbit/s``, ``30%``.
+"""Parse and format quantities with units, such as ``250ms``, ``8GB``, ``100Mbit/s`` and ``30%``.
 
-``Seconds`` and the others are the types of fields that are read from a scenario: they carry how to read them. Every
-function raises ``ValueError``.
+``Seconds`` and the other aliases annotate scenario fields with their parser. Every parser raises ``ValueError`` for
+invalid input.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _QUANTITY: Final = re.compile(r"(\d+(?:\.\d+)?)\s*([A-Za-z/%]+)")
 
 
 def duration_s(text: object) -> float:
-    """``1m30s``, ``250ms``: in seconds."""
+    """Parse a duration such as ``1m30s`` or ``250ms`` into seconds."""
     if not isinstance(text, str) or not text:
         raise ValueError(f"{text!r} is not a duration such as 250ms or 1m30s")
     total, at = 0.0, 0
@@ -31,77 +31,77 @@ def duration_s(text: object) -> float:
 
 
 def size_bytes(text: object) -> int:
-    """``8GB``, ``512MiB``: in bytes."""
+    """Parse a size such as ``8GB`` or ``512MiB`` into bytes."""
     return int(_quantity(text, _SIZES, "a size such as 8GB"))
 
 
 def bytes_per_s(text: object) -> float:
-    """``100Mbit/s``, ``10MB/s``: in bytes a second."""
+    """Parse a bandwidth such as ``100Mbit/s`` or ``10MB/s`` into bytes per second."""
     return _quantity(text, _RATES, "a bandwidth such as 100Mbit/s")
 
 
 def share(given: object) -> float:
-    """``30%``, or a number from 0 to 1."""
+    """Parse a percentage such as ``30%``, or a number from 0 to 1, into a fraction."""
     if isinstance(given, str):
-        value = _quantity(given, {"%": 0.01}, "a share such as 30%")
+        value = _quantity(given, {"%": 0.01}, "a percentage such as 30%")
     elif isinstance(given, int | float) and not isinstance(given, bool):
         value = float(given)
     else:
-        raise ValueError(f"{given!r} is not a share such as 30%")
+        raise ValueError(f"{given!r} is not a percentage such as 30%")
     if not 0.0 <= value <= 1.0:
         raise ValueError(f"{given!r} is not between 0 and 100%")
     return value
 
 
 def whole(given: object) -> int:
-    """A number without a fraction, 0 or more."""
+    """Validate and return a non-negative integer."""
     if not isinstance(given, int) or isinstance(given, bool) or given < 0:
-        raise ValueError(f"{given!r} is not a whole number")
+        raise ValueError(f"{given!r} is not a non-negative integer")
     return given
 
 
 def number(given: object) -> float:
-    """0 or more."""
+    """Validate a finite, non-negative number and return it as a float."""
     if not isinstance(given, int | float) or isinstance(given, bool) or not 0 <= given < float("inf"):
-        raise ValueError(f"{given!r} is not a number")
+        raise ValueError(f"{given!r} is not a non-negative number")
     return float(given)
 
 
 def word(given: object) -> str:
     if not isinstance(given, str):
-        raise ValueError(f"{given!r} is not a text")
+        raise ValueError(f"{given!r} is not a string")
     return given
 
 
 def flag(given: object) -> bool:
     if not isinstance(given, bool):
-        raise ValueError(f"{given!r} is neither true nor false")
+        raise ValueError(f"{given!r} is not true or false")
     return given
 
 
 def span_s(given: object) -> tuple[float, float]:
-    """``["1ms", "5ms"]``, or one duration for both ends: in seconds."""
+    """Parse a range such as ``["1ms", "5ms"]`` into seconds. A single duration is used for both ends."""
     if isinstance(given, str):
         return duration_s(given), duration_s(given)
     if not isinstance(given, list) or len(given) != 2:
         raise ValueError(f"{given!r} is not a pair of durations such as ['1ms', '5ms']")
     low, high = duration_s(given[0]), duration_s(given[1])
     if low > high:
-        raise ValueError(f"{given!r}: the shorter duration comes first")
+        raise ValueError(f"invalid range {given!r}: the shorter duration must come first")
     return low, high
 
 
 Seconds: TypeAlias = Annotated[float, duration_s]
 Span: TypeAlias = Annotated[tuple[float, float], span_s]
-"""Seconds, the shortest and the longest."""
+"""A range of durations in seconds: minimum and maximum."""
 Bytes: TypeAlias = Annotated[int, size_bytes]
 BytesPerSecond: TypeAlias = Annotated[float, bytes_per_s]
 Share: TypeAlias = Annotated[float, share]
-"""From 0 to 1."""
+"""A fraction from 0 to 1."""
 
 
 def in_words(seconds: float) -> str:
-    """A duration as people write it: the inverse of ``duration_s``, as far as three digits go."""
+    """Format seconds as a duration such as ``250ms`` or ``1m30s``, rounded to about three digits."""
     if seconds < 1.0:
         return f"{seconds * 1000:.3g}ms"
     if seconds < 60.0:
@@ -113,7 +113,7 @@ def in_words(seconds: float) -> str:
 
 
 def size(count: float) -> str:
-    """So many bytes with three digits: ``936 B``, ``1.67 kB``."""
+    """Format a byte count with three significant digits, such as ``936 B`` or ``1.67 kB``."""
     for unit in ("B", "kB", "MB"):
         if count < 999.5:
             return f"{count:.3g} {unit}"
@@ -122,7 +122,7 @@ def size(count: float) -> str:
 
 
 def exactly(seconds: float) -> str:
-    """A duration as a command line has it: ``duration_s`` of it is ``seconds``."""
+    """Format seconds as a command-line duration without rounding, so that ``duration_s`` returns the same value."""
     return in_words(seconds) if seconds.is_integer() else f"{Decimal(repr(seconds)):f}s"
 
 
@@ -134,5 +134,5 @@ def _quantity(text: object, units: dict[str, float] | dict[str, int], what: str)
 
 
 def speed(times: float) -> str:
-    """How fast time passes: ``31 x real time``, ``0.07 x real time``."""
+    """Format the speed of a simulation, such as ``31 x real time``."""
     return f"{times:.0f} x real time" if times >= 10.0 else f"{times:.2g} x real time"

@@ -1,4 +1,4 @@
-"""Whom agents see, and whether that is the truth."""
+"""Compare each agent's list of live nodes with the nodes that are really running."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from simulations.host import Host
 
 
 class Edition(NamedTuple):
-    """A table as it is at one moment."""
+    """Identifies one version of an agent's table of live nodes, so that changes can be detected cheaply."""
 
     table: Layered[NodeId, int]
     changes: int
@@ -22,14 +22,14 @@ class Edition(NamedTuple):
 
 
 class Sight:
-    """Finds those whose view is not the truth. A view that has not changed is not looked at again."""
+    """Finds agents whose list of live nodes is wrong. The result is cached until the list changes."""
 
     def __init__(self) -> None:
         self._truth: frozenset[NodeId] = frozenset()
         self._judged: dict[str, tuple[Edition, bool]] = {}
 
     def mistaken(self, members: Sequence[Host]) -> list[Host]:
-        """The hosts among the live ``members`` whose agents do not hold alive exactly the nodes of all of them."""
+        """Return the ``members`` whose agents do not consider exactly the nodes of ``members`` alive."""
         truth = frozenset(host.node for host in members)
         if truth != self._truth:
             self._truth = truth

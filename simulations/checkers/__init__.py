@@ -1,7 +1,7 @@
-"""What has to be true, told by observers that share no code with what they judge.
+"""Checkers that verify the invariants of a simulated cluster, independently of the product's own logic.
 
-Some watch everything that agents ask for and write, at all times; others judge a cluster that was healed and left alone
-for a while. They speak in sentences; no sentence means that all is well.
+Safety checkers watch every effect and disk write throughout a run. Recovery checkers examine the cluster after the
+faults have ended and it has had time to settle. Each violation is reported as a message.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from simulations.result import Check, Finding
 
 @dataclass(frozen=True, slots=True)
 class Checkers:
-    """All of them for one run."""
+    """All checkers of one simulation run."""
 
     safety: tuple[Checker, ...]
     healed: tuple[Checker, ...]
@@ -47,7 +47,7 @@ class Checkers:
 
     @property
     def findings(self) -> list[Finding]:
-        """What they have found, in the order of time."""
+        """Return the violations that all checkers have found, sorted by time."""
         return sorted((f for checker in self.all for f in checker.findings), key=lambda f: (f.at_s, f.check, f.said))
 
     def checks(self) -> list[Check]:
@@ -55,7 +55,10 @@ class Checkers:
 
 
 def safety(books: DiskRecords, canaries: Iterable[bytes]) -> tuple[Checker, ...]:
-    """Those that watch at all times, after ``books``. ``canaries``: bytes of documents."""
+    """Return the checkers that watch throughout a run. They must be registered after ``books``.
+
+    ``canaries`` are byte strings from deployments that must not leak to other nodes.
+    """
     return (
         Writers(),
         Scope(books, canaries),
@@ -70,7 +73,7 @@ def safety(books: DiskRecords, canaries: Iterable[bytes]) -> tuple[Checker, ...]
 
 
 def healed(acknowledged: Acknowledged, books: DiskRecords | None = None) -> tuple[Checker, ...]:
-    """Those that judge a cluster that was left alone for a while. Without ``books`` nothing is excused."""
+    """Return the checkers for a cluster that has had time to recover. Without ``books``, disk loss excuses nothing."""
     return (
         Membership(),
         Trust(),
@@ -88,5 +91,5 @@ def healed(acknowledged: Acknowledged, books: DiskRecords | None = None) -> tupl
 
 
 def liveness(cluster: Cluster) -> list[str]:
-    """What is wrong with a cluster that has had time to recover, whatever was ordered."""
+    """Return the violations in a cluster that has had time to recover, without regard to past operator commands."""
     return [said for checker in healed(Acknowledged(Orders(cluster))) for said in checker.judge(cluster)]

@@ -1,4 +1,4 @@
-"""Rule 5: absence is never permission. Only positive knowledge stops a container."""
+"""Check that an agent stops a container only on positive knowledge, never because information is missing (rule 5)."""
 
 from __future__ import annotations
 
@@ -21,21 +21,25 @@ from simulations.host import Host
 
 
 class Absence(Checker):
-    """No container of a wanted slot is stopped while nobody has promised it, on any disk; nor by who has withdrawn its
-    promise while all that others promised was failing, unless it failed itself and one of them tries instead of it.
-    What an operator has moved to another node is not wanted here, nor is what was about to start without the data that
-    another service writes elsewhere.
+    """Checks that the container of a wanted slot is stopped only if another node has taken the slot over.
+
+    Stopping is a violation if no disk has a promise to run the slot. It is also a violation if the host withdrew its
+    promise while all other promises were failing, unless it was not healthy itself and another node is trying in its
+    place.
+
+    A slot is not wanted on a host if an operator has moved it elsewhere, or if it was about to start without the data
+    that another service writes elsewhere.
     """
 
     name = "absence"
-    about = "no container is stopped unless somebody else promised its slot, or it is not wanted any more"
+    about = "a container is stopped only if another node has promised to run its slot, or the slot is no longer wanted"
     watches = (StopContainer,)
 
     def __init__(self, books: DiskRecords) -> None:
         super().__init__()
         self._books = books
-        self._said: dict[tuple[str, DeploymentId, Slot], PromiseState | None] = {}
-        self._groundless: set[tuple[str, DeploymentId, Slot]] = set()
+        self._last_state: dict[tuple[str, DeploymentId, Slot], PromiseState | None] = {}
+        self._unjustified: set[tuple[str, DeploymentId, Slot]] = set()
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         assert isinstance(effect, StopContainer)
@@ -51,55 +55,57 @@ class Absence(Checker):
             return
         instance = Generation.parse(found.labels.generation).instance
         if all(state.effective is not None and state.effective.instance != instance for state in known):
-            return  # It is of an application of that name that was removed.
+            return  # The container belongs to a removed application of the same name.
         if any(move_target(state, slot) not in ("", host.node) for state in known):
             return
         if all(p.state is PromiseState.WITHDRAWN for state in on_disks for p in state.by_slot.get(slot, ())):
-            self.found(cluster, f"{host.name} stops {slot}, and nobody has promised it")
-        elif (host.name, id, slot) in self._groundless:
-            self.found(cluster, f"{host.name} stops {slot}, and knew nobody who kept it when it withdrew")
+            self.found(cluster, f"{host.name} stopped {slot} although no node has promised to run it")
+        elif (host.name, id, slot) in self._unjustified:
+            self.found(cluster, f"{host.name} stopped {slot} without knowing of another node that runs it")
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
-        """A promise that is withdrawn: its promiser has to know somebody else who keeps the slot."""
+        """Record the promises that a host withdraws without knowing of another node that runs the slot."""
         if host.agent is None:
             return
-        for id in dict.fromkeys(filter(None, (_stated_in(host, write) for write in writes))):
+        for id in dict.fromkeys(filter(None, (_deployment_changed_by(host, write) for write in writes))):
             state = self._books.on_disk(host, id)
             if state is None:
                 continue
             for promise in state.promises:
                 if promise.node == host.node:
-                    self._judge(host, id, state, promise)
+                    self._record_promise(host, id, state, promise)
 
-    def _judge(self, host: Host, id: DeploymentId, state: State, promise: Promise) -> None:
+    def _record_promise(self, host: Host, id: DeploymentId, state: State, promise: Promise) -> None:
         key = host.name, id, promise.slot
-        # What is not wanted may be withdrawn, and on a slow disk that is written with a generation that wants it again.
+        # An unwanted slot may be withdrawn. A slow disk may write that together with a generation that wants it again.
         is_wanted = is_expected(state.spec, promise.slot)
-        was, self._said[key] = self._said.get(key), promise.state if is_wanted else None
+        was, self._last_state[key] = self._last_state.get(key), promise.state if is_wanted else None
         if promise.state is not PromiseState.WITHDRAWN:
-            self._groundless.discard(key)
+            self._unjustified.discard(key)
         elif was not in (None, PromiseState.WITHDRAWN) and is_wanted:
             others = [other for other in active_promises(state, promise.slot) if other.node != host.node]
             is_misplaced = was is PromiseState.STARTING and _belongs_elsewhere(state, host, promise.slot)
-            is_kept = any(other.state is not PromiseState.FAILING or _relieves(other, host, was) for other in others)
+            is_kept = any(
+                other.state is not PromiseState.FAILING or _takes_over_failed(other, host, was) for other in others
+            )
             if not is_kept and not is_misplaced:
-                self._groundless.add(key)
+                self._unjustified.add(key)
 
 
 def _belongs_elsewhere(state: State, host: Host, slot: Slot) -> bool:
-    """Whether what ``slot`` shares its data with is kept by others alone."""
+    """Whether the slots that share data with ``slot`` run only on other hosts."""
     others = [] if state.spec is None else colocated_slots(state.spec, slot)
-    keepers = {promise.node for other in others for promise in active_promises(state, other)}
-    return bool(keepers) and host.node not in keepers
+    runners = {promise.node for other in others for promise in active_promises(state, other)}
+    return bool(runners) and host.node not in runners
 
 
-def _relieves(other: Promise, host: Host, was: PromiseState | None) -> bool:
-    """Whether ``other`` tries what had failed on ``host``, too."""
+def _takes_over_failed(other: Promise, host: Host, was: PromiseState | None) -> bool:
+    """Whether the promise ``other`` is another node's attempt to run a slot that was not healthy on ``host``."""
     return was is not PromiseState.HEALTHY and host.node in other.instead_of and not other.yielding
 
 
-def _stated_in(host: Host, write: Write) -> DeploymentId | None:
-    """The deployment about which the host itself may say something new there."""
+def _deployment_changed_by(host: Host, write: Write) -> DeploymentId | None:
+    """Return the deployment in which ``write`` may contain changes made by the host itself, or None."""
     match write:
         case AppendChanges(id, changes):
             own, limits = bytes.fromhex(host.node), Limits()

@@ -1,4 +1,4 @@
-"""No acknowledged deploy, scale or remove is lost silently."""
+"""Check that no acknowledged deploy, scale or remove command is silently lost."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ CHANGING = ("deploy", "scale", "remove")
 
 
 class Acknowledged(Checker):
-    """After all faults each deployment is as some order said that no later, acknowledged one has overruled.
+    """Checks that each deployment finally matches a command that no later acknowledged command has superseded.
 
-    An order that was never answered, or not in time, may have been done or not, or may be done yet. One that was given
-    while another one waited for its answer may have come before it or after it. One that changed nothing, where it was
-    given, is no word against another that was given at the same time on the other side of a broken network; unless a
-    relay asked for it a second time, and the first time it was done, which ``bearers`` see.
-    One that is on no disk any more that had it when it was acknowledged is lost without anybody's fault: ``bearers``
-    know; without them, all are held to be there, and to be about the same.
-    A service that has gone back by itself is as the deploy said, if that has asked for ``failure_action: rollback``.
+    - A command that was not answered in time may have taken effect, or may still do so.
+    - Commands that overlap in time may take effect in either order.
+    - A command that changed nothing on its node does not supersede a concurrent command on the other side of a
+      partition. The exception is a relayed retry whose first attempt took effect, which ``bearers`` detects.
+    - A command may be lost if every disk that had it when it was acknowledged has lost it. ``bearers`` tracks this.
+      Without it, all commands count as durable and as applying to the same deployment instance.
+    - A service that rolled back automatically matches a deploy that set ``failure_action: rollback``.
     """
 
     name = "acknowledged"
-    about = "what an operator was told to be done is done, unless another order came after it"
+    about = "every acknowledged command takes effect, unless a later command supersedes it"
 
     def __init__(self, orders: Orders, bearers: DurableCopies | None = None) -> None:
         super().__init__()
@@ -35,29 +35,29 @@ class Acknowledged(Checker):
         self._bearers = bearers
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
-        states = {state.name: state for of in held(cluster).values() for state in of.values() if state.spec}
+        states = {state.name: state for by_host in held(cluster).values() for state in by_host.values() if state.spec}
         for app in sorted({order.app for order in self._orders.given if order.app}):
-            orders = [o for o in self._orders.of(app) if o.operation in CHANGING and not self._is_no_word(o)]
-            binding = [order for order in orders if order.is_acknowledged and self._is_borne(order)]
-            standing = [order for order in orders if not any(self._overrules(other, order) for other in binding)]
-            if binding and not any(_is_done(order, states.get(app)) for order in standing):
-                said = ", ".join(f"{o.operation} {cluster.clock.now - o.at_s:.1f} s ago" for o in standing)
-                yield f"{app} is as none of the orders that stand says: {said}"
+            orders = [o for o in self._orders.of(app) if o.operation in CHANGING and not self._had_no_effect(o)]
+            binding = [order for order in orders if order.is_acknowledged and self._is_still_stored(order)]
+            in_effect = [order for order in orders if not any(self._supersedes(other, order) for other in binding)]
+            if binding and not any(_is_done(order, states.get(app)) for order in in_effect):
+                commands = ", ".join(f"{o.operation} {cluster.clock.now - o.at_s:.1f} s ago" for o in in_effect)
+                yield f"{app} matches none of the commands that should be in effect: {commands}"
 
-    def _is_borne(self, order: Order) -> bool:
+    def _is_still_stored(self, order: Order) -> bool:
         return self._bearers is None or self._bearers.still_bear(order)
 
-    def _is_no_word(self, order: Order) -> bool:
+    def _had_no_effect(self, order: Order) -> bool:
         return order.was_needless and not (self._bearers is not None and self._bearers.saw_it_done(order))
 
-    def _overrules(self, later: Order, order: Order) -> bool:
-        """Whether ``later`` was given when ``order`` was over, and was done to what that was done to.
+    def _supersedes(self, later: Order, order: Order) -> bool:
+        """Whether ``later`` was issued after ``order`` finished, and applied to the same instance of the deployment.
 
-        A removal is final: who changes what was removed elsewhere has not heard of it.
+        A removal is final: a node that changes a removed deployment has only not learned of the removal yet.
         """
         if order.told_s is None or not order.is_over or later is order:
             return False
-        # Which of two came later on two sides of a broken network only the clocks there tell.
+        # Across a partition only the wall clocks order two commands, so allow for their skew.
         is_later = later.at_s >= order.told_s + max(order.clocks_s, later.clocks_s)
         if self._bearers is None or not is_later:
             return is_later

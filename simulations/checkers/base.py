@@ -1,4 +1,4 @@
-"""What a checker is. It shares no code with what it judges, and speaks in sentences."""
+"""The base class of checkers, which verify invariants independently of the product's own logic."""
 
 from __future__ import annotations
 
@@ -12,13 +12,14 @@ from simulations.host import Host
 from simulations.result import Finding
 
 FINDINGS_MAX: Final = 100
-"""Of one checker; more are counted only."""
+"""The number of violations that each checker stores. Further ones are only counted."""
 
 
 class Checker:
-    """Sees all that agents ask for and write, and looks at the cluster from time to time.
+    """Verifies one invariant by observing agents' effects and disk writes, or by inspecting the cluster periodically.
 
-    ``name``: of one word or two. ``about``: what has to be true. ``watches``: the effects that it wants to see.
+    ``name`` identifies the check in reports, ``about`` states the invariant, and ``watches`` lists the effect types to
+    observe.
     """
 
     name: ClassVar[str]
@@ -30,20 +31,20 @@ class Checker:
         self.count = 0
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
-        """``host``'s agent has asked for ``effect``, one of those that are watched, which has not happened yet."""
+        """Observe an ``effect`` of a watched type that the agent on ``host`` has requested, before it is performed."""
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
-        """``writes`` are on the disk of ``host``, and its agent does not know yet."""
+        """Observe ``writes`` that have reached the disk of ``host``, before its agent is notified."""
 
     def look(self, cluster: Cluster) -> None:
-        """Time has passed."""
+        """Inspect the cluster. This is called periodically during a run."""
 
     def judge(self, cluster: Cluster) -> Iterable[str]:
-        """What is wrong with a cluster that has had time to recover; asked again and again until nothing is."""
+        """Return the violations in a recovering cluster. This is called repeatedly until there are none."""
         return ()
 
-    def found(self, cluster: Cluster, said: str) -> None:
-        """Write down what is wrong now."""
+    def found(self, cluster: Cluster, message: str) -> None:
+        """Record a violation at the current virtual time."""
         self.count += 1
         if len(self.findings) < FINDINGS_MAX:
-            self.findings.append(Finding(self.name, cluster.clock.now, said))
+            self.findings.append(Finding(self.name, cluster.clock.now, message))

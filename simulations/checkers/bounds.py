@@ -1,4 +1,4 @@
-"""Rule 7: each queue, message and document has a limit."""
+"""Check that queues, messages and documents stay within their size limits (rule 7)."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from simulations.host import Host
 
 DOCUMENT_SIZE_BYTES_MAX = 2_000_000
 UNWRITTEN_MAX = 1_000
-"""Writes that wait for one disk."""
+"""The maximum number of pending writes on one host."""
 
 
 class Bounds(Checker):
     name = "bounds"
-    about = "frames, documents and what waits to be written stay within limits"
+    about = "frame sizes, document sizes and pending writes stay within their limits"
     watches = (Send,)
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         assert isinstance(effect, Send)
         if len(effect.frame) > FRAME_SIZE_BYTES_MAX:
-            self.found(cluster, f"{host.name} sends a frame of {len(effect.frame)} bytes")
+            self.found(cluster, f"{host.name} sent an oversized frame of {len(effect.frame)} bytes")
 
     def look(self, cluster: Cluster) -> None:
         for host in cluster.live():
@@ -31,6 +31,6 @@ class Bounds(Checker):
                 continue
             gauges = host.agent.gauges()
             if gauges["documents_bytes"] > DOCUMENT_SIZE_BYTES_MAX * len(host.agent.deployments):
-                self.found(cluster, f"{host.name} holds documents of {gauges['documents_bytes']:.0f} bytes")
+                self.found(cluster, f"{host.name} holds oversized documents: {gauges['documents_bytes']:.0f} bytes")
             if gauges["unwritten"] > UNWRITTEN_MAX:
-                self.found(cluster, f"on {host.name} {gauges['unwritten']:.0f} writes wait for the disk")
+                self.found(cluster, f"{host.name} has too many pending disk writes: {gauges['unwritten']:.0f}")

@@ -1,4 +1,4 @@
-"""After all faults: containers find those of their own application by name, and nobody else's."""
+"""Check that containers can reach their own application's containers by DNS name, and no other application's."""
 
 from __future__ import annotations
 
@@ -18,20 +18,18 @@ from simulations.host import Host
 
 @dataclass(frozen=True, slots=True)
 class _Connected:
-    """A container that runs, and the request that it was made by: it has the addresses of that for as long as it is
-    there.
-    """
+    """A running container and the request that created it, which fixes its IP addresses for its lifetime."""
 
     host: MemoryNetwork
     container: Container
     request: StartRequest
     is_released: bool
-    """Its host runs a released Gary, which may not know all of today's names."""
+    """Whether the host runs an older Gary release, which may not serve all current DNS names."""
 
     @property
     def places(self) -> Mapping[str, Attachment]:
-        """Its place in each network, by the network's id."""
-        return {place.network: place for place in self.request.attachments}
+        """Return the container's network attachments, keyed by network ID."""
+        return {attachment.network: attachment for attachment in self.request.attachments}
 
     @property
     def title(self) -> str:
@@ -43,31 +41,31 @@ class _Connected:
 
     @property
     def name(self) -> str:
-        """What this container alone is called."""
+        """Return the DNS name of this particular container, such as ``web.1``."""
         return f"{self.service}.{self.request.index}"
 
     @property
     def host_name(self) -> str:
-        """What ``hostname`` prints in it."""
+        """Return the hostname inside the container."""
         return (self.request.service.hostname or default_host_name(self.request.name)).lower()
 
     def reaches(self, target: str) -> str:
-        """The address of the container that answers when this one connects to ``target``; empty: none does."""
-        for place in self.request.attachments:
-            if IPv4Address(target) in IPv4Network(place.addresses):
-                return self.host.reaches(place.address, target)
+        """Return the address of the container that accepts a connection to ``target``, or an empty string."""
+        for attachment in self.request.attachments:
+            if IPv4Address(target) in IPv4Network(attachment.addresses):
+                return self.host.reaches(attachment.address, target)
         return ""
 
     def resolves(self, name: str) -> Sequence[str]:
-        """Its engine asks the router of the first network for names."""
+        """Resolve a DNS name as the container would, through the gateway of its first network."""
         return self.host.names(self.request.attachments[0].address, name)
 
 
 class Connections(Checker):
-    """It judges only clusters whose hosts have private networks."""
+    """Checks DNS and connectivity between containers. Clusters without private networks are skipped."""
 
     name = "connections"
-    about = "containers reach all of their application by name in a network of both, nobody else, and share no address"
+    about = "containers have unique addresses, and reach by name only their application's containers on shared networks"
     watches = (CreateContainer, StartContainer)
 
     def __init__(self) -> None:
@@ -86,13 +84,13 @@ class Connections(Checker):
         connected = list(self._connected(cluster))
         yield from _shared_addresses(connected)
         by_application: dict[str, list[_Connected]] = {}
-        for one in connected:
-            by_application.setdefault(one.container.labels.deployment, []).append(one)
-        for id, fellows in by_application.items():
-            strangers = [one for other, others in by_application.items() if other != id for one in others]
-            for one in fellows:
-                yield from _unreached(one, fellows)
-                yield from _known(one, fellows, strangers)
+        for running in connected:
+            by_application.setdefault(running.container.labels.deployment, []).append(running)
+        for id, same_app in by_application.items():
+            other_apps = [foreign for other, others in by_application.items() if other != id for foreign in others]
+            for source in same_app:
+                yield from _reachability_violations(source, same_app)
+                yield from _isolation_violations(source, same_app, other_apps)
 
     def _connected(self, cluster: Cluster) -> Iterator[_Connected]:
         for host in staying(cluster):
@@ -105,38 +103,40 @@ class Connections(Checker):
 
 def _shared_addresses(connected: Sequence[_Connected]) -> Iterator[str]:
     owners: dict[tuple[str, str], _Connected] = {}
-    for one in connected:
-        for network, place in one.places.items():
-            other = owners.setdefault((network, place.address), one)
-            if other is not one:
-                yield f"{one.title} and {other.title} have the same address {place.address}"
+    for source in connected:
+        for network, attachment in source.places.items():
+            other = owners.setdefault((network, attachment.address), source)
+            if other is not source:
+                yield f"{source.title} and {other.title} have the same address {attachment.address}"
 
 
-def _unreached(one: _Connected, fellows: Sequence[_Connected]) -> Iterator[str]:
-    """Of whom ``one`` shares a network with, who does not answer to the names that it has."""
-    for other in fellows:
-        own = {place.address for network, place in other.places.items() if network in one.places}
-        if own and own.isdisjoint(map(one.reaches, one.resolves(other.name))):
-            yield f"{one.title} does not reach {other.title} by its name"
-        if own and not any(map(one.reaches, one.resolves(other.service))):
-            yield f"{one.title} reaches nobody as {other.service}"
-        if own and not one.is_released and not any(map(one.reaches, one.resolves(other.host_name))):
-            yield f"{one.title} reaches nobody by the hostname of {other.title}"
-    addresses = {place.address for place in one.request.attachments}
-    if not one.is_released and addresses.isdisjoint(one.resolves(one.service)[:1]):
-        yield f"{one.title} does not get its own address first as {one.service}"
-    # A container always finds itself. Without this a lone service's virtual address could lead nowhere unnoticed.
-    network = one.host.network_of(one.request.attachments[0].address)
-    if network is None or not any(map(one.reaches, dict(network.names).get(one.service, ()))):
-        yield f"the address of {one.service} leads nowhere from {one.title}"
+def _reachability_violations(source: _Connected, same_app: Sequence[_Connected]) -> Iterator[str]:
+    """Yield a violation for each container on a network of ``source`` that it cannot reach by DNS name."""
+    for other in same_app:
+        own = {attachment.address for network, attachment in other.places.items() if network in source.places}
+        if own and own.isdisjoint(map(source.reaches, source.resolves(other.name))):
+            yield f"{source.title} cannot reach {other.title} by its DNS name"
+        if own and not any(map(source.reaches, source.resolves(other.service))):
+            yield f"{source.title} cannot reach any container by the service name {other.service}"
+        if own and not source.is_released and not any(map(source.reaches, source.resolves(other.host_name))):
+            yield f"{source.title} cannot reach any container by the hostname of {other.title}"
+    addresses = {attachment.address for attachment in source.request.attachments}
+    if not source.is_released and addresses.isdisjoint(source.resolves(source.service)[:1]):
+        yield f"{source.title} does not get its own address first when it resolves {source.service}"
+    # A container always finds itself, so a broken virtual IP of a single-replica service needs its own check.
+    network = source.host.network_of(source.request.attachments[0].address)
+    if network is None or not any(map(source.reaches, dict(network.names).get(source.service, ()))):
+        yield f"{source.title} cannot reach the virtual IP of {source.service}"
 
 
-def _known(one: _Connected, fellows: Sequence[_Connected], strangers: Sequence[_Connected]) -> Iterator[str]:
-    """Who is in no network of ``one``, and can be found from there all the same."""
-    near = {other.service for other in fellows if one.places.keys() & other.places.keys()}
-    for other in (*fellows, *strangers):
-        if other.service not in near and one.resolves(other.name):
-            yield f"{one.title} knows the name of {other.title}"
-    for stranger in strangers:
-        if one.places.keys() & stranger.places.keys():
-            yield f"{one.title} is in a network of {stranger.title}"
+def _isolation_violations(
+    source: _Connected, same_app: Sequence[_Connected], other_apps: Sequence[_Connected]
+) -> Iterator[str]:
+    """Yield a violation for each container that should be isolated from ``source`` but is visible to it."""
+    near = {other.service for other in same_app if source.places.keys() & other.places.keys()}
+    for other in (*same_app, *other_apps):
+        if other.service not in near and source.resolves(other.name):
+            yield f"{source.title} can resolve the name of {other.title}, although they share no network"
+    for foreign in other_apps:
+        if source.places.keys() & foreign.places.keys():
+            yield f"{source.title} shares a network with another application's container, {foreign.title}"

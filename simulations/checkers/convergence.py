@@ -1,4 +1,4 @@
-"""After all faults: each deployment is whole, its members agree, and there are enough of them and no crowd."""
+"""Check that after all faults each deployment runs completely, and has the right members with equal documents."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from simulations.cluster import Cluster
 from simulations.host import Host
 
 Held = Mapping[DeploymentId, Mapping[str, State]]
-"""What the staying hosts hold of each deployment, by the hosts' names."""
+"""Each deployment's state on each running, non-expelled host, keyed by deployment ID and host name."""
 
 
 def held(cluster: Cluster) -> Held:
@@ -31,7 +31,7 @@ def held(cluster: Cluster) -> Held:
 
 class Agreement(Checker):
     name = "agreement"
-    about = "the members of a deployment hold equal documents, in mind and on disk, and none of one that was removed"
+    about = "a deployment's members have equal documents in memory and on disk, and none of a removed deployment"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         heads: dict[DeploymentId, set[tuple[bytes, ...]]] = {}
@@ -41,17 +41,17 @@ class Agreement(Checker):
                 heads.setdefault(id, set()).add(deployment.document.replica.heads())
             on_disk = set(host.storage.load().documents)
             if on_disk != set(host.agent.deployments):
-                yield f"{host.name} keeps {len(on_disk)} documents on disk and {len(host.agent.deployments)} in mind"
+                yield f"{host.name} has {len(on_disk)} documents on disk but {len(host.agent.deployments)} in memory"
         for id, states in held(cluster).items():
             if len(heads[id]) > 1:
-                yield f"the members of {id[:6]} hold {len(heads[id])} different documents"
+                yield f"the members of deployment {id[:6]} have {len(heads[id])} different versions of its document"
             if next(iter(states.values())).spec is None:
                 yield f"the removed deployment {id[:6]} is still held by {', '.join(states)}"
 
 
 class Wholeness(Checker):
     name = "wholeness"
-    about = "every wanted slot runs exactly once, and nothing else runs that anybody could know of"
+    about = "every wanted slot runs exactly once, and no other container of a known deployment runs"
 
     def __init__(self, books: DiskRecords | None = None) -> None:
         super().__init__()
@@ -67,14 +67,14 @@ class Wholeness(Checker):
             if container.state is ContainerState.RUNNING:
                 where = running.setdefault(container.labels.deployment, {}).setdefault(container.labels.slot, [])
                 where.append(host.name)
-        of = held(cluster)
-        for id, states in of.items():
+        documents = held(cluster)
+        for id, states in documents.items():
             yield from _wrong_slots(_expected(cluster, next(iter(states.values()))), running.get(id, {}))
-        for id in sorted(known - set(of)):
-            yield f"containers of {id[:6]} run, and nobody holds its document"
+        for id in sorted(known - set(documents)):
+            yield f"containers of deployment {id[:6]} exist, but no node has its document"
 
     def _is_forgotten(self, host: Host, container: Container) -> bool:
-        """Whether its host has lost what it knew of it, and no disk anywhere knows what it is of: it has to run on."""
+        """Whether the host lost the container's record and no disk knows its deployment, so it must keep running."""
         labels = container.labels
         if self._books is None or not host.storage.losses_count(labels.deployment):
             return False
@@ -82,29 +82,29 @@ class Wholeness(Checker):
 
 
 class Promises(Checker):
-    """A slot that waits for its turn in an update is healthy, too, and all is well only when the update has ended."""
+    """Checks that every wanted slot is healthy and up to date. A healthy slot that still awaits its update fails."""
 
     name = "promises"
-    about = "each wanted slot is promised by one live node, and is healthy there, as the latest spec wants it"
+    about = "exactly one live node promises to run each wanted slot, and it is healthy and up to date there"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         live = {host.node for host in staying(cluster)}
         for states in held(cluster).values():
             state = next(iter(states.values()))
             for slot in _expected(cluster, state):
-                standing = [
+                active = [
                     p for p in active_promises(state, slot) if p.node in live and not is_former_member(state, p.node)
                 ]
-                said = [promise.state.value for promise in standing]
-                if said != [PromiseState.HEALTHY]:
-                    yield f"of {slot} the document says: {', '.join(said) or 'nothing'}"
-                elif not state.is_current(standing[0]) or not _has_latest_version(state, standing[0]):
+                promise_states = [promise.state.value for promise in active]
+                if promise_states != [PromiseState.HEALTHY]:
+                    yield f"expected one healthy promise to run {slot}, found: {', '.join(promise_states) or 'none'}"
+                elif not state.is_current(active[0]) or not _has_latest_version(state, active[0]):
                     yield f"{slot} is not updated yet"
 
 
 class Members(Checker):
     name = "members"
-    about = "each deployment has as many members as it needs and no more, and they are those that it names"
+    about = "each deployment is stored on exactly as many nodes as it needs, and its document lists those nodes"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         live = {host.node: host.name for host in staying(cluster)}
@@ -116,16 +116,16 @@ class Members(Checker):
             runners = {node for node in promisers if not is_former_member(state, node)}
             if state.spec.value is not None:
                 runners = {host.node for host in staying(cluster) if host.name in states and _uses(host, state.name)}
-            guards = max(len(runners & set(live)), min(state.spec.resilience, len(live)))
-            if len(states) != guards:
-                yield f"{state.name} has {len(states)} members ({', '.join(states)}), and {guards} are enough"
+            needed = max(len(runners & set(live)), min(state.spec.resilience, len(live)))
+            if len(states) != needed:
+                yield f"{state.name} is stored on {len(states)} nodes ({', '.join(states)}), expected {needed}"
             stated = {node for node, member in state.members.items() if member.role is Role.MEMBER and node in live}
             if {live[node] for node in stated} != set(states):
-                yield f"{state.name} names other members than those that hold it"
+                yield f"the member list of {state.name} differs from the nodes that store its document"
 
 
 def _uses(host: Host, secret: str) -> bool:
-    """Whether it is a member of an application that uses the external secret whose document is called so."""
+    """Whether the host is a member of an application that uses the external secret stored as ``secret``."""
     assert host.agent is not None
     specs = filter(None, (deployment.state.spec for deployment in host.agent.deployments.values()))
     return any(PREFIX + file.external == secret for spec in specs for file in external_files(spec))
@@ -147,7 +147,8 @@ def _expected(cluster: Cluster, state: State) -> Sequence[Slot]:
 def _has_latest_version(state: State, promise: Promise) -> bool:
     """Whether the promised service has the latest image and files. This does not rely on the product's fingerprints."""
     name = service_of(promise.slot)
-    promised, latest = (spec and spec.service(name) for spec in (state.specs.get(promise.generation), state.spec))
+    specs = (state.specs.get(promise.generation), state.spec)
+    promised, latest = (None if spec is None else spec.service(name) for spec in specs)
     return promised is not None and latest is not None and version_of(promised) == version_of(latest)
 
 
@@ -155,6 +156,6 @@ def _wrong_slots(wanted: Sequence[Slot], running: Mapping[Slot, Sequence[str]]) 
     for slot in sorted({*wanted, *running}):
         where = running.get(slot, ())
         if slot not in wanted:
-            yield f"{slot} runs on {', '.join(where)} and is not wanted"
+            yield f"{slot} runs on {', '.join(where)} but is not wanted"
         elif len(where) != 1:
-            yield f"{slot} runs {len(where)} times ({', '.join(where)})"
+            yield f"{slot} has {len(where)} running containers ({', '.join(where)}), expected 1"

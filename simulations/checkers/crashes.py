@@ -1,4 +1,4 @@
-"""Rule 8: whatever comes in, an agent goes on."""
+"""Check that no input crashes an agent (rule 8)."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from simulations.host import Host
 
 
 class Answering(Checker):
-    """The driver tells it of exceptions that came out of an agent, which has then ended as its process would have."""
+    """Records a violation whenever the driver reports that an unhandled exception has crashed an agent."""
 
     name = "answering"
-    about = "no input makes an agent end"
+    about = "no input crashes an agent"
 
     def ended(self, cluster: Cluster, host: Host, error: Exception) -> None:
-        self.found(cluster, f"the agent on {host.name} ended: {type(error).__name__}: {error}")
+        self.found(cluster, f"the agent on {host.name} crashed: {type(error).__name__}: {error}")

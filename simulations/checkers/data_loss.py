@@ -1,4 +1,4 @@
-"""Data have a home: no service starts on less than it had, but by an operator's word."""
+"""Check for data loss: a service never starts on a host that lacks its data, unless an operator allows it."""
 
 from __future__ import annotations
 
@@ -18,11 +18,13 @@ from simulations.cluster import Cluster
 from simulations.host import Host
 from simulations.operator_commands import Order, Orders
 
-_OF_THE_HOST: Final = tuple(f"/{name}/" for name in ("dev", "etc", "proc", "run", "sys", "tmp", "usr", "var/run"))
+_SYSTEM_DIRECTORIES: Final = tuple(
+    f"/{name}/" for name in ("dev", "etc", "proc", "run", "sys", "tmp", "usr", "var/run")
+)
 
 
 class Place(NamedTuple):
-    """A volume of an engine, or a directory of a host. ``machine``: see ``Host``; another one has none of it."""
+    """A volume or directory on one host. ``machine`` distinguishes a host from the empty one that replaced it."""
 
     host: str
     machine: int
@@ -31,10 +33,12 @@ class Place(NamedTuple):
 
 @dataclass(slots=True)
 class Home:
-    """Where a slot wrote last, as ``node``; ``since_s`` then, and ``started_s``: when it last began to run there.
+    """The location where a slot last wrote its data, and the ID of the ``node`` there.
 
-    ``former``: where it wrote before, until an operator ended that. ``rivals``: where it began while nobody there could
-    know of this one. ``heard``: the hosts whose disks have had word of it, and how often each had lost something then.
+    - ``since_s``: when the data was first written there. ``started_s``: when the slot last started there.
+    - ``former``: earlier locations that an operator has given up.
+    - ``rivals``: locations where the slot started while their host could not know of this one.
+    - ``heard``: the hosts whose disks have recorded this location, each with its count of disk losses at that time.
     """
 
     app: str
@@ -48,30 +52,32 @@ class Home:
 
 
 class Histories(Checker):
-    """Each volume, and each directory of a host, has a history: the services that could write there, in order. Nothing
-    is ever taken out of it, whatever becomes of containers, engines, agents and their disks, or of the deployment,
-    which may be removed and deployed again. So a slot of a deployment has all that it wrote where it wrote last, and
-    nowhere else. Who shares what another service writes, or only reads it, belongs to one of that service's homes.
+    """Checks that a slot starts only on the host that has its data.
 
-    An operator's word excuses a start elsewhere, if it was given while the data were at that home: ``gary release`` for
-    the slot or for another one at the same home, with ``--to`` or without, and ``gary leave --abandon-data`` on that
-    host. Who has not heard of it yet may go on with what it has. Where the deployment is removed, nothing but the host
-    itself says that it has data of it: that it is expelled then, or leaves, is such a word as well.
+    The checker records which services could write to each volume and host directory. It never forgets a record,
+    whatever happens to containers, engines, agents, disks or the deployment. A slot's data is therefore exactly where
+    the slot last wrote (its home). A service that shares or reads another service's data must run at one of that
+    service's homes.
 
-    Who reads may also begin where an operator has moved a slot that writes, before that one does.
+    A start elsewhere is allowed in these cases:
 
-    Fate excuses who cannot know: if none of those that a host hears has ever heard that the slot keeps anything at its
-    home, or their disks have lost that. So both sides of a broken network may start what is new, and one of the two
-    goes on afterwards. What counts is what could be known when the agent asked its engine for the start: that takes a
-    while, and what is heard meanwhile comes too late. Nothing else is excused, neither hosts that are away, expelled or
-    replaced by empty ones, nor agents that lose their disks: that a host is gone for good is up to an operator to say.
+    - While the data was at that home, an operator ran ``gary release`` (with or without ``--to``) for any slot at that
+      home, or ``gary leave --abandon-data`` on that host. A host that has not learned of this may continue with its
+      data.
+    - The deployment was removed, so that only the home node knew of the data, and that node then left or was expelled.
+    - A reader starts where an operator has moved a writing slot, before the writer does.
+    - The host could not know of the home: no reachable host has ever recorded it, or their disks have lost the record.
+      Both sides of a partition may thus start a new slot, and one side continues afterwards. Only knowledge at the time
+      of the start request counts, because starting takes time.
 
-    Not looked at: volumes without a name, which are gone with their container; caches (``partition: heal``); services
-    that run everywhere, and take what is there; and hosts that are expelled, whose doings are nobody's business.
+    Hosts that are down, expelled or replaced, and agents that lose their disks, excuse nothing else: only an operator
+    may declare a host permanently gone.
+
+    The check ignores anonymous volumes, caches (``partition: heal``), global services and expelled hosts.
     """
 
     name = "histories"
-    about = "no service starts on less data than it had, but by an operator's word"
+    about = "no service starts without its data, unless an operator allows it"
     watches = (StartContainer,)
 
     def __init__(self, cluster: Cluster, orders: Orders) -> None:
@@ -81,20 +87,20 @@ class Histories(Checker):
         self._homes: dict[tuple[DeploymentId, Slot, str], Home] = {}
         self._ids: set[DeploymentId] = set()
         self._writers: dict[Place, set[str]] = {}
-        self._asked: dict[tuple[str, str], set[tuple[Slot, Place]]] = {}
-        """Of each start that was asked for, by host and name: the homes of which that host could know then."""
+        self._known_at_request: dict[tuple[str, str], set[tuple[Slot, Place]]] = {}
+        """For each start request, by host and container name: the data locations that the host could know of then."""
         cluster.driver.watch_starts(self.started)
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
-        """What could be known counts from now on."""
+        """Record which data locations the host can know of at the moment it requests a container start."""
         if isinstance(effect, StartContainer):
             id = effect.request.labels.deployment
-            homes = [(slot, home) for (of, slot, _), home in self._homes.items() if of == id]
+            homes = [(slot, home) for (deployment_id, slot, _), home in self._homes.items() if deployment_id == id]
             known = {(slot, home.place) for slot, home in homes if self._can_know(host, id, slot, home)}
-            self._asked[host.name, effect.request.name] = known
+            self._known_at_request[host.name, effect.request.name] = known
 
     def started(self, host: Host, request: StartRequest) -> None:
-        """A container has just begun to run on ``host``, with what is there."""
+        """Check that a container that has just started on ``host`` has the data that it mounts."""
         mounts = [mount for mount in request.service.mounts if _is_data(mount)]
         is_everywhere = request.service.mode is Mode.GLOBAL
         if not mounts or is_everywhere or request.labels.node in expelled(self._cluster):
@@ -103,74 +109,79 @@ class Histories(Checker):
             name = volume_name(request.application, mount) if mount.type is MountType.VOLUME else mount.source
             place = Place(host.name, host.machine, name)
             if mount.read_only:
-                self._reads(host, request, place)
+                self._check_reader(host, request, place)
             elif request.service.partition is Partition.HOLD:
-                self._writes(host, request, place)
+                self._check_writer(host, request, place)
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
-        """Who has a home's word on the disk may be asked about it from now on."""
+        """Record which data locations the host's disk now knows of, since its peers can learn them from it."""
         for write in writes:
             if isinstance(write, AppendChanges | PutSnapshot) and write.deployment in self._ids:
                 for (id, slot, _), home in self._homes.items():
                     if id == write.deployment and _mentions(host, id, slot, home.node):
                         home.heard[host.name] = host.storage.losses_count(id)
 
-    def _writes(self, host: Host, request: StartRequest, place: Place) -> None:
+    def _check_writer(self, host: Host, request: StartRequest, place: Place) -> None:
         id, slot, node = request.labels.deployment, request.labels.slot, request.labels.node
         now = self._cluster.clock.now
         home, former = self._homes.get((id, slot, place.volume)), frozenset[Place]()
         if home is None:
-            self._reads(host, request, place)
+            self._check_reader(host, request, place)
         elif home.place == place:
             home.node, home.started_s = node, now
             return
         elif self._is_given_up(host, id, home):
             former = home.former | {home.place}
         elif place in home.former and not _mentions(host, id, slot, home.node):
-            return  # It goes on, until it hears of the move.
+            return  # The old location may continue until it learns of the move.
         elif not self._could_know(host, request, slot, home):
             home.rivals.add(place)
             return
         elif place not in home.rivals:
-            self._lacks(host, request, slot, home)
+            self._report_missing_data(host, request, slot, home)
         elif not _mentions(host, id, slot, home.node):
-            return  # A restart decides nothing between two sets of data while its document knows of one only.
+            return  # A restart does not choose between two copies of the data while the document knows only one.
         self._writers.setdefault(place, set()).add(service_of(slot))
         self._ids.add(id)
         home = self._homes[id, slot, place.volume] = Home(request.application, place, node, now, now, former)
         knowing = (other for other in self._cluster.live() if other is host or _mentions(other, id, slot, node))
         home.heard = {other.name: other.storage.losses_count(id) for other in knowing}
 
-    def _reads(self, host: Host, request: StartRequest, place: Place) -> None:
-        """The slot has written nothing of its own there; another service may have, and then it did so there, too; or it
-        is about to begin there.
+    def _check_reader(self, host: Host, request: StartRequest, place: Place) -> None:
+        """Check the start of a slot that has not written to this volume itself.
+
+        If another service has written to the volume, that service must have done so on this host or be about to start
+        here.
         """
         id, service, node = request.labels.deployment, service_of(request.labels.slot), request.labels.node
         others = {
             slot: home
-            for (of, slot, volume), home in self._homes.items()
-            if (of, volume) == (id, place.volume) and service_of(slot) != service
+            for (deployment_id, slot, volume), home in self._homes.items()
+            if (deployment_id, volume) == (id, place.volume) and service_of(slot) != service
         }
         deployment = None if host.agent is None else host.agent.deployments.get(id)
         kept = () if deployment is None else deployment.state.promises_of(node)
-        beside = {service_of(promise.slot) for promise in kept} | self._writers.get(place, set())
-        if not beside.isdisjoint(map(service_of, others)) or self._was_moved(host, others):
+        local_services = {service_of(promise.slot) for promise in kept} | self._writers.get(place, set())
+        if not local_services.isdisjoint(map(service_of, others)) or self._was_moved(host, others):
             return
         wanted = {slot for slot in others if deployment is not None and is_expected(deployment.state.spec, slot)}
         for slot, home in others.items():
             if slot not in wanted and service_of(slot) in map(service_of, wanted):
-                continue  # Scaled away: readers belong with the replicas that are left.
+                continue  # The writer was scaled down, so readers belong with the remaining replicas.
             if not self._is_given_up(host, id, home) and self._could_know(host, request, slot, home):
-                self._lacks(host, request, slot, home)
+                self._report_missing_data(host, request, slot, home)
                 return
 
-    def _lacks(self, host: Host, request: StartRequest, writer: Slot, home: Home) -> None:
+    def _report_missing_data(self, host: Host, request: StartRequest, writer: Slot, home: Home) -> None:
         slot, volume, where = request.labels.slot, home.place.volume, home.place.host
-        who = "it" if writer == slot else writer
-        self.found(self._cluster, f"{host.name} starts {slot} without what {who} wrote to {volume} on {where}")
+        writer_name = "it" if writer == slot else writer
+        self.found(
+            self._cluster,
+            f"{host.name} started {slot} without the data that {writer_name} wrote to {volume} on {where}",
+        )
 
     def _was_moved(self, host: Host, homes: Mapping[Slot, Home]) -> bool:
-        """Whether an operator has moved one of these slots to ``host`` since its data are where they are."""
+        """Whether an operator has moved one of these slots to ``host`` since its data was last placed."""
         return any(
             (order.operation, order.app, order.arguments.get("slot")) == ("release", home.app, slot)
             and order.arguments.get("to") == host.name
@@ -180,14 +191,14 @@ class Histories(Checker):
         )
 
     def _could_know(self, host: Host, request: StartRequest, slot: Slot, home: Home) -> bool:
-        """Whether ``_can_know`` held when the start was asked for."""
-        known = self._asked.get((host.name, request.name))
+        """Whether the host could know of the slot's data location when it requested the container start."""
+        known = self._known_at_request.get((host.name, request.name))
         if known is None:
             return self._can_know(host, request.labels.deployment, slot, home)
         return (slot, home.place) in known
 
     def _can_know(self, host: Host, id: DeploymentId, slot: Slot, home: Home) -> bool:
-        """Whether anybody whom ``host`` hears has heard that ``slot`` keeps something at ``home``."""
+        """Whether ``host`` or a peer that it can reach has recorded that ``slot`` has data at ``home``."""
         if host.agent is None:
             return True
         knowing = (
@@ -195,65 +206,69 @@ class Histories(Checker):
             for other in self._cluster.live()
             if home.heard.get(other.name) == other.storage.losses_count(id) or _mentions(other, id, slot, home.node)
         )
-        # A view is late: what the network has cut off may look alive for some seconds.
-        reaches = self._cluster.network.reaches
+        # Membership lags behind: a disconnected peer may look alive for some seconds.
+        connect_error = self._cluster.network.connect_error
         return any(
-            other is host or (other.node in host.agent.alive and not reaches(host.address, other.address))
+            other is host or (other.node in host.agent.alive and not connect_error(host.address, other.address))
             for other in knowing
         )
 
     def _is_given_up(self, host: Host, id: DeploymentId, home: Home) -> bool:
-        """Whether an operator has said, since the data are there, that one of those who share them may do without.
+        """Whether an operator has allowed one of the slots that share the data at ``home`` to start without it.
 
-        If nobody has answered, that counts where ``host`` has heard of it.
+        An unacknowledged ``gary release`` counts only if ``host`` has learned of the move.
         """
-        sharing = {slot for (of, slot, _), other in self._homes.items() if of == id and other.place == home.place}
+        sharing = {
+            slot
+            for (deployment_id, slot, _), other in self._homes.items()
+            if deployment_id == id and other.place == home.place
+        }
         is_heard = _has_heard_of_moves(host, id, sharing)
-        said = [order for order in self._orders.given if not _was_done_before(order, home.since_s)]
-        said = [order for order in said if order.operation != "release" or order.is_acknowledged or is_heard]
-        return any(_gives_up(order, home, sharing) for order in said) or self._is_forgotten(home)
+        commands = [order for order in self._orders.given if not _was_done_before(order, home.since_s)]
+        commands = [order for order in commands if order.operation != "release" or order.is_acknowledged or is_heard]
+        return any(_gives_up(order, home, sharing) for order in commands) or self._is_forgotten(home)
 
     def _is_forgotten(self, home: Home) -> bool:
-        """Whether the deployment was removed since it last ran there, and the host has gone for good or has left."""
-        said = [order for order in self._orders.given if not _was_done_before(order, home.started_s)]
-        has_left = any(o.operation == "leave" and o.host == home.place.host and o.error is None for o in said)
-        was_removed = any((order.operation, order.app) == ("remove", home.app) for order in said)
+        """Whether the deployment was removed after it last ran at ``home``, and that node has left or was expelled."""
+        commands = [order for order in self._orders.given if not _was_done_before(order, home.started_s)]
+        has_left = any(o.operation == "leave" and o.host == home.place.host and o.error is None for o in commands)
+        was_removed = any((order.operation, order.app) == ("remove", home.app) for order in commands)
         return was_removed and (has_left or home.node in expelled(self._cluster))
 
 
 def _is_data(mount: Mount) -> bool:
-    """Whether what is there would be missed on another host: not what every host has of its own, nor sockets."""
+    """Whether a mount holds data that another host would lack. System directories and sockets do not count."""
     if mount.type is MountType.VOLUME:
         return bool(mount.source or mount.external_name)
-    is_own = f"{mount.source}/".startswith(_OF_THE_HOST) or mount.source.endswith(".sock")
+    is_own = f"{mount.source}/".startswith(_SYSTEM_DIRECTORIES) or mount.source.endswith(".sock")
     return mount.type is MountType.BIND and not is_own
 
 
 def _was_done_before(order: Order, at_s: float) -> bool:
-    """Whether all that may come of ``order`` had come of it by then; or nothing has, since it was refused."""
+    """Whether an operator command had finished before ``at_s``, or was rejected and so had no effect."""
     if order.told_s is None or not order.is_over:
         return False
     return order.told_s < at_s or (order.error is not None and order.operation != "leave")
 
 
 def _has_heard_of_moves(host: Host, id: DeploymentId, slots: set[Slot]) -> bool:
-    """Whether the document there has an operator's word on the home of one of ``slots``."""
+    """Whether the host's document records that an operator has moved or released one of ``slots``."""
     deployment = None if host.agent is None else host.agent.deployments.get(id)
     return deployment is not None and any(m.slot in slots and m.turn > 0 for m in deployment.state.moves)
 
 
 def _gives_up(order: Order, home: Home, sharing: set[Slot]) -> bool:
-    """Whether ``order`` lets one of the slots that are ``sharing`` a home start without what is there."""
+    """Whether the operator command ``order`` lets one of the ``sharing`` slots start without the data at ``home``."""
     if order.operation == "release":
         return order.app == home.app and order.arguments["slot"] in sharing
-    # Also if the node could not leave after all: its data were given up first.
+    # This holds even if leaving failed, because the node gives up its data first.
     return order.operation == "leave" and order.host == home.place.host and bool(order.arguments.get("abandon_data"))
 
 
 def _mentions(host: Host, id: DeploymentId, slot: Slot, node: NodeId) -> bool:
-    """Whether the document there says that ``node`` keeps the slot, or its data."""
+    """Whether the host's document records that ``node`` runs the slot or has its data."""
     deployment = None if host.agent is None else host.agent.deployments.get(id)
     if deployment is None:
         return False
     state = deployment.state
-    return state.promise(node, slot) is not None or any((one.slot, one.node) == (slot, node) for one in state.homes)
+    return state.promise(node, slot) is not None or any((home.slot, home.node) == (slot, node) for home in state.homes)

@@ -1,4 +1,4 @@
-"""Rule 4: decisions are pure functions of the document and of who is alive."""
+"""Check that placement decisions depend only on the deployment's document and on which nodes are alive (rule 4)."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from simulations.host import Host
 from simulations.visibility import Edition
 
 Known = tuple[object, ...]
-"""All that a decision may depend on, but who decides."""
+"""All inputs that a placement decision may depend on. The identity of the deciding node is not one of them."""
 
 
 class Decisions(Checker):
-    """Members that hold equal documents and see the same nodes have to conclude the same, whatever else they know."""
+    """Checks that members with equal documents and equal views of the cluster make the same decisions."""
 
     name = "decisions"
-    about = "members that know the same decide the same"
+    about = "members with the same information make the same placement decisions"
 
     def __init__(self) -> None:
         super().__init__()
@@ -38,21 +38,27 @@ class Decisions(Checker):
                     continue
                 view = host.agent.view(state)
                 document = deployment.document
-                known = (id, document.epoch, document.replica.heads(), self._seen_by(host), *_else(view))
+                known = (id, document.epoch, document.replica.heads(), self._seen_by(host), *_other_inputs(view))
                 decision = self._decision_of(host, id, known, state, view)
                 other, theirs = decided.setdefault(known, (host.name, decision))
                 if theirs != decision:
-                    self.found(cluster, f"{host.name} and {other} know the same of {state.name} and decide differently")
+                    self.found(
+                        cluster,
+                        (
+                            f"{host.name} and {other} have the same information about {state.name} but make different "
+                            "decisions"
+                        ),
+                    )
 
     def _decision_of(self, host: Host, id: DeploymentId, known: Known, state: State, view: ClusterView) -> object:
-        """What follows there from what is known; found out anew when that has changed."""
+        """Return the host's decisions for a deployment, recomputing them only when their inputs have changed."""
         decided = self._decided.get((host.name, id))
         if decided is None or decided[0] != known:
             decided = self._decided[host.name, id] = known, _decision(state, view)
         return decided[1]
 
     def _seen_by(self, host: Host) -> int:
-        """A number for who is alive, as ``host`` sees it; found out anew when that has changed."""
+        """Return a hash of the nodes that ``host`` considers alive, cached until they change."""
         assert host.agent is not None
         edition, seen = Edition.of(host.agent.alive), self._alive.get(host.name)
         if seen is None or seen[0] != edition:
@@ -60,8 +66,8 @@ class Decisions(Checker):
         return seen[1]
 
 
-def _else(view: ClusterView) -> Known:
-    """What else there is in it."""
+def _other_inputs(view: ClusterView) -> Known:
+    """Return the fields of a cluster view other than its live nodes, in hashable form."""
     return view.left, _items(view.eligible), view.draining, view.behind, view.owners, view.awaited
 
 

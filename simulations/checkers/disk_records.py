@@ -1,4 +1,4 @@
-"""What is on disks, kept while it is written: what several checkers need to know, and none of them judges."""
+"""Track what agents write to their disks, as shared data for several checkers."""
 
 from __future__ import annotations
 
@@ -22,39 +22,40 @@ _READER = b"\xff" * 24
 
 
 class DiskRecords(Checker):
-    """Belongs before all checkers that read it.
+    """Records disk writes for other checkers, and must be registered before them. It reports no violations.
 
-    ``named``: whom the members of a document have named as its members, ever. ``durable``: the changes that a host's
-    disk has had. ``hosts``: those whose disks have had something of a document, or of its removal, ever.
+    - ``named``: every node that a deployment's members have ever listed as a member.
+    - ``durable``: every document change that each host's disk has ever stored.
+    - ``hosts``: every host whose disk has ever stored part of a document or its tombstone.
     """
 
     name = "books"
-    about = "reads what is on disks"
+    about = "records disk writes for the other checks"
 
     def __init__(self) -> None:
         super().__init__()
         self.named: dict[DeploymentId, set[NodeId]] = {}
         self.durable: dict[tuple[str, DeploymentId], set[bytes]] = {}
         self.hosts: dict[DeploymentId, dict[str, Host]] = {}
-        self._disks: dict[tuple[str, DeploymentId], _Read] = {}
+        self._disks: dict[tuple[str, DeploymentId], _CachedDocument] = {}
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         for write in writes:
             match write:
                 case AppendChanges(id, changes):
-                    self._knows(host, id)
+                    self._record_holder(host, id)
                     self.durable.setdefault((host.name, id), set()).update(changes)
                 case PutSnapshot(id, snapshot):
-                    self._knows(host, id)
+                    self._record_holder(host, id)
                     self.durable.setdefault((host.name, id), set()).update(changes_in(snapshot))
                 case PutRecord(Table.TOMBSTONE, id):
-                    self._knows(host, id)
+                    self._record_holder(host, id)
 
-    def _knows(self, host: Host, id: DeploymentId) -> None:
+    def _record_holder(self, host: Host, id: DeploymentId) -> None:
         self.hosts.setdefault(id, {})[host.name] = host
 
     def remember(self, id: DeploymentId, instance: str) -> bool:
-        """Whether any disk knows that instance of the deployment, be it as one that was removed."""
+        """Whether any disk has a record of this instance of the deployment, including a record of its removal."""
         for host in self.hosts.get(id, {}).values():
             buried, state = buried_on(host, id), self.on_disk(host, id)
             known = set() if state is None else {generation.instance for generation in state.specs} | state.removed
@@ -63,13 +64,13 @@ class DiskRecords(Checker):
         return False
 
     def name_members(self, host: Host, id: DeploymentId) -> None:
-        """Whom the agent on ``host`` holds to be a member has been named."""
+        """Add the nodes that the agent on ``host`` lists as members of the deployment to ``named``."""
         deployment = None if host.agent is None else host.agent.deployments.get(id)
         if deployment is not None:
             self.named.setdefault(id, set()).update(deployment.state.members)
 
     def on_disk(self, host: Host, id: DeploymentId) -> State | None:
-        """What the document on the host's disk says. What has been appended since the last look is all that is read."""
+        """Return the state of a document as stored on the host's disk. Only newly appended changes are parsed."""
         stored = host.storage.document(id)
         if stored is None:
             return None
@@ -79,7 +80,7 @@ class DiskRecords(Checker):
                 replica = Replica.load(_READER, MAPS, stored.snapshot, stored.changes)
             except CorruptReplica:
                 return None
-            read = _Read(stored, Document(replica, ""))
+            read = _CachedDocument(stored, Document(replica, ""))
         else:
             read.document.replica.apply(stored.changes[len(read.stored.changes) :], lambda *write: None)
             read.stored = stored
@@ -88,8 +89,8 @@ class DiskRecords(Checker):
 
 
 @dataclass(slots=True)
-class _Read:
-    """A document as it was on a disk."""
+class _CachedDocument:
+    """A cached, parsed copy of a document that was read from a simulated disk."""
 
     stored: StoredDocument
     document: Document
@@ -100,12 +101,12 @@ class _Read:
 
 
 def buried_on(host: Host, id: DeploymentId) -> frozenset[str]:
-    """The instances of the deployment of which the host's disk knows that they were removed."""
+    """Return the instances of the deployment that the host's disk records as removed."""
     tombstone = host.storage.record(Table.TOMBSTONE, id)
     return frozenset(msgpack.unpackb(tombstone)) if tombstone else frozenset()
 
 
 @lru_cache(64)
 def changes_in(snapshot: bytes) -> tuple[bytes, ...]:
-    """All changes that a saved document has."""
+    """Return all changes contained in a document snapshot."""
     return tuple(Replica.load(_READER, MAPS, snapshot).changes_since(()))

@@ -1,4 +1,4 @@
-"""Rule 3: a promise, a spec, a removal is on disk before any other node or the user hears of it."""
+"""Check that promises, specs and removals are written to disk before another node or the user sees them (rule 3)."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from simulations.host import Host
 
 
 class Durability(Checker):
-    """No change leaves a host whose disk does not have it; no container starts for a promise that is not on it."""
+    """Checks that a host sends only changes stored on its disk, and starts containers only for stored promises."""
 
     name = "durability"
-    about = "what is told, or acted upon, is on the teller's disk"
+    about = "a node writes a change to disk before it sends the change or acts on it"
     watches = (Send, CreateContainer, StartContainer)
 
     def __init__(self, books: DiskRecords) -> None:
@@ -31,26 +31,28 @@ class Durability(Checker):
         if isinstance(effect, Send):
             if effect.lane is Lane.BULK and not effect.peer.node.startswith(GUEST):
                 for message in messages(effect.frame):
-                    self._tells(cluster, host, message)
+                    self._check_message(cluster, host, message)
         elif isinstance(effect, CreateContainer | StartContainer):
-            self._starts(cluster, host, effect.request.labels.deployment, effect.request.labels.slot)
+            self._check_start(cluster, host, effect.request.labels.deployment, effect.request.labels.slot)
 
-    def _tells(self, cluster: Cluster, host: Host, message: Message) -> None:
+    def _check_message(self, cluster: Cluster, host: Host, message: Message) -> None:
         match message:
             case Invitation(_, id) | Snapshot(id) | Sync(id):
                 durable = self._books.durable.get((host.name, id), set())
                 unwritten = sum(change not in durable for change in carried(message))
                 if unwritten:
-                    self.found(cluster, f"{host.name} tells {unwritten} changes that are not on its disk")
+                    self.found(cluster, f"{host.name} sent {unwritten} document changes before writing them to disk")
             case LedgerStatements(statements):
-                untold = set(statements) - set(host.storage.load().records[Table.TRUST].values())
-                if untold:
-                    self.found(cluster, f"{host.name} tells {len(untold)} statements that are not on its disk")
+                unstored = set(statements) - set(host.storage.load().records[Table.TRUST].values())
+                if unstored:
+                    self.found(
+                        cluster, f"{host.name} sent {len(unstored)} trust ledger entries before writing them to disk"
+                    )
             case _:
                 pass
 
-    def _starts(self, cluster: Cluster, host: Host, id: DeploymentId, slot: Slot) -> None:
+    def _check_start(self, cluster: Cluster, host: Host, id: DeploymentId, slot: Slot) -> None:
         state = self._books.on_disk(host, id)
         mine = None if state is None else state.promise(host.node, slot)
         if mine is None or mine.state is PromiseState.WITHDRAWN:
-            self.found(cluster, f"{host.name} starts {slot} without a promise on its disk")
+            self.found(cluster, f"{host.name} started {slot} before writing its promise to run it to disk")

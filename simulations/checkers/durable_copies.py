@@ -1,4 +1,4 @@
-"""Who has what an operator was told to be done on its disk at that moment: as long as one of them has it, it holds."""
+"""Track which disks stored a command's change when it was acknowledged. It must survive while one of them does."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from simulations.operator_commands import Order
 
 
 @dataclass(frozen=True, slots=True)
-class _Bearer:
-    """``losses``: how often the disk of ``host`` had lost something of the deployment ``id`` by then."""
+class _Copy:
+    """A host that stored a command's change. ``losses`` counts its disk's earlier data losses for deployment ``id``."""
 
     host: Host
     id: DeploymentId
@@ -29,7 +29,7 @@ class _Bearer:
 
 @dataclass(slots=True)
 class _Before:
-    """What there was when an order was given."""
+    """The state of an application on all disks just before an operator command was issued."""
 
     ids: frozenset[DeploymentId]
     generations: frozenset[Generation]
@@ -37,19 +37,19 @@ class _Before:
 
 
 class DurableCopies:
-    """A witness of orders."""
+    """Observes operator commands, and records the disks that stored each acknowledged change."""
 
     def __init__(self, cluster: Cluster, books: DiskRecords) -> None:
         self._cluster = cluster
         self._books = books
         self._names: dict[DeploymentId, str] = {}
         self._before: dict[Order, _Before] = {}
-        self._bearers: dict[Order, list[_Bearer]] = {}
+        self._copies: dict[Order, list[_Copy]] = {}
         self._instances: dict[Order, frozenset[str]] = {}
 
     def given(self, order: Order) -> None:
         if order.app:
-            ids = self._called(order.app)
+            ids = self._ids_named(order.app)
             states = [state for id in ids for host in self._hosts(id) if (state := self._books.on_disk(host, id))]
             generations = frozenset(generation for state in states for generation in state.specs)
             self._before[order] = _Before(ids, generations, frozenset().union(*(state.removed for state in states)))
@@ -57,46 +57,49 @@ class DurableCopies:
     def told(self, order: Order) -> None:
         before = self._before.pop(order, None)
         if before is not None and order.is_acknowledged and order.operation in ("deploy", "scale", "remove"):
-            bearers = self._bearers[order] = []
+            copies = self._copies[order] = []
             instances: set[str] = set()
-            for id in self._called(order.app):
+            for id in self._ids_named(order.app):
                 for host in self._hosts(id):
-                    borne = self._borne(host, id, order, before)
-                    instances |= borne
-                    if borne:
-                        bearers.append(_Bearer(host, id, _node_on(host), host.storage.losses_count(id)))
+                    stored = self._stored_instances(host, id, order, before)
+                    instances |= stored
+                    if stored:
+                        copies.append(_Copy(host, id, _node_on(host), host.storage.losses_count(id)))
             self._instances[order] = frozenset(instances)
 
     def still_bear(self, order: Order) -> bool:
-        """Whether one of those that had it has lost nothing since, and is not out of the cluster for ever."""
+        """Whether a host that stored the command's change has lost no data since, and has not been expelled."""
         out = expelled(self._cluster)
         return any(
-            bearer.host.storage.losses_count(bearer.id) == bearer.losses and bearer.node not in out
-            for bearer in self._bearers.get(order, ())
+            copy.host.storage.losses_count(copy.id) == copy.losses and copy.node not in out
+            for copy in self._copies.get(order, ())
         )
 
     def saw_it_done(self, order: Order) -> bool:
-        """Whether a disk says what ``order`` wants that none said before it was given."""
+        """Whether a disk stored the change that the command asked for, and no disk had it before the command."""
         return bool(self._instances.get(order))
 
     def are_about_the_same(self, one: Order, other: Order) -> bool:
-        """Whether both were done to one instance of the deployment, as far as is known: of one that is deployed on two
-        sides of a broken network there are two.
+        """Whether two commands applied to the same instance of a deployment, as far as is known.
+
+        Deploying on both sides of a partition creates two instances.
         """
         first, second = self._instances.get(one), self._instances.get(other)
         return not (first and second) or not first.isdisjoint(second)
 
-    def _borne(self, host: Host, id: DeploymentId, order: Order, before: _Before) -> set[str]:
-        """The instances of which the disk of ``host`` says what ``order`` wants."""
+    def _stored_instances(self, host: Host, id: DeploymentId, order: Order, before: _Before) -> set[str]:
+        """Return the deployment instances for which the disk of ``host`` has newly stored the command's change."""
         state = self._books.on_disk(host, id)
         if order.operation == "remove":
             removed = frozenset() if state is None else state.removed
             return {*removed, *buried_on(host, id)} - before.removed
-        news = {} if state is None else {of: spec for of, spec in state.specs.items() if of not in before.generations}
+        news = (
+            {} if state is None else {key: spec for key, spec in state.specs.items() if key not in before.generations}
+        )
         return {generation.instance for generation, spec in news.items() if says(order, spec)}
 
-    def _called(self, app: str) -> frozenset[DeploymentId]:
-        """The documents, of whatever cluster, of deployments with that name."""
+    def _ids_named(self, app: str) -> frozenset[DeploymentId]:
+        """Return the IDs of the deployments named ``app``, in any cluster."""
         for id in self._books.hosts.keys() - self._names.keys():
             states = (self._books.on_disk(host, id) for host in self._hosts(id))
             name = next((state.name for state in states if state is not None and state.name), None)
@@ -109,15 +112,15 @@ class DurableCopies:
 
 
 def _node_on(host: Host) -> NodeId:
-    """Who the host is, by its disk; empty if that does not know."""
+    """Return the node ID stored on the host's disk, or an empty string if there is none."""
     seed = host.storage.record(Table.NODE, "seed") or b""
     return node_id_of(KeyPair(seed).public) if seed else ""
 
 
 def says(order: Order, spec: Spec, gone_back: Collection[str] = ()) -> bool:
-    """Whether ``spec`` is as ``order``, a deploy or a scale, wants the deployment to be.
+    """Whether ``spec`` matches what the deploy or scale command ``order`` asked for.
 
-    Services that have ``gone_back`` have another image, if ``order`` allows for that.
+    The rolled-back services in ``gone_back`` may have another version, if the command allows automatic rollback.
     """
     services = {service.name: service for service in spec.services}
     if order.operation == "scale":
@@ -127,8 +130,10 @@ def says(order: Order, spec: Spec, gone_back: Collection[str] = ()) -> bool:
     if ordered.value != spec.value:
         return False
     wanted = {service.name: service for service in ordered.services}
-    may_go_back = {name for name, one in wanted.items() if one.update.failure_action is FailureAction.ROLLBACK}
-    excused = may_go_back.intersection(gone_back)
+    may_roll_back = {
+        name for name, service in wanted.items() if service.update.failure_action is FailureAction.ROLLBACK
+    }
+    excused = may_roll_back.intersection(gone_back)
     return services.keys() == wanted.keys() and all(
         services[name].replicas == service.replicas
         and (version_of(services[name]) == version_of(service) or name in excused)

@@ -1,4 +1,4 @@
-"""What a spec asks for, computed from the spec and the virtual hosts.
+"""Compute the slots that a spec asks for, from the spec and the simulated hosts.
 
 These functions repeat rules that the product also implements. That is their purpose: a checker that called the
 product's own function would agree with every bug in it.

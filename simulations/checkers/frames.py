@@ -1,4 +1,4 @@
-"""Looking into frames, as those who judge them do."""
+"""Decode network frames for the checkers."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ FRAME_SIZE_BYTES_MAX = 4 * 1024 * 1024
 
 _SIZES = (0, 2**8, 2**16)
 _PAYLOADS = tuple(encode_message(Payload(bytes(size)))[:3] for size in _SIZES)
-"""How a payload begins, by its size."""
+"""The encoded prefix of a payload message, for each size class."""
 
 
 def messages(frame: bytes) -> Iterator[Message]:
-    """What agents say to each other in it."""
-    # After a partition most large frames compare views, and to read those takes long.
+    """Yield the agent-to-agent messages in a gossip frame, skipping malformed ones."""
+    # After a partition, most large frames only compare member lists, and decoding those is slow.
     if not any(start in frame for start in _PAYLOADS):
         return
     for message in decode_frame(frame, FRAME_SIZE_BYTES_MAX).messages:
@@ -35,7 +35,7 @@ def messages(frame: bytes) -> Iterator[Message]:
 
 
 def carried(message: Message) -> tuple[bytes, ...]:
-    """The changes of a document that it carries. Those that compare heads carry none."""
+    """Return the document changes that a message contains. Messages that only compare heads contain none."""
     match message:
         case Invitation(snapshot=snapshot) | Snapshot(snapshot=snapshot) if snapshot:
             return changes_in(snapshot)

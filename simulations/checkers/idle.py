@@ -1,4 +1,4 @@
-"""Rule 6: no write in a loop. With nothing happening documents do not grow and only probes are sent."""
+"""Check that an idle cluster is quiet: documents do not grow, writes stop, and only probes are sent (rule 6)."""
 
 from __future__ import annotations
 
@@ -10,56 +10,57 @@ from simulations.checkers.membership import staying
 from simulations.cluster import Cluster
 
 QUIET_BYTES_PER_S = 1_000.0
-"""What an agent sends at rest, at most: a ping, an ack and the comparison of documents with fellows now and then."""
+"""The traffic limit for an idle agent, which sends pings, acks and occasional document comparisons."""
 
 WRITES_MAX = 2
-"""What an agent writes of what was before the rest, at most, and once for each document: the peers that it knows, and
-what it was told last.
-"""
+"""The disk writes allowed per idle agent, plus one per document, for flushing its peer list and last updates."""
 
 
 class Quiet(Checker):
     name = "quiet"
-    about = "what was news has been told to all, and nobody goes on telling it"
+    about = "gossip has reached all agents and has stopped"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         hosts = [host for host in staying(cluster) if host.agent is not None and len(host.agent.alive) > 1]
-        telling = [host for host in hosts if host.agent is not None and host.agent.swim.has_news]
-        if telling:
-            yield f"{len(telling)} of {len(hosts)} agents, {telling[0].name} among them, still have news to tell"
+        gossiping = [host for host in hosts if host.agent is not None and host.agent.swim.has_news]
+        if gossiping:
+            yield f"{len(gossiping)} of {len(hosts)} agents, including {gossiping[0].name}, are still gossiping"
         views = Counter(host.agent.swim.digest for host in hosts if host.agent is not None)
         if len(views) > 1:
-            few = len(hosts) - max(views.values())
-            yield f"{few} of {len(hosts)} agents know something else of members or what these publish than others do"
+            differing = len(hosts) - max(views.values())
+            yield f"{differing} of {len(hosts)} agents disagree with the rest about members or their published data"
 
 
 class Steadiness(Checker):
     name = "steadiness"
-    about = "at rest no document grows, nothing is written again and again, and only probes are sent"
+    about = "in an idle cluster no document grows, disk writes stop, and only probes are sent"
 
     def __init__(self) -> None:
         super().__init__()
         self._before: tuple[float, dict[tuple[str, str], int], dict[str, int], int] | None = None
 
     def begin(self, cluster: Cluster) -> None:
-        """From now on nothing happens."""
+        """Record document sizes, write counts and traffic at the start of the idle period."""
         self._before = cluster.clock.now, _sizes(cluster), _writes(cluster), cluster.network.sent["bytes"]
 
     def end(self, cluster: Cluster) -> None:
-        """Until now nothing has happened."""
-        assert self._before is not None, "begin comes first"
+        """Report documents that grew, and excessive writes or traffic, during the idle period."""
+        assert self._before is not None, "begin() must be called before end()"
         since, sizes, writes, sent = self._before
         for (name, id), size in _sizes(cluster).items():
             before = sizes.get((name, id), 0)
             if size != before:
-                self.found(cluster, f"the document {id[:6]} of {name} grew from {before} to {size} changes at rest")
+                self.found(
+                    cluster,
+                    f"document {id[:6]} on {name} grew from {before} to {size} changes while the cluster was idle",
+                )
         held = Counter(name for name, _ in sizes)
         for name, count in _writes(cluster).items():
             if count - writes.get(name, count) > WRITES_MAX + held[name]:
-                self.found(cluster, f"{name} wrote {count - writes[name]} times at rest")
+                self.found(cluster, f"{name} wrote to disk {count - writes[name]} times while the cluster was idle")
         rate = (cluster.network.sent["bytes"] - sent) / (cluster.clock.now - since) / max(1, len(cluster.live()))
         if rate > QUIET_BYTES_PER_S:
-            self.found(cluster, f"at rest each agent sends {rate:.0f} bytes a second")
+            self.found(cluster, f"agents sent {rate:.0f} bytes per second each while the cluster was idle")
 
 
 def _sizes(cluster: Cluster) -> dict[tuple[str, str], int]:

@@ -1,4 +1,4 @@
-"""Images get to the members that need them, and to nobody else."""
+"""Check that images reach the members of a deployment that need them, and no other nodes."""
 
 from __future__ import annotations
 
@@ -22,17 +22,19 @@ WANT_S_MAX: Final = 45.0
 
 
 class Supply(Checker):
-    """The time counts in which a slot runs nowhere, who has promised it gets no byte of its image, and a fellow has
-    that. It does not count while anything is wrong with one of the two hosts, or between them.
+    """Checks that a slot does not wait too long for an image that another member has.
+
+    Time counts while the slot runs nowhere and the node that promised to run it receives no bytes of the image. It does
+    not count while a fault affects either host or the link between them.
     """
 
     name = "supply"
-    about = "no slot stays empty for want of an image that a live member within reach has"
+    about = "no slot stays down waiting for an image that a reachable member has"
 
     def __init__(self) -> None:
         super().__init__()
         self._looked_at: float | None = None
-        self._wanting_s: dict[tuple[DeploymentId, Slot], float] = {}
+        self._waiting_s: dict[tuple[DeploymentId, Slot], float] = {}
         self._stored: dict[tuple[Host, DeploymentId, str], int] = {}
 
     def look(self, cluster: Cluster) -> None:
@@ -40,20 +42,24 @@ class Supply(Checker):
         passed_s, self._looked_at = 0.0 if self._looked_at is None else now - self._looked_at, now
         if not cluster.couriers.is_used:
             return
-        running = {(one.labels.deployment, one.labels.slot) for _, one in _running(cluster, cluster.hosts)}
-        self._wanting_s = {key: for_s for key, for_s in self._wanting_s.items() if key not in running}
-        for key, said in dict(self._wants(cluster)).items():
-            before_s = self._wanting_s.get(key, 0.0)
-            self._wanting_s[key] = before_s + passed_s
+        running = {
+            (container.labels.deployment, container.labels.slot) for _, container in _running(cluster, cluster.hosts)
+        }
+        self._waiting_s = {key: for_s for key, for_s in self._waiting_s.items() if key not in running}
+        for key, message in dict(self._waiting_slots(cluster)).items():
+            before_s = self._waiting_s.get(key, 0.0)
+            self._waiting_s[key] = before_s + passed_s
             if key not in running and before_s < WANT_S_MAX <= before_s + passed_s:
-                self.found(cluster, said)
+                self.found(cluster, message)
 
-    def _wants(self, cluster: Cluster) -> Iterator[tuple[tuple[DeploymentId, Slot], str]]:
+    def _waiting_slots(self, cluster: Cluster) -> Iterator[tuple[tuple[DeploymentId, Slot], str]]:
         for id, members in _members(cluster).items():
             for host, state in members.items():
                 for slot, blob in _lacking(cluster, host, state):
-                    having = (one for one in members if one.holdings.has(id, blob) and one.node in state.members)
-                    source = next((one for one in having if _can_serve(cluster, one, host)), None)
+                    having = (
+                        member for member in members if member.holdings.has(id, blob) and member.node in state.members
+                    )
+                    source = next((member for member in having if _can_serve(cluster, member, host)), None)
                     if source is not None and not self._has_got_more(host, id, blob):
                         waits = f"{slot} of {state.name} has waited {WANT_S_MAX:g} s on {host.name}"
                         yield (id, slot), f"{waits} for an image that {source.name} has"
@@ -65,7 +71,7 @@ class Supply(Checker):
 
 
 class SameImage(Checker):
-    """Where a tag means two images and nothing is pinned, as beside agents of 0.1, that is found as well."""
+    """Checks that all replicas run the same image, even if it is not pinned, as in a cluster with Gary 0.1 agents."""
 
     name = "same image"
     about = "all replicas of a service run the same image, the one that was pinned"
@@ -80,51 +86,56 @@ class SameImage(Checker):
                     continue
                 pinned = _blob(cluster, service, host.platform)
                 if runs != (pinned.digest if pinned else first.setdefault((service.name, host.platform), runs)):
-                    than = "was pinned" if pinned else "other replicas do"
-                    yield f"{slot} of {spec.name} runs another image on {host.name} than {than}"
+                    expected = "the pinned one" if pinned else "that of the other replicas"
+                    yield f"the image of {slot} of {spec.name} on {host.name} differs from {expected}"
 
 
 class Copies(Checker):
     name = "copies"
-    about = "as many members as resilience says have each large file, and each image that is not public"
+    about = "each large file and non-public image is stored on as many members as the resilience setting requires"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         for spec, name, count, members in _copies(cluster):
             if count < min(spec.resilience, members):
-                yield f"{count} of the {members} members of {spec.name} have {name}"
+                yield f"only {count} of the {members} members of {spec.name} have {name}"
 
 
 class ContentScope(Checker):
-    """What an operator has brought to a host for a deploy that then failed may stay there for the next attempt."""
+    """Checks that only members receive and keep a deployment's images and files.
+
+    Content that an operator uploaded for a failed deploy may stay on the host for the next attempt.
+    """
 
     name = "content scope"
-    about = "only nodes that a member has named get a deployment's content, and only members keep it"
+    about = "only nodes listed as members receive a deployment's images and files, and only members keep them"
 
     def __init__(self, cluster: Cluster, books: DiskRecords) -> None:
         super().__init__()
         self._cluster = cluster
         self._books = books
         self._got: set[tuple[Host, DeploymentId, str]] = set()
-        cluster.couriers.watch(self._gets)
+        cluster.couriers.watch(self._on_transfer)
 
-    def _gets(self, sender: Host, host: Host, id: DeploymentId, blob: Blob) -> None:
+    def _on_transfer(self, sender: Host, host: Host, id: DeploymentId, blob: Blob) -> None:
         if (host, id, blob.digest) not in self._got:
             self._got.add((host, id, blob.digest))
             self._books.name_members(sender, id)
             if host.node not in self._books.named.get(id, ()):
-                said = f"{sender.name} sends content of {id[:6]} to {host.name}, whom no member has named"
-                self.found(self._cluster, said)
+                message = (
+                    f"{sender.name} sent an image or file of deployment {id[:6]} to {host.name}, which is not a member"
+                )
+                self.found(self._cluster, message)
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         for host in staying(cluster):
             assert host.agent is not None
             for id, digest in host.holdings.stored:
                 if id not in host.agent.deployments and (host, id, digest) in self._got:
-                    yield f"{host.name} keeps content of {id[:6]}, and is no member"
+                    yield f"{host.name} keeps an image or file of deployment {id[:6]} but is not a member"
 
 
 def without_images(cluster: Cluster) -> list[Spec]:
-    """The deployments with an image or a file that no member has or can pull: only an operator can bring it."""
+    """Return the deployments with an image or file that no member has or can pull, so that they need a redeploy."""
     lost = {spec.name for spec, _, count, _ in _copies(cluster) if not count}
     private = {name for name, pin in cluster.registry.tags.items() if pin.origin is Origin.PRIVATE}
     return [
@@ -135,7 +146,7 @@ def without_images(cluster: Cluster) -> list[Spec]:
 
 
 def _copies(cluster: Cluster) -> Iterator[tuple[Spec, str, int, int]]:
-    """For each blob, and each variant of an image that is not public: how many have it, of how many members."""
+    """Yield (spec, description, copies, members) for each large file and each variant of a non-public image."""
     for id, spec, members in _deployed(cluster):
         for blob in blobs_of(spec):
             yield spec, "a large file", sum(host.holdings.has(id, blob) for host in members), len(members)
@@ -159,7 +170,12 @@ def _deployed(cluster: Cluster) -> Iterator[tuple[DeploymentId, Spec, list[Host]
 
 def _running(cluster: Cluster, hosts: Sequence[Host]) -> Iterator[tuple[Host, Container]]:
     now = cluster.clock.now
-    return ((host, one) for host in hosts for one in host.engine.present(now) if one.state is ContainerState.RUNNING)
+    return (
+        (host, container)
+        for host in hosts
+        for container in host.engine.present(now)
+        if container.state is ContainerState.RUNNING
+    )
 
 
 def _blob(cluster: Cluster, service: Service, platform: str) -> Blob | None:
@@ -167,7 +183,7 @@ def _blob(cluster: Cluster, service: Service, platform: str) -> Blob | None:
 
 
 def _lacking(cluster: Cluster, host: Host, state: State) -> Iterator[tuple[Slot, Blob]]:
-    """The images that ``host`` needs for its promises and has not loaded, each with one of the slots."""
+    """Yield each image that ``host`` needs for its slots but has not loaded, together with one such slot."""
     lacking: dict[Blob, Slot] = {}
     for promise in state.promises_of(host.node):
         spec = state.specs.get(promise.generation)
@@ -180,14 +196,14 @@ def _lacking(cluster: Cluster, host: Host, state: State) -> Iterator[tuple[Slot,
 
 def _can_serve(cluster: Cluster, source: Host, host: Host) -> bool:
     return not source.holdings.damages and all(
-        _is_well(one)
-        and one.agent is not None
-        and other.node in one.agent.alive
-        and not cluster.network.reaches(one.address, other.address)
-        for one, other in ((source, host), (host, source))
+        _has_no_fault(local)
+        and local.agent is not None
+        and other.node in local.agent.alive
+        and not cluster.network.connect_error(local.address, other.address)
+        for local, other in ((source, host), (host, source))
     )
 
 
-def _is_well(host: Host) -> bool:
+def _has_no_fault(host: Host) -> bool:
     has_bad_engine = host.engine.is_down or host.engine_hangs or host.timing.engine_late_s
     return not (has_bad_engine or host.stands_still or host.late_s or host.storage.failing)

@@ -1,4 +1,4 @@
-"""After all faults: everybody sees everybody, and has heard what the cluster said."""
+"""Check that after all faults every agent sees all live nodes and has the same trust ledger."""
 
 from __future__ import annotations
 
@@ -12,38 +12,41 @@ from simulations.visibility import Sight
 
 
 def expelled(cluster: Cluster) -> set[NodeId]:
-    """Who knows to be out, and whom anybody else knows to be. Whom the expelled have expelled nobody hears."""
+    """Return the nodes that a running agent knows to be expelled, ignoring expulsions known only to expelled nodes."""
     ledgers = {host.node: host.agent.standing.ledger for host in cluster.live() if host.agent}
     out = {node for node, ledger in ledgers.items() if node in ledger.expulsions}
     return out | {other for node, ledger in ledgers.items() if node not in out for other in ledger.expulsions}
 
 
 def staying(cluster: Cluster) -> list[Host]:
-    """The live hosts whose nodes are not expelled. What those do who are is nobody's business."""
+    """Return the running hosts that are not expelled. Checkers ignore the behaviour of expelled nodes."""
     out = expelled(cluster)
     return [host for host in cluster.live() if host.node not in out]
 
 
 class Membership(Checker):
     name = "membership"
-    about = "every agent holds alive exactly those that are"
+    about = "every agent considers exactly the running nodes alive"
 
     def __init__(self) -> None:
         super().__init__()
-        self._sight = Sight()
+        self._view_checker = Sight()
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         members = staying(cluster)
         truth = {host.node for host in members}
-        for host in self._sight.mistaken(members):
+        for host in self._view_checker.mistaken(members):
             assert host.agent is not None
             seen = set(host.agent.alive)
-            yield f"{host.name} misses {len(truth - seen)} live nodes and sees {len(seen - truth)} that are none"
+            yield (
+                f"{host.name} does not see {len(truth - seen)} live nodes, and considers {len(seen - truth)} dead "
+                "or expelled nodes alive"
+            )
 
 
 class Trust(Checker):
     name = "trust"
-    about = "all have heard the same statements, and have a certificate and the secret of the one present root"
+    about = "all nodes have the same trust ledger, a certificate from the current CA, and its key if they should"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         digests: set[int] = set()
@@ -52,8 +55,8 @@ class Trust(Checker):
             standing = host.agent.standing
             digests.add(standing.ledger.digest)
             if f" by {standing.ledger.present.certificate}>" not in host.credentials.certificate:
-                yield f"{host.name} shows a certificate of another root than the present one"
+                yield f"{host.name} presents a certificate that the current CA did not sign"
             if host.vouches and not standing.vouches:
-                yield f"{host.name} does not vouch for the present root"
+                yield f"{host.name} should hold the current CA key but does not"
         if len(digests) > 1:
-            yield f"the nodes hold {len(digests)} different ledgers"
+            yield f"the nodes have {len(digests)} different versions of the trust ledger"

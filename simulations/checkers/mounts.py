@@ -1,4 +1,4 @@
-"""Secrets, configs and files are where their containers are, and are those of their generations."""
+"""Check that containers get the secrets, configs and files that belong to their version of the deployment."""
 
 from __future__ import annotations
 
@@ -16,18 +16,20 @@ from simulations.host import Host
 
 
 class Mounts(Checker):
-    """What a container should find is read in the document when its start is asked for. What it does find is what lies
-    at the paths that it was made with, when it begins to run.
+    """Compares the mounts that a container should have with the files that it really gets.
+
+    The expected mounts are read from the document when the start is requested. The real files are read from the
+    container's mount paths when it starts.
     """
 
     name = "mounts"
-    about = "no container starts without what it mounts, or with another generation's, or loses it while it runs"
+    about = "containers start with the right version of every mounted file, and keep those files while they run"
     watches = (StartContainer,)
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__()
         self._cluster = cluster
-        self._asked: dict[Labels, Service] = {}
+        self._expected: dict[Labels, Service] = {}
         cluster.driver.watch_starts(self._started)
         cluster.couriers.watch_removals(self._removed)
 
@@ -41,15 +43,17 @@ class Mounts(Checker):
         for generation, spec in deployment.state.specs.items() if deployment else ():
             service = spec.service(service_of(labels.slot))
             if str(generation) == labels.generation and service and (service.files or service.mounts):
-                self._asked[labels] = service
+                self._expected[labels] = service
 
     def _started(self, host: Host, request: StartRequest) -> None:
-        service = self._asked.get(request.labels)
+        service = self._expected.get(request.labels)
         if service is None:
             return
-        (id,) = (one.id for one in host.engine.present(self._cluster.clock.now) if one.name == request.name)
+        (id,) = (
+            container.id for container in host.engine.present(self._cluster.clock.now) if container.name == request.name
+        )
         for what in self._flaws(host, service, host.files.mounted.get(id, ())):
-            self.found(self._cluster, f"{host.name} starts {request.labels.slot} {what}")
+            self.found(self._cluster, f"{host.name} started {request.labels.slot} {what}")
 
     def _removed(self, host: Host, paths: set[str]) -> None:
         now = self._cluster.clock.now
@@ -57,7 +61,13 @@ class Mounts(Checker):
         for container in host.engine.present(now):
             for mount in host.files.mounted.get(container.id, ()) if container.id in living else ():
                 if mount.source in paths:
-                    self.found(self._cluster, f"{host.name} removes {mount.target} while {container.labels.slot} runs")
+                    self.found(
+                        self._cluster,
+                        (
+                            f"{host.name} removed the file mounted at {mount.target} while {container.labels.slot} "
+                            "was running"
+                        ),
+                    )
 
     def _flaws(self, host: Host, service: Service, mounts: tuple[Mount, ...]) -> Iterator[str]:
         sources = {mount.target: mount.source for mount in mounts}
@@ -68,22 +78,22 @@ class Mounts(Checker):
             if laid is None or payload is None:
                 yield f"without {target}"
             elif laid.digest != payload.digest:
-                yield f"with another generation's {target}"
+                yield f"with the wrong version of {target}"
         for mount in service.mounts:
             if mount.payload and not mount.read_only and sources.get(mount.target) not in host.files.own:
                 yield f"without {mount.target}"
 
 
 class Uptake(Checker):
-    """An application that has gone back by itself has the former value on purpose."""
+    """Checks that changed external secrets reach applications. A rolled-back application keeps the old value."""
 
     name = "uptake"
-    about = "applications have the present values of their external secrets"
+    about = "applications have the current values of their external secrets"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
-        states = {state.name: state for of in held(cluster).values() for state in of.values()}
+        states = {state.name: state for by_host in held(cluster).values() for state in by_host.values()}
         for name, state in states.items():
             for file in external_files(state.spec) if state.spec and not state.gone_back else ():
                 secret = states.get(PREFIX + file.external)
                 if secret and secret.spec and secret.spec.value != file.payload:
-                    yield f"{name} has another value of {file.external} than was set"
+                    yield f"{name} does not have the current value of the external secret {file.external}"

@@ -1,4 +1,4 @@
-"""What a rollout takes down stays within its limit."""
+"""Check that a rolling update takes down no more replicas at once than its parallelism allows."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ _Run = tuple[str, float]
 
 
 class Rollout(Checker):
-    """Counts the slots whose container was stopped, though it was healthy, for one that has not been so yet.
+    """Counts the slots whose healthy container was stopped for a replacement that has not become healthy yet.
 
-    What a host had promised before its disk lost something it may not know any more: then no update takes it down. Nor
-    what was healthy before it ended, with its host perhaps, and has only just started anew; nor what has become ill.
+    A stop does not count if the container was unhealthy or had only just restarted, or if the host's disk has since
+    lost data, so that it may have forgotten its promise.
 
-    A host decides when it moves its promise, and stops the container after draining it. What it hears of other slots in
-    between does not count against it.
+    A host decides to update when it moves its promise to the new generation, and stops the container after draining it.
+    Updates of other slots that it learns of in between do not count against it.
     """
 
     name = "rollout"
@@ -39,7 +39,8 @@ class Rollout(Checker):
         self._healthy: dict[tuple[str, int, DeploymentId, Slot, str], _Run] = {}
         self._down: dict[tuple[DeploymentId, str, str], dict[Slot, Host]] = {}
         self._seen_at_move: dict[tuple[str, DeploymentId, Slot], tuple[str, set[Slot]]] = {}
-        """The generation of each host's promise, and which slots it saw updated when it wrote that."""
+        """The generation of each host's promise, and the slots that the host saw as updated when it wrote that promise.
+        """
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         if host.agent is None:
@@ -60,14 +61,16 @@ class Rollout(Checker):
         assert host.agent is not None
         place, generation = (host.name, id, promise.slot), str(promise.generation)
         if place not in self._seen_at_move or self._seen_at_move[place][0] != generation:
-            seen = {one.slot for one in state.promises if state.is_current(one) and one.node in host.agent.alive}
+            seen = {
+                other.slot for other in state.promises if state.is_current(other) and other.node in host.agent.alive
+            }
             self._seen_at_move[place] = generation, seen
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         assert isinstance(effect, StopContainer)
         now = cluster.clock.now
         found = next((c for c in host.engine.present(now) if c.id == effect.container_id), None)
-        # As the agent knows it: to stop something is no promise, and does not wait for the disk.
+        # Use the agent's in-memory state, because stopping a container does not wait for a disk write.
         own = _known_to(host, found.labels.deployment) if found else None
         if found is None or own is None or not _is_up(found):
             return
@@ -83,28 +86,31 @@ class Rollout(Checker):
             return
         place = (host.name, host.storage.losses_count(id), id, slot, found.labels.fingerprint)
         if self._healthy.get(place) != _run_of(found):
-            return  # The update took nothing down that was up.
+            return  # The stopped container was not healthy, so the update took nothing down.
         down = self._down.setdefault((id, service_of(slot), str(generation)), {})
-        # That its own container became healthy an agent knows before its disk does.
+        # An agent knows that its own container is healthy before its disk does.
         known_to = [own, *(state for other in cluster.hosts if (state := self._books.on_disk(other, id)) is not None)]
         states = [state for state in known_to if state.effective == generation]
         if _has_been_healthy(states, slot):
-            return  # Somebody else keeps it.
+            return  # Another node already runs the updated slot.
         for other, stopper in list(down.items()):
-            if _has_been_healthy(states, other) or not _keeps(stopper, id, other):
+            if _has_been_healthy(states, other) or not _still_promises(stopper, id, other):
                 del down[other]
         down[slot] = host
-        # Who sees no keeper of a slot may pass it; and on two sides of a partition nobody knows of the other's.
+        # A host may skip a slot whose node it cannot see, and the sides of a partition cannot know each other's slots.
         known = [other for other, stopper in down.items() if other == slot or _knows(host, own, other, stopper)]
         moved_to, seen = self._seen_at_move.get((host.name, id, slot), ("", set()))
         if moved_to == str(mine.generation):
             known = [other for other in known if other == slot or other in seen]
-        if limit and len(known) > limit + _put_up_with(own, service, known):
-            self.found(cluster, f"{host.name} stops {slot} for an update that has {', '.join(known)} down already")
+        if limit and len(known) > limit + _tolerated_failures(own, service, known):
+            self.found(
+                cluster,
+                f"{host.name} stopped {slot} for an update, exceeding its parallelism: {', '.join(known)} are down",
+            )
 
 
-def _put_up_with(state: State, service: Service, down: Sequence[Slot]) -> int:
-    """How many of these slots have failed, as far as the service lets its update go on in spite of that."""
+def _tolerated_failures(state: State, service: Service, down: Sequence[Slot]) -> int:
+    """Return how many of the ``down`` slots have failed to update, or 0 if those failures should stop the update."""
     update = service.rollback if service.name in state.gone_back else service.update
     failed = len({trial.slot for trial in state.trials if trial.stage is Stage.FAILED}.intersection(down))
     if update is None:
@@ -132,14 +138,14 @@ def _is_of(container: Container, id: DeploymentId, slot: Slot, fingerprint: str)
 
 
 def _knows(host: Host, own: State, slot: Slot, stopper: Host) -> bool:
-    """Whether ``host`` sees ``stopper`` alive, as one that keeps something, and has heard that it moved ``slot``."""
+    """Whether ``host`` sees ``stopper`` as a live member, and knows that it has begun to update ``slot``."""
     is_there = stopper.agent is not None and not is_former_member(own, stopper.node)
     moved = own.promise(stopper.node, slot) if is_there else None
     return moved is not None and own.is_current(moved) and host.agent is not None and stopper.node in host.agent.alive
 
 
-def _keeps(host: Host, id: DeploymentId, slot: Slot) -> bool:
-    """Whether the update still has it down: a slot that lost its keeper meanwhile is down for another reason."""
+def _still_promises(host: Host, id: DeploymentId, slot: Slot) -> bool:
+    """Whether ``host`` still promises to run ``slot``. If not, the slot is down for a reason other than the update."""
     state = _known_to(host, id)
     promise = None if state is None else state.promise(host.node, slot)
     return promise is not None and promise.state is not PromiseState.WITHDRAWN

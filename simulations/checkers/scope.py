@@ -1,4 +1,4 @@
-"""Rule 2: no bytes of a document come to a node that is not its member."""
+"""Check that no part of a deployment's document reaches a node that is not its member (rule 2)."""
 
 from __future__ import annotations
 
@@ -26,8 +26,9 @@ _PASSWORD = LOGIN.fields["password"].encode()
 
 
 class Canaries:
-    """Words that are looked for in everything. Nearly always none is there, and most begin alike: so how they begin is
-    looked for first, which is much faster in large frames.
+    """Marker strings that are searched for in frames and writes to detect leaks.
+
+    They are rarely present and most share a prefix, so searching for the prefixes first is much faster in large frames.
     """
 
     def __init__(self, words: Iterable[bytes]) -> None:
@@ -43,10 +44,10 @@ class Canaries:
 
 
 class Scope(Checker):
-    """``canaries``: bytes of documents, which are looked for in every message, on every disk, in every answer."""
+    """Detects leaks by searching every message, disk write and API reply for ``canaries``, strings from documents."""
 
     name = "scope"
-    about = "no bytes of a document come to a node that no member has named"
+    about = "no part of a deployment's document reaches a node that is not listed as a member"
     watches = (Send, Reply, Notify)
 
     def __init__(self, books: DiskRecords, canaries: Iterable[bytes]) -> None:
@@ -56,17 +57,17 @@ class Scope(Checker):
         self._documents: dict[bytes, set[DeploymentId]] = {word: set() for word in self._canaries.words}
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
-        if isinstance(effect, Send):  # Nearly all are that, and patterns are slow.
+        if isinstance(effect, Send):  # Nearly all effects are sends, and ``match`` is slow.
             for word in self._canaries.found_in(effect.frame):
-                self._shows(cluster, host, effect.peer.node, word)
+                self._check_canary(cluster, host, effect.peer.node, word)
             if effect.lane is Lane.BULK and self._books.durable and not effect.peer.node.startswith(GUEST):
-                self._sends(cluster, host, effect.peer.node, effect.frame)
+                self._check_frame(cluster, host, effect.peer.node, effect.frame)
             return
         match effect:
             case Reply(item=item, error=error) if effect.command not in cluster.resolving:
-                self._tells(cluster, host, "answers at its socket", f"{item} {error}")
+                self._check_output(cluster, host, "an API reply", f"{item} {error}")
             case Notify(event):
-                self._tells(cluster, host, "says in an event", repr(event))
+                self._check_output(cluster, host, "an event", repr(event))
             case _:
                 pass
 
@@ -74,26 +75,31 @@ class Scope(Checker):
         for write in writes:
             match write:
                 case AppendChanges(id, _) | PutSnapshot(id, _):
-                    self._keeps(cluster, host, id)
+                    self._check_stored(cluster, host, id)
                 case DropDocument():
                     pass
                 case _:
                     for word in self._canaries.found_in(repr(write).encode()):
-                        self.found(cluster, f"{host.name} keeps {word!r} outside of any document")
+                        self.found(cluster, f"{host.name} stored {word!r} on disk outside a deployment's document")
 
-    def _shows(self, cluster: Cluster, host: Host, to: str, word: bytes) -> None:
+    def _check_canary(self, cluster: Cluster, host: Host, to: str, word: bytes) -> None:
         if to.startswith(GUEST):
-            self.found(cluster, f"{host.name} tells a guest of a deployment")
+            self.found(cluster, f"{host.name} sent deployment data to a node that has not joined yet")
         elif word == _PASSWORD:
-            # A member whose engine does not answer has a fellow pull.
+            # A member whose engine is unavailable asks another member to pull the image.
             deployments = () if host.agent is None else host.agent.deployments.values()
             if not any(to in deployment.state.members for deployment in deployments):
-                self.found(cluster, f"a frame from {host.name} shows a login to {to[:6]}, a node that is no fellow")
+                self.found(
+                    cluster,
+                    f"{host.name} sent registry credentials to node {to[:6]}, which shares no deployment with it",
+                )
         elif not self._may_see(host, to, word):
-            self.found(cluster, f"a frame from {host.name} shows {word!r} to {to[:6]}, a node that is no member")
+            self.found(
+                cluster, f"{host.name} leaked {word!r} to node {to[:6]}, which is not a member of that deployment"
+            )
 
     def _may_see(self, host: Host, node: str, word: bytes) -> bool:
-        """Whether a member of a document that has ``word`` has named ``node``; ``host`` may hold some of them."""
+        """Whether ``node`` has been listed as a member of a deployment whose document contains ``word``."""
         documents = self._documents[word]
         for id, deployment in host.agent.deployments.items() if host.agent is not None else ():
             if id not in documents and word in _text_of(deployment.state.specs.values()):
@@ -101,34 +107,38 @@ class Scope(Checker):
             self._books.name_members(host, id)
         return any(node in self._books.named.get(id, ()) for id in documents)
 
-    def _sends(self, cluster: Cluster, host: Host, to: str, frame: bytes) -> None:
+    def _check_frame(self, cluster: Cluster, host: Host, to: str, frame: bytes) -> None:
         for message in messages(frame):
             match message:
                 case Invitation(_, id) | Snapshot(id) | Sync(id):
                     self._books.name_members(host, id)
                     if to not in self._books.named.get(id, ()) and carried(message):
                         self.found(
-                            cluster, f"{host.name} sends document {id[:6]} to {to[:6]}, whom no member has named"
+                            cluster,
+                            (f"{host.name} sent document {id[:6]} to node {to[:6]}, which is not listed as a member"),
                         )
 
-    def _keeps(self, cluster: Cluster, host: Host, id: DeploymentId) -> None:
+    def _check_stored(self, cluster: Cluster, host: Host, id: DeploymentId) -> None:
         if host.agent is None or id not in host.agent.deployments:
             return
         founder = id not in self._books.named
         self._books.name_members(host, id)
         if not founder and host.node not in self._books.named[id]:
-            self.found(cluster, f"{host.name} holds document {id[:6]} and no member has named it")
+            self.found(cluster, f"{host.name} stores document {id[:6]} but is not listed as a member")
 
-    def _tells(self, cluster: Cluster, host: Host, how: str, said: str) -> None:
-        for word in self._canaries.found_in(said.encode()):
+    def _check_output(self, cluster: Cluster, host: Host, output: str, text: str) -> None:
+        for word in self._canaries.found_in(text.encode()):
             if word in FORMS:
-                self.found(cluster, f"what {host.name} {how} shows the value of a secret, config or file")
+                self.found(cluster, f"{output} of {host.name} reveals the value of a secret, config or file")
             elif not self._may_see(host, host.node, word):
-                self.found(cluster, f"what {host.name} {how} shows {word!r}, and it is no member")
+                self.found(
+                    cluster,
+                    f"{output} of {host.name} reveals {word!r}, although the node is not a member of that deployment",
+                )
 
 
 def _text_of(specs: Collection[Spec]) -> bytes:
-    """With the values, which no ``repr`` has."""
+    """Return ``specs`` as searchable bytes, including the secret and file values that ``repr`` omits."""
     services = [service for spec in specs for service in spec.services]
     payloads = [spec.value for spec in specs] + [file.payload for service in services for file in service.files]
     payloads += [mount.payload for service in services for mount in service.mounts]

@@ -1,4 +1,4 @@
-"""A slot that somebody keeps is not vacant: whoever takes it on starts a second container."""
+"""Check that no node takes over a slot that a live node runs, which would start a duplicate container."""
 
 from __future__ import annotations
 
@@ -17,12 +17,14 @@ from simulations.host import AnyAgent, Host
 
 
 class Vacancy(Checker):
-    """Sees promises when they are given to the disk. That a node was told of another one's promise its document shows,
-    whether the version of Gary that it runs can read it or not.
+    """Checks each new promise to run a slot when the agent submits it to the disk.
+
+    The node's document shows whether it had received another node's promise, even if its Gary version cannot parse
+    that.
     """
 
     name = "vacancy"
-    about = "nobody takes on a slot of which it was told that a live node keeps it, in good health"
+    about = "no node takes over a slot that it knows to be healthy on a live node"
     watches = (Persist,)
 
     def __init__(self) -> None:
@@ -41,16 +43,16 @@ class Vacancy(Checker):
             for mine in deployment.state.promises_of(host.node):
                 if (id, mine.slot, mine.claim) not in self._seen:
                     self._seen.add((id, mine.slot, mine.claim))
-                    for keeper in _known_keepers(agent, deployment.document, mine):
-                        name = next(other.name for other in cluster.live() if other.node == keeper)
-                        self.found(cluster, f"{host.name} takes on {mine.slot}, which {name} keeps")
+                    for runner in _known_runners(agent, deployment.document, mine):
+                        name = next(other.name for other in cluster.live() if other.node == runner)
+                        self.found(cluster, f"{host.name} took over {mine.slot}, which is healthy on {name}")
 
 
-def _known_keepers(agent: AnyAgent, document: Document, mine: Promise) -> Iterator[NodeId]:
-    """The live nodes that had said that the slot is healthy there before ``mine`` was written.
+def _known_runners(agent: AnyAgent, document: Document, mine: Promise) -> Iterator[NodeId]:
+    """Yield the live nodes that had reported the slot as healthy before the promise ``mine`` was written.
 
-    A slow disk may have held up ``mine`` until a node was back that nobody saw then. Such a promise is withdrawn before
-    it gets to the disk, unless it is at a newer generation.
+    A slow disk may delay ``mine`` until a node that looked dead is back. Such a promise is withdrawn before it reaches
+    the disk, unless it is for a newer generation.
     """
     state, place = document.state, (PROMISES, f"{mine.node}/{mine.slot}")
     for other in active_promises(state, mine.slot):

@@ -1,4 +1,4 @@
-"""Rule 1: a node writes promises only for itself."""
+"""Check that a node writes promises only for itself (rule 1)."""
 
 from __future__ import annotations
 
@@ -14,40 +14,40 @@ from simulations.host import Host
 _NODE_SIZE_BYTES = 16
 _READER = b"\xfe" * 24
 _OWN = frozenset({PROMISES, BREAKS, CARRIED})
-"""Whose keys begin with the one node that may write them."""
+"""The document maps whose keys start with the ID of the only node that may write them."""
 
 
 class Writers(Checker):
-    """Of all changes that come to any disk. The first bytes of an actor are its node's id."""
+    """Checks the author of every document change written to any disk. An actor ID starts with its node's ID."""
 
     name = "one writer"
-    about = "what a node promises was written by that node"
+    about = "each node's promises are written only by that node"
 
     def __init__(self) -> None:
         super().__init__()
         self._replicas: dict[str, Replica] = {}
         self._snapshots: set[bytes] = set()
-        self._strange: list[str] = []
+        self._violations: list[str] = []
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         for write in writes:
             match write:
                 case PutSnapshot(id, snapshot) if snapshot not in self._snapshots:
                     self._snapshots.add(snapshot)
-                    self._replicas[id] = Replica.load(_READER, MAPS, snapshot, permit=self._see)
+                    self._replicas[id] = Replica.load(_READER, MAPS, snapshot, permit=self._check_author)
                 case AppendChanges(id, changes):
                     replica = self._replicas.get(id)
                     if replica is None:
                         replica = self._replicas[id] = Replica(_READER, MAPS)
-                    replica.apply(changes, self._see)
+                    replica.apply(changes, self._check_author)
                 case _:
                     continue
-            for said in self._strange:
-                self.found(cluster, f"{said}, as the disk of {host.name} says")
-            self._strange.clear()
+            for violation in self._violations:
+                self.found(cluster, f"{violation} (found on the disk of {host.name})")
+            self._violations.clear()
 
-    def _see(self, actor: bytes, name: str, key: str, before: bytes | None, after: bytes) -> str | None:
+    def _check_author(self, actor: bytes, name: str, key: str, before: bytes | None, after: bytes) -> str | None:
         author, owner = actor[:_NODE_SIZE_BYTES].hex(), key.partition("/")[0]
         if name in _OWN and owner != author:
-            self._strange.append(f"{author[:6]} wrote {name}/{key[:6]}")
+            self._violations.append(f"node {author[:6]} wrote {name}/{key[:6]}, which belongs to another node")
         return None

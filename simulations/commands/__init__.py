@@ -1,7 +1,7 @@
-"""What ``gary simulate``, and ``python -m simulations``, can do: a module for each command.
+"""The subcommands of ``gary simulate`` and ``python -m simulations``, one module each.
 
-Each has a docstring whose first line is the command's help, ``add_arguments(parser)`` and ``run(options)``, which
-returns the exit code. Data goes to stdout, talk to stderr.
+Each module has a docstring that is its help text, ``add_arguments(parser)``, and ``run(options)``, which returns the
+exit code. Results go to stdout, and progress and errors to stderr.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from simulations.compilation import CompilationFailed, compiled, default_cache, 
 COMMANDS: Final = ("run", "replay", "sweep", "scenarios", "seeds", "lifeguard", "growth", "churn", "tradeoff")
 COMPILED: Final = "--compiled"
 DEFAULT: Final = "run"
-"""The command of a command line that names none."""
+"""The subcommand that runs if the command line names none."""
 
 
 def parser(prog: str, name: str) -> argparse.ArgumentParser:
-    """The command line of one command."""
+    """Return the argument parser of the subcommand ``name``."""
     module = import_module(f"simulations.commands.{name}")
     own: dict[str, Any] = {"prog": prog if name == DEFAULT else f"{prog} {name}"}
     about = (module.__doc__ or "").strip()
@@ -29,14 +29,14 @@ def parser(prog: str, name: str) -> argparse.ArgumentParser:
         about += (
             "\n\nOther commands: " + ", ".join(other for other in COMMANDS if other != DEFAULT) + " (each has --help)"
         )
-    made = argparse.ArgumentParser(
+    command_parser = argparse.ArgumentParser(
         description=about.replace("%", "%%"), formatter_class=argparse.RawDescriptionHelpFormatter, **own
     )
-    made.add_argument(
-        COMPILED, action="store_true", help="compile once what runs most, and run that: half as fast again"
+    command_parser.add_argument(
+        COMPILED, action="store_true", help="compile the simulator with mypyc (cached) to run about 1.5 times as fast"
     )
-    module.add_arguments(made)
-    return made
+    module.add_arguments(command_parser)
+    return command_parser
 
 
 def run(arguments: list[str], prog: str = "python -m simulations") -> int:

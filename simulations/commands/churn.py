@@ -1,6 +1,6 @@
-"""What churn costs: 2,000 agents, 1 % of them replaced every minute; bytes a second, mean and p99, and who misses what.
+"""Measure gossip traffic and failure detection while 1 % of 2,000 agents are replaced every minute.
 
-Exits with 1 if it costs more than it may, or anybody is held dead by mistake or ends with another view.
+Exits with 1 if traffic exceeds its limits, a live member is declared dead, or the member lists differ at the end.
 """
 
 from __future__ import annotations
@@ -13,25 +13,25 @@ from simulations.trials import collect_seldom
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """How many, for how long, how fast."""
-    parser.add_argument("--agents", type=int, default=churn.AGENTS, help="how many (default: %(default)s)")
-    parser.add_argument("--seed", type=int, default=1, help="decides everything that is random (default: %(default)s)")
+    """Add the options for cluster size, random seed, duration and replacement rate."""
+    parser.add_argument("--agents", type=int, default=churn.AGENTS, help="number of agents (default: %(default)s)")
+    parser.add_argument("--seed", type=int, default=1, help="random seed (default: %(default)s)")
     parser.add_argument(
-        "--duration", type=int, default=churn.DURATION_S, metavar="S", help="seconds measured (default: %(default)s)"
+        "--duration", type=int, default=churn.DURATION_S, metavar="S", help="seconds to measure (default: %(default)s)"
     )
     parser.add_argument(
         "--replaced",
         type=float,
         default=churn.REPLACED_PER_MINUTE,
         metavar="SHARE",
-        help="of the agents, each minute (default: %(default)s)",
+        help="fraction of the agents to replace per minute (default: %(default)s)",
     )
 
 
 def run(options: argparse.Namespace) -> int:
-    """1 if something of what ought to hold does not."""
+    """Run the churn experiment. Return 1 if a limit is exceeded, or 2 if the options are unusable."""
     if options.agents * options.replaced * options.duration < 120:
-        print("nobody, or one only, would be replaced in that time", file=sys.stderr)
+        print("fewer than two agents would be replaced; increase --agents, --replaced or --duration", file=sys.stderr)
         return 2
     collect_seldom()
     result = churn.churn(
@@ -40,5 +40,5 @@ def run(options: argparse.Namespace) -> int:
     print(churn.table(result), end="")
     problems = churn.problems(result)
     for problem in problems:
-        print(f"wrong: {problem}", file=sys.stderr)
+        print(f"check failed: {problem}", file=sys.stderr)
     return 1 if problems else 0

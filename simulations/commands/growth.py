@@ -1,6 +1,6 @@
-"""What a larger cluster costs each member: idle traffic, detection, spreading of news, memory; 100 to 10,000 agents.
+"""Measure how idle traffic, failure detection, gossip latency and memory scale from 100 to 10,000 agents.
 
-Exits with 1 if what ought to hold does not. The whole of it takes some minutes and 8 GB.
+Exits with 1 if any of them grows too fast. The default sizes take several minutes and 8 GB of memory.
 """
 
 from __future__ import annotations
@@ -13,22 +13,26 @@ from simulations.trials import collect_seldom
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Which sizes, and where the results go."""
+    """Add the options for cluster sizes, random seed and plot output."""
     sizes = list(growth.SIZES)
-    parser.add_argument("--agents", type=int, nargs="+", default=sizes, metavar="N", help=f"sizes (default: {sizes})")
-    parser.add_argument("--seed", type=int, default=1, help="decides everything that is random (default: %(default)s)")
-    parser.add_argument("--plots", type=outputs.plots, metavar="DIRECTORY", help="write plots there, as SVG")
+    parser.add_argument(
+        "--agents", type=int, nargs="+", default=sizes, metavar="N", help=f"cluster sizes (default: {sizes})"
+    )
+    parser.add_argument("--seed", type=int, default=1, help="random seed (default: %(default)s)")
+    parser.add_argument("--plots", type=outputs.plots, metavar="DIRECTORY", help="write SVG plots to this directory")
 
 
 def run(options: argparse.Namespace) -> int:
-    """1 if idle traffic, detection or memory grow faster than they may."""
+    """Run the growth experiment. Return 1 if idle traffic, detection time or memory grows too fast."""
     if min(options.agents) < growth.AGENTS_MIN:
-        print(f"at least {growth.AGENTS_MIN} agents: some of them die", file=sys.stderr)
+        print(
+            f"--agents must be at least {growth.AGENTS_MIN}, because the experiment kills some of them", file=sys.stderr
+        )
         return 2
     collect_seldom()
     rows = []
     for agents in options.agents:
-        print(f"{agents} agents", file=sys.stderr)
+        print(f"measuring {agents} agents", file=sys.stderr)
         rows.append(growth.grow(agents, options.seed))
     print(growth.table(rows), end="")
     if options.plots:
@@ -36,5 +40,5 @@ def run(options: argparse.Namespace) -> int:
             (options.plots / name).write_text(svg, encoding="utf-8")
     problems = growth.problems(rows)
     for problem in problems:
-        print(f"wrong: {problem}", file=sys.stderr)
+        print(f"check failed: {problem}", file=sys.stderr)
     return 1 if problems else 0

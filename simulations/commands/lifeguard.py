@@ -1,6 +1,6 @@
-"""The Lifeguard paper's experiment: false positives, latency and messages with and without its three parts.
+"""Reproduce the Lifeguard paper's experiment: compare false positives, latency and traffic with plain SWIM.
 
-Exits with 1 if what the paper found does not hold.
+Exits with 1 if the results contradict the paper.
 """
 
 from __future__ import annotations
@@ -16,19 +16,23 @@ from simulations.trials import run_all
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Which trials, and where the results go."""
+    """Add the options that select the trials, the number of workers and the output."""
     size = parser.add_mutually_exclusive_group()
-    size.add_argument("--smoke", action="store_const", const="smoke", dest="grid", help="a few seconds")
-    size.add_argument("--full", action="store_const", const="full", dest="grid", help="many more sizes and seeds: days")
-    size.add_argument("--from", type=Path, dest="results", metavar="FILE", help="show what --json wrote, run nothing")
-    parser.add_argument("--workers", type=int, default=0, help="processes (default: one for each core)")
-    parser.add_argument("--json", action="store_true", help="write all trials as JSON, no table")
-    parser.add_argument("--plots", type=outputs.plots, metavar="DIRECTORY", help="write plots there, as SVG")
+    size.add_argument("--smoke", action="store_const", const="smoke", dest="grid", help="run a tiny grid (seconds)")
+    size.add_argument(
+        "--full", action="store_const", const="full", dest="grid", help="run many more sizes and seeds (takes days)"
+    )
+    size.add_argument(
+        "--from", type=Path, dest="results", metavar="FILE", help="show results saved with --json instead of running"
+    )
+    parser.add_argument("--workers", type=int, default=0, help="number of processes (default: one per core)")
+    parser.add_argument("--json", action="store_true", help="print all trials as JSON instead of tables")
+    parser.add_argument("--plots", type=outputs.plots, metavar="DIRECTORY", help="write SVG plots to this directory")
     parser.set_defaults(grid="default")
 
 
 def run(options: argparse.Namespace) -> int:
-    """1 if what the paper found does not hold."""
+    """Run or load the Lifeguard experiment and print it. Return 1 if the results contradict the paper."""
     if options.results:
         results = from_json(options.results.read_text(encoding="utf-8"))
     else:

@@ -1,9 +1,9 @@
-"""Do a recorded run again, up to any moment, and show what an agent is and knows then.
+"""Replay a recorded simulation up to any moment, and show the state of its agents.
 
-It checks on the way that everything is as it was. Without --node: all hosts, one to a line.
+The replay is verified against the recording. Without --node, prints one line per host.
 
-  gary simulate replay run.trace --until 1m30s --node n7
-  gary simulate replay run.trace --json
+    gary simulate replay run.trace --until 1m30s --node n7
+    gary simulate replay run.trace --json
 """
 
 from __future__ import annotations
@@ -27,22 +27,22 @@ from simulations.trials import collect_seldom
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Which run, until when, and whom to show."""
-    parser.add_argument("trace", type=Path, help="what --record wrote")
+    """Add the options for the trace file, the stop time and the hosts to show."""
+    parser.add_argument("trace", type=Path, help="trace file written by --record")
     parser.add_argument(
         "--until",
         dest="until_s",
         type=duration_s,
         default=math.inf,
         metavar="TIME",
-        help="since the cluster was formed (default: to its end)",
+        help="stop this long after the cluster was formed (default: run to the end)",
     )
-    parser.add_argument("--node", metavar="HOST", help="show all about this host and its agent, as JSON")
-    parser.add_argument("--json", action="store_true", help="write all about all hosts as JSON, one to a line")
+    parser.add_argument("--node", metavar="HOST", help="print the full state of this host and its agent as JSON")
+    parser.add_argument("--json", action="store_true", help="print the full state of all hosts as JSON, one per line")
 
 
 def run(options: argparse.Namespace) -> int:
-    """1 if the run is not the same; 2 if it cannot be replayed."""
+    """Replay a trace. Return 1 if the run differs from the recording, or 2 if it cannot be replayed."""
     try:
         head, marks = decode(options.trace.read_text(encoding="utf-8", errors="replace"), __version__)
         scenario = head.scenario()
@@ -50,7 +50,7 @@ def run(options: argparse.Namespace) -> int:
         print(f"{options.trace}: {error}", file=sys.stderr)
         return 2
     except OSError as error:
-        print(f"{options.trace}: cannot be read: {error.strerror}", file=sys.stderr)
+        print(f"cannot read {options.trace}: {error.strerror}", file=sys.stderr)
         return 2
     collect_seldom()
     recorded = {mark.at_s: mark.trace for mark in marks}
@@ -60,7 +60,7 @@ def run(options: argparse.Namespace) -> int:
         for at_s in playing.steps():
             progress.update(bar, completed=at_s)
             if recorded.get(at_s, playing.cluster.trace) != playing.cluster.trace:
-                print(f"at {at_s:.1f} s this is not the run that was recorded", file=sys.stderr)
+                print(f"the replay differs from the recorded run at {at_s:.1f} s", file=sys.stderr)
                 return 1
     if options.node is None:
         if options.json:
@@ -71,7 +71,7 @@ def run(options: argparse.Namespace) -> int:
         return 0
     host = next((host for host in playing.cluster.hosts if host.name == options.node), None)
     if host is None:
-        print(f"there is no host {options.node!r}; they are n0 to n{len(playing.cluster.hosts) - 1}", file=sys.stderr)
+        print(f"unknown host {options.node!r}: expected n0 to n{len(playing.cluster.hosts) - 1}", file=sys.stderr)
         return 2
     print(json.dumps(whole_state(playing.cluster, host), indent=1))
     return 0

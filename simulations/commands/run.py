@@ -1,11 +1,11 @@
-"""Play a scenario: whole agents by the thousand in virtual time, and what becomes of them.
+"""Simulate a cluster of up to thousands of agents in virtual time, and check that it behaves correctly.
 
-Without a scenario: --nodes hosts with --deployments deployments. Exits with 1 if anything was found to be wrong, with 2
-if the run cannot begin, and with 130 after Ctrl-C, with the report so far.
+Without a scenario, simulates --nodes hosts with --deployments deployments. Exits with 1 if a check fails, with 2 if the
+run cannot start, and with 130 after Ctrl-C, which prints the report so far.
 
-  gary simulate zone-loss
-  gary simulate --nodes 2000 --deployments 200 --for 10m --seed 7 --report run.html
-  gary simulate my.toml --faults --record run.trace
+    gary simulate zone-loss
+    gary simulate --nodes 2000 --deployments 200 --for 10m --seed 7 --report run.html
+    gary simulate my.toml --faults --record run.trace
 """
 
 from __future__ import annotations
@@ -31,29 +31,43 @@ from simulations.scenarios.reader import ScenarioError
 from simulations.trace import Head, Mark
 from simulations.trials import collect_seldom
 
-PLAIN = Source("plain.toml", 'about = "Hosts and deployments, as the command line says."\nhosts = [{ count = 20 }]\n')
+PLAIN = Source("plain.toml", 'about = "A cluster defined by command-line options."\nhosts = [{ count = 20 }]\n')
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Which scenario, what to change about it, and where results go."""
-    parser.add_argument("scenario", nargs="?", help="one that comes with Gary (see: scenarios), or a file of TOML")
+    """Add the options for the scenario, its overrides and the output files."""
+    parser.add_argument(
+        "scenario", nargs="?", help="a built-in scenario (see 'gary simulate scenarios') or a TOML file"
+    )
     add_changes(parser)
-    parser.add_argument("--seed", type=int, help="decides everything that is random")
-    parser.add_argument("--record", type=outputs.file, metavar="FILE", help="write what it takes to replay the run")
-    parser.add_argument("--report", type=outputs.page, metavar="FILE", help="write a page with plots, for a browser")
-    parser.add_argument("--json", action="store_true", help="write the whole result as JSON to stdout")
+    parser.add_argument("--seed", type=int, help="random seed; the same seed reproduces the same run")
+    parser.add_argument(
+        "--record", type=outputs.file, metavar="FILE", help="write a trace file for 'gary simulate replay'"
+    )
+    parser.add_argument("--report", type=outputs.page, metavar="FILE", help="write an HTML report with plots")
+    parser.add_argument("--json", action="store_true", help="print the full result as JSON")
 
 
 def add_changes(parser: argparse.ArgumentParser) -> None:
-    """What to change about a scenario."""
-    parser.add_argument("--nodes", type=_from(1), metavar="N", help="so many hosts")
-    parser.add_argument("--deployments", type=_from(0), metavar="N", help="so many deployments like the first one")
+    """Add the options that override settings of a scenario."""
+    parser.add_argument("--nodes", type=_integer_at_least(1), metavar="N", help="number of hosts")
     parser.add_argument(
-        "--for", dest="for_s", type=duration_s, metavar="TIME", help="let things happen for so long: 10m"
+        "--deployments",
+        type=_integer_at_least(0),
+        metavar="N",
+        help="number of deployments, all like the scenario's first",
     )
-    parser.add_argument("--faults", action="store_true", help="all kinds of faults by chance, too")
     parser.add_argument(
-        "--set", action="append", default=[], metavar="KEY=VALUE", type=setting, help="a key of the scenario's file"
+        "--for", dest="for_s", type=duration_s, metavar="TIME", help="virtual time to simulate, such as 10m"
+    )
+    parser.add_argument("--faults", action="store_true", help="also inject random faults of all kinds")
+    parser.add_argument(
+        "--set",
+        action="append",
+        default=[],
+        metavar="KEY=VALUE",
+        type=setting,
+        help="override a key of the scenario file",
     )
 
 
@@ -62,7 +76,7 @@ def changes_in(options: argparse.Namespace, seed: int | None) -> Changes:
 
 
 def run(options: argparse.Namespace) -> int:
-    """1 if anything was wrong."""
+    """Run a scenario and print its report. Return 1 if a check fails, 2 for invalid input, or 130 after Ctrl-C."""
     try:
         source = find(options.scenario) if options.scenario else PLAIN
         head = Head(__version__, source, changes_in(options, options.seed))
@@ -85,7 +99,7 @@ def run(options: argparse.Namespace) -> int:
         text = "\n".join([head.encode(), *(mark.encode() for mark in marks)])
         status = max(status, outputs.write("trace", options.record, text + "\n"))
     if options.report:
-        # Drawing is an extra of its own.
+        # Needs the optional matplotlib.
         from simulations.report.page import page
 
         status = max(status, outputs.write("report", options.report, page(result)))
@@ -93,18 +107,18 @@ def run(options: argparse.Namespace) -> int:
 
 
 def refusal(scenario: Scenario) -> str:
-    """Why a run cannot begin; empty if it can."""
-    needed, there = memory_bytes(scenario), available_bytes()
-    if there is not None and needed > there:
+    """Return an error message if this machine has too little memory for the scenario, or else an empty string."""
+    needed, available = memory_bytes(scenario), available_bytes()
+    if available is not None and needed > available:
         return (
-            f"{scenario.nodes} nodes would take about {needed / 1e9:.1f} GB of memory, and {there / 1e9:.1f} GB are "
-            f"free here; run fewer nodes (--nodes) or deployments (--deployments), or on a larger machine"
+            f"cannot simulate {scenario.nodes} nodes: about {needed / 1e9:.1f} GB of memory is needed, but "
+            f"{available / 1e9:.1f} GB is free; reduce --nodes or --deployments, or use a larger machine"
         )
     return ""
 
 
 def play(run: Run) -> tuple[Result, list[Mark], bool]:
-    """Run it with a bar on stderr; gives the result, what a trace of it has, and whether Ctrl-C ended it."""
+    """Run a simulation with a progress bar. Return the result, the trace checkpoints, and whether Ctrl-C stopped it."""
     began = time.perf_counter()
     interrupted = False
     marks: list[Mark] = []
@@ -138,7 +152,7 @@ def play(run: Run) -> tuple[Result, list[Mark], bool]:
 
 
 def replay_command(scenario: str | None, changes: Changes, seed: int) -> str:
-    """The one command that does the same again."""
+    """Return the ``gary simulate`` command line that reproduces a run."""
     parts = ["gary", "simulate", *([scenario] if scenario else [])]
     for flag, value in (("--nodes", changes.nodes), ("--deployments", changes.deployments)):
         parts += [flag, str(value)] if value is not None else []
@@ -150,26 +164,26 @@ def replay_command(scenario: str | None, changes: Changes, seed: int) -> str:
 
 
 def duration_s(text: str) -> float:
-    """The type of an argument: seconds, as people write them."""
+    """Parse a command-line duration such as ``1m30s`` into seconds."""
     try:
         return units.duration_s(text)
     except ValueError as error:
         raise argparse.ArgumentTypeError(str(error)) from error
 
 
-def _from(least: int) -> Callable[[str], int]:
-    """The type of an argument: a whole number, ``least`` or more."""
+def _integer_at_least(least: int) -> Callable[[str], int]:
+    """Return an argparse type for integers that are at least ``least``."""
 
     def number(text: str) -> int:
         if not text.isdecimal() or int(text) < least:
-            raise argparse.ArgumentTypeError(f"{text!r} is not a whole number from {least} on")
+            raise argparse.ArgumentTypeError(f"{text!r} is not an integer of at least {least}")
         return int(text)
 
     return number
 
 
 def setting(text: str) -> tuple[str, str]:
-    """The type of an argument: a key, and what it gets."""
+    """Parse a ``KEY=VALUE`` command-line argument."""
     key, equals, value = text.partition("=")
     if not equals:
         raise argparse.ArgumentTypeError(f"{text!r} is not KEY=VALUE")

@@ -1,4 +1,4 @@
-"""The scenarios that come with Gary."""
+"""List the built-in simulation scenarios, or print one of them."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ from simulations.scenarios.library import find, names
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Which one to show as it is written."""
-    parser.add_argument("name", nargs="?", choices=names(), metavar="NAME", help="show this one's text, to begin from")
-    parser.add_argument("--json", action="store_true", help="write the list as JSON to stdout")
+    """Add the optional scenario name and the ``--json`` flag."""
+    parser.add_argument(
+        "name", nargs="?", choices=names(), metavar="NAME", help="print this scenario's TOML, to use as a template"
+    )
+    parser.add_argument("--json", action="store_true", help="print the list as JSON")
 
 
 def run(options: argparse.Namespace) -> int:
-    """Always 0."""
+    """Print the list of scenarios, or the file of the named one, and return 0."""
     if options.name:
         print(find(options.name).text, end="")
         return 0
@@ -31,7 +33,7 @@ def run(options: argparse.Namespace) -> int:
             )
         )
         return 0
-    table = Table("scenario", "hosts", "time", "what happens")
+    table = Table("scenario", "hosts", "time", "description")
     for name, scenario in scenarios.items():
         table.add_row(name, str(scenario.nodes), units.in_words(scenario.for_s), scenario.about)
     Console().print(table)

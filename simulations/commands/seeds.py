@@ -1,9 +1,10 @@
-"""All kinds of faults by chance, with the same seeds each time and then with fresh ones for a while.
+"""Search for bugs with random faults: first with fixed random seeds, then with new ones for a given time.
 
-Every other seed is a ``bad-day``: few hosts, many faults at a time. On every fourth of those, half of the hosts
-begin with the newest release of Gary, and agents are upgraded and go back.
-Prints the seeds, and for each that finds something the command that does it again. Exits with 1 if one of the same
-seeds did, and with --strict if any did: what a fresh seed finds was there before the change that happens to be tested.
+Odd seeds run the bad-day scenario, with few hosts and many simultaneous faults. In every fourth of those, half of the
+hosts start on the latest Gary release, and agents are upgraded and downgraded.
+
+Prints the seeds, and a replay command for each one that fails. Exits with 1 if a fixed seed fails. A new seed affects
+the exit code only with --strict, because its failure is probably unrelated to the change under test.
 """
 
 from __future__ import annotations
@@ -27,25 +28,29 @@ from simulations.trials import run_all
 BATCH = 16
 BAD_DAY = "bad-day"
 MIXED_EVERY = 8
-"""One of so many seeds mixes versions."""
+"""One in this many seeds runs a cluster with mixed Gary versions."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """How many, how large, for how long."""
+    """Add the options for the number of seeds and the size and duration of each run."""
     parser.add_argument(
-        "--nodes", type=int, default=20, metavar="N", help="hosts in every other run (default: %(default)s)"
+        "--nodes", type=int, default=20, metavar="N", help="number of hosts for even seeds (default: %(default)s)"
     )
-    parser.add_argument("--for", dest="for_", default="2m", metavar="TIME", help="of these runs (default: %(default)s)")
-    parser.add_argument("--fixed", type=int, default=40, metavar="N", help="seeds 1 to N first (default: %(default)s)")
     parser.add_argument(
-        "--fresh", default="1m", metavar="TIME", help="then fresh ones for so long (default: %(default)s)"
+        "--for", dest="for_", default="2m", metavar="TIME", help="virtual time for even seeds (default: %(default)s)"
     )
-    parser.add_argument("--strict", action="store_true", help="exit with 1 if a fresh seed finds something, too")
-    parser.add_argument("--workers", type=int, default=0, help="processes (default: one for each core)")
+    parser.add_argument(
+        "--fixed", type=int, default=40, metavar="N", help="run seeds 1 to N first (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--fresh", default="1m", metavar="TIME", help="then try new seeds for this long (default: %(default)s)"
+    )
+    parser.add_argument("--strict", action="store_true", help="also exit with 1 if a new seed fails")
+    parser.add_argument("--workers", type=int, default=0, help="number of processes (default: one per core)")
 
 
 def run(options: argparse.Namespace) -> int:
-    """1 if one of the same seeds found something, or with ``--strict`` any."""
+    """Run the seeds. Return 1 if a fixed seed fails, or with ``--strict`` if any seed fails."""
     try:
         for_s, fresh_s = units.duration_s(options.for_), units.duration_s(options.fresh)
     except ValueError as error:
@@ -59,7 +64,7 @@ def run(options: argparse.Namespace) -> int:
         trials = [bad_day(seed) if seed % 2 else replace(usual, seed=seed) for seed in seeds]
         results = run_all(play, trials, workers=options.workers)
         bad = [result for result in results if not result.is_good]
-        print(f"seeds {seeds[0]} to {seeds[-1]}: {len(bad) or 'none'} of {len(seeds)} found something", flush=True)
+        print(f"seeds {seeds[0]} to {seeds[-1]}: {len(bad) or 'none'} of {len(seeds)} failed", flush=True)
         for result in bad:
             for finding in result.findings[:5]:
                 print(f"  at {finding.at_s:.1f} s, {finding.check}: {finding.said}")
@@ -76,7 +81,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def bad_day(seed: int) -> Changes:
-    """The changes to the scenario ``bad-day`` for an odd ``seed``."""
+    """Return the overrides of the ``bad-day`` scenario for an odd ``seed``."""
     if seed % MIXED_EVERY != MIXED_EVERY - 1:
         return Changes(seed=seed)
     hosts = f'[{{ count = 6 }}, {{ count = 6, release = "{releases()[-1]}" }}]'
@@ -84,7 +89,7 @@ def bad_day(seed: int) -> Changes:
 
 
 def play(changes: Changes) -> Result:
-    """One run: of a plain cluster with faults by chance, or of a bad day, which has its own."""
+    """Run one seed: a default cluster if ``changes`` enables random faults, and otherwise the ``bad-day`` scenario."""
     assert changes.seed is not None
     given = None if changes.chance else BAD_DAY
     source = PLAIN if given is None else find(given)
@@ -92,7 +97,7 @@ def play(changes: Changes) -> Result:
 
 
 def _deployments(count: int) -> tuple[str, str]:
-    """The setting of a scenario that has so many of them, at least one; every other one has data."""
+    """Return the scenario override for ``count`` deployments (at least one), half of them with a volume."""
     with_data = count // 2
     groups = [f"{{ count = {count - with_data or 1} }}"]
     if with_data:
@@ -101,6 +106,6 @@ def _deployments(count: int) -> tuple[str, str]:
 
 
 def _fresh() -> Iterator[range]:
-    """Seeds that nobody has tried, for all that can be known."""
+    """Yield batches of consecutive seeds from a random starting point, which are unlikely to have been tried."""
     for first in itertools.count(random.SystemRandom().randrange(10**6, 10**9), BATCH):
         yield range(first, first + BATCH)

@@ -1,10 +1,10 @@
-"""Play a scenario many times: with many seeds, with other measures, on all cores.
+"""Run a scenario many times in parallel, with different seeds and settings.
 
-Each result is kept in a directory, so that a sweep that was stopped goes on where it was. At the end there is one
-report of all. --vary takes a key of the scenario's file, and values; several make a grid.
+Each result is saved in a directory, so an interrupted sweep resumes where it stopped. One report covers all runs.
+--vary takes a key of the scenario file and its values; repeat it to run every combination.
 
-  gary simulate sweep zone-loss --seeds 1-100 --into sweep
-  gary simulate sweep my.toml --seeds 1-10 --vary hosts.0.count=10,30,100 --vary faults.0.lasts=10s,1m --into sweep
+    gary simulate sweep zone-loss --seeds 1-100 --into sweep
+    gary simulate sweep my.toml --seeds 1-10 --vary hosts.0.count=10,30,100 --vary faults.0.lasts=10s,1m --into sweep
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from simulations.trials import BACKENDS, DaskMissing, run_all
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """One run of a sweep. ``file``: where its result belongs."""
+    """One run of a parameter sweep. Its result is saved in ``file``."""
 
     scenario: Scenario
     replay: str
@@ -38,29 +38,45 @@ class Trial:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Which scenario, which seeds and measures, where, and on what."""
-    parser.add_argument("scenario", nargs="?", help="one that comes with Gary, or a file of TOML")
+    """Add the options for the scenario, the seeds and settings to vary, the output directory and the workers."""
+    parser.add_argument("scenario", nargs="?", help="a built-in scenario or a TOML file")
     add_changes(parser)
-    parser.add_argument("--seeds", type=_seeds, default=[1], metavar="RANGE", help="1-100, or 3,5,8 (default: 1)")
     parser.add_argument(
-        "--vary", action="append", default=[], metavar="KEY=V1,V2", type=setting, help="other values of one key"
+        "--seeds", type=_seeds, default=[1], metavar="RANGE", help="random seeds, such as 1-100 or 3,5,8 (default: 1)"
     )
     parser.add_argument(
-        "--into", type=outputs.directory, default="sweep", metavar="DIRECTORY", help="default: %(default)s"
+        "--vary",
+        action="append",
+        default=[],
+        metavar="KEY=V1,V2",
+        type=setting,
+        help="run with each of these values for a scenario key",
     )
-    parser.add_argument("--workers", type=int, default=0, help="processes (default: one for each core)")
-    parser.add_argument("--backend", choices=BACKENDS, default="loky", help="dask: on a cluster of machines")
     parser.add_argument(
-        "--scheduler", default="", metavar="ADDRESS", help="of the Dask cluster (default: this machine)"
+        "--into",
+        type=outputs.directory,
+        default="sweep",
+        metavar="DIRECTORY",
+        help="directory for the results (default: %(default)s)",
     )
-    parser.add_argument("--json", action="store_true", help="write all results as JSON to stdout, one to a line")
+    parser.add_argument("--workers", type=int, default=0, help="number of processes (default: one per core)")
+    parser.add_argument(
+        "--backend", choices=BACKENDS, default="loky", help="loky runs local processes; dask can use several machines"
+    )
+    parser.add_argument(
+        "--scheduler",
+        default="",
+        metavar="ADDRESS",
+        help="address of the Dask scheduler (default: run on this machine)",
+    )
+    parser.add_argument("--json", action="store_true", help="print all results as JSON, one per line")
 
 
 def run(options: argparse.Namespace) -> int:
-    """1 if anything was wrong in any run."""
+    """Run the sweep and write its report. Return 1 if any run fails, 2 for invalid input, or 130 after Ctrl-C."""
     try:
         trials = _trials(options)
-        impossible = next((said for trial in trials if (said := refusal(trial.scenario))), "")
+        impossible = next((message for trial in trials if (message := refusal(trial.scenario))), "")
     except ScenarioError as error:
         print(error, file=sys.stderr)
         return 2
@@ -69,7 +85,7 @@ def run(options: argparse.Namespace) -> int:
         return 2
     missing = [trial for trial in trials if not trial.file.exists()]
     if len(missing) < len(trials):
-        print(f"{len(trials) - len(missing)} of {len(trials)} runs are there already", file=sys.stderr)
+        print(f"skipping {len(trials) - len(missing)} of {len(trials)} runs that already have results", file=sys.stderr)
     interrupted = False
     try:
         run_all(
@@ -85,7 +101,7 @@ def run(options: argparse.Namespace) -> int:
         return 2
     except KeyboardInterrupt:
         interrupted = True
-        print(f"stopped; the same command goes on where it was, in {options.into}", file=sys.stderr)
+        print(f"interrupted; run the same command to resume from the results in {options.into}", file=sys.stderr)
     results = [from_json(trial.file.read_text(encoding="utf-8")) for trial in trials if trial.file.exists()]
     if options.json:
         for result in results:
@@ -94,21 +110,21 @@ def run(options: argparse.Namespace) -> int:
         show(merged_summary(results))
     status = 130 if interrupted else 0 if all(result.is_good for result in results) else 1
     if not outputs.can_draw():
-        print(f"no report as a page: {outputs.NO_PLOTS}", file=sys.stderr)
+        print(f"skipping the HTML report: {outputs.NO_PLOTS}", file=sys.stderr)
         return status
-    # Drawing is an extra of its own.
+    # Needs the optional matplotlib.
     from simulations.report.merged import merged_page
 
     return max(status, outputs.write("report", options.into / "report.html", merged_page(results)))
 
 
 def play(trial: Trial) -> str:
-    """Its result, as JSON: it may be played on another machine."""
+    """Run one trial and return its result as JSON, since it may run on another machine."""
     return Run(trial.scenario, trial.replay).to_the_end().to_json()
 
 
 def keep(file: Path, text: str) -> None:
-    """Write a result as a whole or not at all."""
+    """Write a result file atomically."""
     unfinished = file.with_suffix(".part")
     unfinished.write_text(text, encoding="utf-8")
     unfinished.rename(file)
@@ -137,5 +153,5 @@ def _seeds(text: str) -> list[int]:
     except ValueError:
         found = []
     if not found:
-        raise argparse.ArgumentTypeError(f"{text!r} is no range of seeds such as 1-100 or 3,5,8")
+        raise argparse.ArgumentTypeError(f"invalid seed range {text!r}: expected a form such as 1-100 or 3,5,8")
     return found

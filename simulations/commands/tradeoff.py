@@ -1,6 +1,7 @@
-"""How detection time, false positives and traffic trade, with one setting changed at a time.
+"""Measure how gossip settings trade off failure detection time, false positives and traffic.
 
-Exits with 1 if the curves run the wrong way. Takes some minutes.
+Varies one setting at a time, and takes several minutes. Exits with 1 if a setting has the opposite of its expected
+effect.
 """
 
 from __future__ import annotations
@@ -13,14 +14,14 @@ from simulations.trials import run_all
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """How random, how fast, and where plots go."""
-    parser.add_argument("--seed", type=int, default=1, help="decides everything that is random (default: %(default)s)")
-    parser.add_argument("--workers", type=int, default=0, help="processes (default: one for each core)")
-    parser.add_argument("--plots", type=outputs.plots, metavar="DIRECTORY", help="write plots there, as SVG")
+    """Add the options for the random seed, the number of workers and plot output."""
+    parser.add_argument("--seed", type=int, default=1, help="random seed (default: %(default)s)")
+    parser.add_argument("--workers", type=int, default=0, help="number of processes (default: one per core)")
+    parser.add_argument("--plots", type=outputs.plots, metavar="DIRECTORY", help="write SVG plots to this directory")
 
 
 def run(options: argparse.Namespace) -> int:
-    """1 if something of what ought to hold does not."""
+    """Run the trade-off experiment. Return 1 if a setting has the opposite of its expected effect."""
     tried = [(*configuration, options.seed) for configuration in tradeoff.configurations()]
     points = run_all(tradeoff.measured, tried, workers=options.workers)
     print(tradeoff.table(points), end="")
@@ -29,5 +30,5 @@ def run(options: argparse.Namespace) -> int:
             (options.plots / name).write_text(drawing, encoding="utf-8")
     problems = tradeoff.problems(points)
     for problem in problems:
-        print(f"wrong: {problem}", file=sys.stderr)
+        print(f"check failed: {problem}", file=sys.stderr)
     return 1 if problems else 0

@@ -1,1 +1,1 @@
-"""Images and blobs without bytes: what registries and hosts have, and how it gets from one to the other."""
+"""Simulated images and blobs, which have sizes but no bytes: registries, host caches and transfers between them."""

@@ -1,4 +1,4 @@
-"""What containers mount on one virtual host. A file has no bytes, but their digest."""
+"""The files that containers mount on one simulated host. Each file is represented only by its digest."""
 
 from __future__ import annotations
 
@@ -28,9 +28,11 @@ class Laid(NamedTuple):
 
 @dataclass(eq=False)
 class Files:
-    """By path: what Gary has ``laid`` down, and the imprints of what services write, which are the host's ``own``.
+    """The mountable files of one simulated host.
 
-    ``mounted``: by container, what it was made with.
+    - ``laid``: the files that Gary has prepared, by path.
+    - ``own``: the content hash of each path that services write to.
+    - ``mounted``: the mounts that each container was created with.
     """
 
     laid: dict[str, Laid] = field(default_factory=dict)
@@ -38,41 +40,43 @@ class Files:
     mounted: dict[str, tuple[Mount, ...]] = field(default_factory=dict)
 
     def lay_down(self, question: PrepareMounts, holdings: HostContent, *, has_room: bool) -> tuple[Mount, ...]:
-        """Raises ``ContentFailed``."""
+        """Prepare a service's secrets, configs and bind mounts, and return the mounts. Raises ``ContentFailed``."""
         id, service = question.deployment, question.service
 
         def copy(payload: Payload | None, to: str) -> None:
             if payload and payload.data is None and not holdings.has(id, Blob(payload.digest, payload.size_bytes)):
-                raise ContentFailed(f"what belongs at {to} is not in the store")
+                raise ContentFailed(f"cannot prepare {to}: its content is not in the blob store")
             if not has_room and not lies_in(to, IN_MEMORY):
                 raise ContentFailed("no space left on device")
 
-        def lay(payload: Payload | None, root: str, target: str) -> str:
+        def prepare(payload: Payload | None, root: str, target: str) -> str:
             path = f"{root}/{id}/{question.fingerprint}{target}"
             if path not in self.laid:
                 if payload is None:
-                    raise ContentFailed(f"there is no value for {target}")
+                    raise ContentFailed(f"cannot prepare {target}: it has no value")
                 copy(payload, path)
                 self.laid[path] = Laid(id, question.fingerprint, payload.digest)
             return path
 
         mounts = []
         for mount in service.mounts:
-            if is_seeded(service, mount) and self._takes_seed(mount, question.seedable):
+            if is_seeded(service, mount) and self._needs_initial_contents(mount, question.seedable):
                 copy(mount.payload, mount.source)
                 self.own[mount.source] = mount.imprint or EMPTY
-            source = lay(mount.payload, ON_DISK, mount.target) if mount.read_only and mount.payload else mount.source
+            source = (
+                prepare(mount.payload, ON_DISK, mount.target) if mount.read_only and mount.payload else mount.source
+            )
             mounts.append(replace(mount, source=source, beside="", payload=None, imprint="", replaces=()))
         for path, base in question.creatable:
             if path not in self.own and base != "/" and base not in self.own:
                 raise ContentFailed(f"{base} is missing on this host")
             self.own.setdefault(path, EMPTY)
         for file in service.files:
-            source = lay(file.payload, IN_MEMORY if file.kind is FileKind.SECRET else ON_DISK, file.target)
+            source = prepare(file.payload, IN_MEMORY if file.kind is FileKind.SECRET else ON_DISK, file.target)
             mounts.append(Mount(MountType.BIND, source, file.target, read_only=True))
         return tuple(mounts)
 
-    def _takes_seed(self, mount: Mount, seedable: Collection[str]) -> bool:
+    def _needs_initial_contents(self, mount: Mount, seedable: Collection[str]) -> bool:
         if mount.source in self.own:
             return mount.imprint != self.own[mount.source] and self.own[mount.source] in mount.replaces
         if mount.source not in seedable or (mount.payload is None and mount.imprint == UNKNOWN):
@@ -92,5 +96,5 @@ class Files:
         return removed
 
     def lose(self, root: str) -> None:
-        """``IN_MEMORY`` goes with the power, ``ON_DISK`` with the state directory."""
-        self.laid = {path: one for path, one in self.laid.items() if not lies_in(path, root)}
+        """Delete the prepared files under ``root``: ``IN_MEMORY`` after a power loss, ``ON_DISK`` after a disk loss."""
+        self.laid = {path: laid_file for path, laid_file in self.laid.items() if not lies_in(path, root)}

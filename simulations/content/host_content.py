@@ -1,4 +1,4 @@
-"""The content that is on one virtual host."""
+"""The images and blobs on one simulated host."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from gary.transfer.base import Blob
 
 @dataclass(frozen=True, slots=True)
 class Permit:
-    """What a ticket allows: the ``ids`` of one deployment, for as long as that ``life`` of the agent lasts."""
+    """The access that a transfer ticket grants: the content ``ids`` of one deployment, until the agent restarts."""
 
     deployment: DeploymentId
     ids: frozenset[str]
@@ -22,9 +22,12 @@ class Permit:
 
 @dataclass(eq=False)
 class HostContent:
-    """Of the engine: the ids that are ``loaded``, what its ``tags`` mean, what Gary has ``brought`` for which
-    deployment, and which image each container ``runs``. Of the courier: how many bytes are ``stored``, and the
-    ``permits`` by their tickets' secrets. While it ``damages``, what it sends does not have its digest.
+    """The images in a simulated host's container engine, and the content in its blob store.
+
+    - ``loaded``: the image IDs in the engine. ``tags``: the image that each tag refers to.
+    - ``brought``: the images that Gary loaded, by deployment. ``runs``: the image of each container.
+    - ``stored``: the number of bytes of each blob in the store. ``permits``: issued tickets, by secret.
+    - ``damages``: whether the host corrupts the content that it sends.
     """
 
     loaded: set[str] = field(default_factory=set)
@@ -36,13 +39,13 @@ class HostContent:
     damages: bool = False
 
     def tag(self, name: str, variant: Variant, digest: str) -> None:
-        """A user has built or pulled it: it is not Gary's to remove."""
+        """Add an image that a user has built or pulled. Gary must not remove it."""
         self.loaded.add(variant.id)
         self.brought = {(deployment, id) for deployment, id in self.brought if id != variant.id}
         self.tags[name] = Pin(Origin.PRIVATE if digest else Origin.LOCAL, (variant,), digest)
 
     def bring(self, deployment: DeploymentId, id: str) -> None:
-        """Gary puts it into the engine, unless a user has."""
+        """Load an image for a deployment, and mark it as managed by Gary unless a user had already loaded it."""
         if id not in self.loaded or any(id == other for _, other in self.brought):
             self.brought.add((deployment, id))
         self.loaded.add(id)
@@ -54,7 +57,7 @@ class HostContent:
         return blob.digest in self.loaded or self.is_stored(deployment, blob)
 
     def keep(self, needed: Mapping[DeploymentId, Collection[str] | None], containers: Collection[str]) -> None:
-        """Let go of all else that Gary has brought, but for the images of ``containers``."""
+        """Remove the content that Gary fetched and no longer needs, except the images that ``containers`` use."""
 
         def is_needed(deployment: DeploymentId, id: str) -> bool:
             ids = needed.get(deployment, ())
@@ -68,7 +71,9 @@ class HostContent:
         self.brought = kept
 
     def prune(self, containers: Collection[str]) -> int:
-        """A user removes all images but those of ``containers``. How many were they?"""
+        """Remove the images that none of ``containers`` uses, like ``docker image prune --all``, and return their
+        count.
+        """
         unused = self.loaded - {self.runs.get(container) for container in containers}
         self.loaded -= unused
         self.brought = {key for key in self.brought if key[1] not in unused}

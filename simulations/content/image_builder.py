@@ -1,4 +1,4 @@
-"""Where the images of a scenario come from: operators build them, or push them to the registry."""
+"""Simulate operators who build a scenario's images or push them to the registry."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from simulations.units import Bytes
 
 @dataclass(frozen=True, slots=True)
 class Declared:
-    """An image, as a scenario has it. ``hosts``: those whose engines have it from the beginning."""
+    """An image declared in a scenario. ``hosts`` lists the hosts that have it from the start."""
 
     name: str = "registry.example/app:1"
     origin: str = Origin.LOCAL.value
@@ -24,7 +24,7 @@ class Declared:
 
 
 class ImageBuilder:
-    """``latest``: what each name means now."""
+    """Builds new versions of a scenario's images. ``latest`` maps each image name to its current version."""
 
     def __init__(self, cluster: Cluster, images: Sequence[Declared] = ()) -> None:
         self.latest: dict[str, Pin] = {}
@@ -38,7 +38,7 @@ class ImageBuilder:
                     cluster.couriers.give(host, image.name, self.latest[image.name])
 
     def make(self, name: str) -> None:
-        """The next version."""
+        """Build the next version of an image, and push it to the registry unless it is a local image."""
         image = self._declared[name]
         self._versions[name] += 1
         origin, version = Origin(image.origin), self._versions[name]
@@ -48,17 +48,17 @@ class ImageBuilder:
             self._registry.push(name, pin)
 
     def images_of(self, spec: Spec) -> dict[str, Pin]:
-        """Those that are declared."""
-        return {one.image: self.latest[one.image] for one in spec.services if one.image in self.latest}
+        """Return the latest version of each image in ``spec`` that the scenario declares."""
+        return {service.image: self.latest[service.image] for service in spec.services if service.image in self.latest}
 
 
 def as_written(spec: Spec) -> Spec:
-    """Without what a deploy has added to the file."""
+    """Return ``spec`` as it was in the Compose file, without the image pins and secret versions that a deploy adds."""
     return replace(spec, services=tuple(map(_as_written, spec.services)))
 
 
 def _as_written(service: Service) -> Service:
     files = (
-        replace(one, payload=None if one.external else one.payload, version="", origin="") for one in service.files
+        replace(file, payload=None if file.external else file.payload, version="", origin="") for file in service.files
     )
     return replace(service, pin=None, edition="", files=tuple(files))

@@ -1,4 +1,4 @@
-"""Virtual images, and the registry that has some of them."""
+"""Simulated container images and a simulated registry."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from gary.transfer.base import Blob, Content, Image, Login
 SIZE_BYTES = 50_000_000
 PLATFORM = "linux/amd64"
 LOGIN = Login({"username": "operator", "password": "the password of the simulated registry"})
-"""The only one that the registry takes."""
+"""The only credentials that the simulated registry accepts."""
 
 
 class ContentFailed(Exception):
-    """A virtual registry, engine or courier cannot do what it was asked."""
+    """A simulated registry, container engine or transfer worker could not complete a request."""
 
 
 def made(
@@ -29,7 +29,7 @@ def made(
     size_bytes: int = SIZE_BYTES,
     platforms: Sequence[str] = (PLATFORM,),
 ) -> Pin:
-    """All that can be known of an image. Each ``version`` of a name is another image."""
+    """Return the metadata of a simulated image. Each ``version`` of a name gets different digests."""
     named = sorted({normalised(each) for each in platforms})
     variants = tuple(Variant(each, _digest(f"{name} {version} {each}"), size_bytes) for each in named)
     return Pin(origin, variants, "" if origin is Origin.LOCAL else _digest(f"{name} {version}"))
@@ -39,8 +39,8 @@ def _digest(text: str) -> str:
     return f"sha256:{hashlib.sha256(text.encode()).hexdigest()}"
 
 
-def _refusal(name: str, trouble: RegistryTrouble, detail: str) -> ContentFailed:
-    return ContentFailed(str(RegistryFailure(name, trouble, detail)))
+def _refusal(name: str, failure: RegistryTrouble, detail: str) -> ContentFailed:
+    return ContentFailed(str(RegistryFailure(name, failure, detail)))
 
 
 def variant_of(pin: Pin, platform: str) -> Variant | None:
@@ -49,7 +49,7 @@ def variant_of(pin: Pin, platform: str) -> Variant | None:
 
 @dataclass(eq=False)
 class Registry:
-    """While it ``is_down`` it refuses connections; while it ``is_silent`` its clients wait until they give up."""
+    """A simulated image registry. It refuses connections while ``is_down``, and times out while ``is_silent``."""
 
     is_down: bool = False
     is_silent: bool = False
@@ -58,22 +58,22 @@ class Registry:
     _manifests: dict[str, Pin] = field(default_factory=dict)
 
     def push(self, name: str, pin: Pin) -> None:
-        """``name`` means ``pin`` from now on. What it meant before can still be pulled by its digest."""
+        """Point the tag ``name`` at the image ``pin``. The previous image can still be pulled by digest."""
         self.tags[name] = self._manifests[pin.digest] = pin
 
     def resolve(self, name: str, login: Login | None) -> Pin:
-        """What it says of ``name``: neither ids nor sizes. Raises ``ContentFailed``."""
-        pin = self._given(name, self.tags.get(name), login)
+        """Resolve a tag to its digest and platforms, without image IDs or sizes. Raises ``ContentFailed``."""
+        pin = self._authorize(name, self.tags.get(name), login)
         return replace(pin, variants=tuple(Variant(variant.platform) for variant in pin.variants))
 
     def serve(self, image: Image, login: Login | None) -> Variant:
-        """What a pull by digest gets. Raises ``ContentFailed``."""
-        variant = variant_of(self._given(image.name, self._manifests.get(image.pin.digest), login), image.platform)
+        """Return the image variant that a pull by digest downloads. Raises ``ContentFailed``."""
+        variant = variant_of(self._authorize(image.name, self._manifests.get(image.pin.digest), login), image.platform)
         if variant is None:
             raise _refusal(image.name, RegistryTrouble.NO_PLATFORM, f"no matching manifest for {image.platform}")
         return variant
 
-    def _given(self, name: str, pin: Pin | None, login: Login | None) -> Pin:
+    def _authorize(self, name: str, pin: Pin | None, login: Login | None) -> Pin:
         if self.is_down or self.is_silent:
             raise _refusal(name, RegistryTrouble.OUT_OF_REACH, "connection refused" if self.is_down else "timeout")
         if pin is None:
@@ -83,7 +83,7 @@ class Registry:
         return pin
 
     def identify(self, content: Content) -> Blob:
-        """The id and the size of ``content``, also where its pin has only a digest. Nobody is asked for that."""
+        """Return the ID and size of an image or blob, even if only its digest is known. This simulates no request."""
         if isinstance(content, Blob):
             return content
         variant = variant_of(self._manifests.get(content.pin.digest, content.pin), content.platform)

@@ -1,4 +1,4 @@
-"""Made-up values in place of those of users. They depend on names alone, so nothing real can be guessed from them."""
+"""Placeholder values for users' secrets and files. They derive only from names, so they reveal no real data."""
 
 from __future__ import annotations
 
@@ -13,30 +13,30 @@ from gary.spec.revisions import revised
 from gary.transfer.base import Blob
 
 VALUE: Final = "stand-in-value"
-"""Each made-up secret, config and file begins so."""
+"""The prefix of every placeholder secret, config and file."""
 FORMS: Final = (VALUE.encode(), base64.b64encode(VALUE.encode())[:16])
-"""How that beginning looks as it is, and in a spec."""
+"""The placeholder prefix in plain form, and base64-encoded as in a serialized spec."""
 BLOB_BYTES: Final = 5_000_000
 _WORD: Final = "stand-in"
 
 
 def small(name: str) -> Payload:
-    """A value that is in the document."""
+    """Return a placeholder value that is small enough to be stored inline in the deployment's document."""
     return Payload.of(f"{VALUE} of {name}".encode())
 
 
 def large(name: str) -> Payload:
-    """One that travels by its digest."""
+    """Return a placeholder value that is transferred as a blob and referenced by its digest."""
     return Payload(small(name).digest, BLOB_BYTES)
 
 
 def external(name: str, edition: str = "") -> Spec:
-    """To deploy it is to set that secret."""
+    """Return the spec that, when deployed, sets the external secret ``name`` to a placeholder value."""
     return secret(name, f"{VALUE} of {name} {edition}".encode())
 
 
 def with_files(service: Service) -> Service:
-    """``service`` with a small secret, a large one, an external one, a config, and a directory that it reads."""
+    """Return ``service`` with a small, a large and an external secret, a config, and a read-only directory added."""
     files = (
         File(FileKind.CONFIG, "settings", "/etc/settings", payload=small("settings")),
         File(FileKind.SECRET, "keys", "/run/secrets/keys", payload=large("keys")),
@@ -48,52 +48,61 @@ def with_files(service: Service) -> Service:
 
 
 def filled(spec: Spec) -> Spec:
-    """``spec`` with a payload wherever ``gary deploy`` would read one, and none is yet."""
+    """Return ``spec`` with placeholder contents for the secrets, configs and mounts that ``gary deploy`` would read."""
     written = [mount.source for service in spec.services for mount in service.mounts if is_seeded(service, mount)]
 
-    def mount(service: Service, one: Mount) -> Mount:
-        payload = large(one.beside)
-        if is_seeded(service, one):
-            return replace(one, payload=payload, imprint=TREE + payload.digest.partition(":")[2])
-        stays = any(lies_in(one.source, path) for path in (*written, *service.same_everywhere))
-        return replace(one, payload=payload) if one.beside and one.read_only and not stays else one
+    def mount(service: Service, entry: Mount) -> Mount:
+        payload = large(entry.beside)
+        if is_seeded(service, entry):
+            return replace(entry, payload=payload, imprint=TREE + payload.digest.partition(":")[2])
+        stays = any(lies_in(entry.source, path) for path in (*written, *service.same_everywhere))
+        return replace(entry, payload=payload) if entry.beside and entry.read_only and not stays else entry
 
     return revised(
         spec,
         lambda service: replace(
             service,
             files=tuple(
-                one if one.external or one.payload else replace(one, payload=small(one.name)) for one in service.files
+                entry if entry.external or entry.payload else replace(entry, payload=small(entry.name))
+                for entry in service.files
             ),
-            mounts=tuple(mount(service, one) for one in service.mounts),
+            mounts=tuple(mount(service, entry) for entry in service.mounts),
         ),
     )
 
 
 def edited(spec: Spec, edition: str) -> Spec:
-    """``spec`` with another value in each secret, config and read-only file of its own."""
+    """Return ``spec`` with new values in its non-external secrets, its configs and its read-only files."""
 
     def other(payload: Payload, target: str) -> Payload:
         return (large if payload.data is None else small)(f"{target} {edition}")
 
-    def file(one: File) -> File:
-        return replace(one, payload=other(one.payload, one.target)) if one.payload and not one.external else one
+    def file(entry: File) -> File:
+        return (
+            replace(entry, payload=other(entry.payload, entry.target))
+            if entry.payload and not entry.external
+            else entry
+        )
 
-    def mount(one: Mount) -> Mount:
-        return replace(one, payload=other(one.payload, one.target)) if one.payload and one.read_only else one
+    def mount(entry: Mount) -> Mount:
+        return (
+            replace(entry, payload=other(entry.payload, entry.target)) if entry.payload and entry.read_only else entry
+        )
 
     return revised(spec, lambda s: replace(s, files=tuple(map(file, s.files)), mounts=tuple(map(mount, s.mounts))))
 
 
 def blobs_of(spec: Spec) -> tuple[Blob, ...]:
-    """What an operator uploads with it."""
-    payloads = [one.payload for service in spec.services for one in service.files]
-    payloads += [one.payload for service in spec.services for one in service.mounts]
-    return tuple(dict.fromkeys(Blob(one.digest, one.size_bytes) for one in payloads if one and one.data is None))
+    """Return the blobs that ``gary deploy`` uploads together with ``spec``."""
+    payloads = [entry.payload for service in spec.services for entry in service.files]
+    payloads += [entry.payload for service in spec.services for entry in service.mounts]
+    return tuple(
+        dict.fromkeys(Blob(entry.digest, entry.size_bytes) for entry in payloads if entry and entry.data is None)
+    )
 
 
 def without_values(spec: Spec) -> Spec:
-    """``spec`` without the texts that only programs read, and into which people put passwords."""
+    """Return ``spec`` without values that may contain passwords, such as commands, environment values and labels."""
     return revised(spec, _without_values)
 
 
@@ -110,9 +119,9 @@ def _without_values(service: Service) -> Service:
         healthcheck=replace(check, test=(check.test[0], _WORD)) if check and check.test[1:] else check,
         post_start=tuple(Hook((_WORD,)) for _ in service.post_start),
         pre_stop=tuple(Hook((_WORD,)) for _ in service.pre_stop),
-        files=tuple(replace(one, payload=None, version="") for one in service.files),
+        files=tuple(replace(entry, payload=None, version="") for entry in service.files),
         mounts=tuple(
-            replace(one, options=_keys_of(one.options), labels=_keys_of(one.labels)) for one in service.mounts
+            replace(entry, options=_keys_of(entry.options), labels=_keys_of(entry.labels)) for entry in service.mounts
         ),
     )
 

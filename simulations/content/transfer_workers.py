@@ -1,6 +1,6 @@
-"""What engines and couriers do about content, on all hosts of a cluster.
+"""Simulate image pulls, blob transfers between nodes, and mount preparation for all hosts of a cluster.
 
-Whatever takes time is a generator that yields how long it waits. It ends with the agent that has asked.
+Each operation is a generator that yields the virtual time to wait. It is cancelled when the requesting agent exits.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ from simulations.network import SILENT, Network
 PORT: Final = 7948
 ANSWER_S: Final = 0.002
 STEP_S: Final = 0.05
-"""So often a transfer sees how far it has come."""
+"""The interval at which a simulated transfer advances."""
 SILENCE_S_MAX: Final = 10.0
 REGISTRY_WAIT_S: Final = 15.0
 ENGINE_WAIT_S: Final = 30.0
-"""So long a source, a registry and an engine may say nothing."""
+"""The timeouts for an unresponsive transfer source, registry and container engine."""
 ENGINE_BYTES_PER_S: Final = 200e6
 
 T = TypeVar("T")
@@ -51,9 +51,10 @@ Steps = Generator[float, None, T]
 
 
 class TransferWorkers:
-    """``bytes_per_s``: what a host sends to all who fetch there together, unless its link is narrower.
+    """Simulates the image and file operations of all hosts.
 
-    ``is_used``: some agent has looked for content.
+    ``bytes_per_s`` is a host's total upload bandwidth, unless its link is slower. ``is_used`` becomes true once any
+    agent requests content.
     """
 
     def __init__(self, clock: Clock, network: Network, counters: defaultdict[str, int]) -> None:
@@ -68,15 +69,15 @@ class TransferWorkers:
         self._tags: set[str] = set()
         self._readers: Counter[Host] = Counter()
         self._watching: list[Callable[[Host, Host, DeploymentId, Blob], None]] = []
-        self._answering: dict[type, Callable[[Host, Any], Steps[object]]] = {
-            InspectImage: self._look,
-            QueryRegistry: self._ask_registry,
+        self._handlers: dict[type, Callable[[Host, Any], Steps[object]]] = {
+            InspectImage: self._inspect_image,
+            QueryRegistry: self._query_registry,
             Pull: self._pull,
             Find: self._find,
             IssueTicket: self._issue,
             Fetch: self._fetch,
             Keep: self._keep,
-            PrepareMounts: self._lay_down,
+            PrepareMounts: self._prepare_mounts,
             CountUnpacked: self._count_unpacked,
             GuardFiles: self._guard_files,
             KeepFiles: self._keep_files,
@@ -84,12 +85,12 @@ class TransferWorkers:
         }
 
     def give(self, host: Host, name: str, pin: Pin) -> None:
-        """A user builds or pulls it on ``host``: the variant of that host, or else the first."""
+        """Simulate a user building or pulling an image on ``host``: its platform's variant, or else the first one."""
         self._tags.add(name)
         host.holdings.tag(name, variant_of(pin, host.platform) or pin.variants[0], pin.digest)
 
     def holders(self, hosts: Sequence[Host], id: str) -> list[Host]:
-        """Those of ``hosts`` that have anything of it, in their engines or stores."""
+        """Return the ``hosts`` that have all or part of the content ``id``, in their engine or their blob store."""
         return [h for h in hosts if id in h.holdings.loaded or any(id == other for _, other in h.holdings.stored)]
 
     def watch_removals(self, see: Callable[[Host, set[str]], None]) -> None:
@@ -97,28 +98,30 @@ class TransferWorkers:
         self._watching_removals.append(see)
 
     def watch(self, see: Callable[[Host, Host, DeploymentId, Blob], None]) -> None:
-        """``see`` sender, receiver and content, at each step of a transfer between nodes."""
+        """Call ``see(sender, receiver, deployment, blob)`` at each step of a transfer between nodes."""
         self._watching.append(see)
 
     def answers(self, question: IoRequest[Any]) -> bool:
-        return type(question) in self._answering
+        return type(question) in self._handlers
 
-    def ask(self, host: Host, question: IoRequest[Any], tell: Callable[[object], None]) -> None:
-        """``tell`` the answer or ``IoFailure``, in time."""
+    def ask(self, host: Host, question: IoRequest[Any], on_done: Callable[[object], None]) -> None:
+        """Start an IO request, and call ``on_done`` with the result or an ``IoFailure`` when it finishes."""
         self.is_used |= not isinstance(question, Keep | KeepFiles)
-        self._go_on(host, host.life, self._answering[type(question)](host, question), tell)
+        self._advance(host, host.life, self._handlers[type(question)](host, question), on_done)
 
-    def upload(self, host: Host, ticket: Ticket, content: Content, tell: Callable[[object], None]) -> None:
-        """An operator at ``host`` brings ``content`` to whoever has issued ``ticket``. ``tell``: as of ``ask``."""
-        self._go_on(host, host.life, self._upload(host, ticket, content), tell)
+    def upload(self, host: Host, ticket: Ticket, content: Content, on_done: Callable[[object], None]) -> None:
+        """Upload ``content`` from ``host`` to the node that issued ``ticket``, and pass the outcome to ``on_done``."""
+        self._advance(host, host.life, self._upload(host, ticket, content), on_done)
 
     def image_for(self, host: Host, service: Service) -> str:
-        """The id of what a new container would run; empty if nobody has declared it. Raises ``ImageMissing``."""
+        """Return the ID of the image that a new container would run, or "" if it is undeclared. Raises
+        ``ImageMissing``.
+        """
         name, holdings = service.image, host.holdings
         if service.pin is not None:
             id = self.registry.identify(Image(name, service.pin, host.platform)).digest
             if id not in holdings.loaded:
-                raise ImageMissing(name, "it is pinned, and not loaded")
+                raise ImageMissing(name, "the pinned image is not loaded")
             return id
         if name not in self._tags and name not in self.registry.tags:
             return ""
@@ -130,22 +133,24 @@ class TransferWorkers:
                 raise ImageMissing(name, str(error)) from error
         return holdings.tags[name].variants[0].id
 
-    def _go_on(self, host: Host, life: int, steps: Steps[object], tell: Callable[[object], None]) -> None:
+    def _advance(self, host: Host, life: int, steps: Steps[object], on_done: Callable[[object], None]) -> None:
         if host.life != life:
             steps.close()
-            tell(IoFailure("the agent has ended"))
+            on_done(IoFailure("the agent has exited"))
             return
         try:
-            self._clock.after(next(steps), self._go_on, host, life, steps, tell)
+            self._clock.after(next(steps), self._advance, host, life, steps, on_done)
         except StopIteration as end:
-            tell(end.value)
+            on_done(end.value)
         except ContentFailed as error:
-            tell(IoFailure(str(error)))
+            on_done(IoFailure(str(error)))
 
-    # Engines and the registry
+    # Container engines and the registry
 
     def _engine(self, host: Host, size_bytes: int = 0) -> Steps[None]:
-        """The engine does something with so many bytes."""
+        """Wait while the container engine processes ``size_bytes``. Raises ``ContentFailed`` if it is down or times
+        out.
+        """
         yield ANSWER_S + host.timing.engine_late_s + size_bytes / ENGINE_BYTES_PER_S
         end = self._clock.now + ENGINE_WAIT_S
         while host.engine_hangs:
@@ -164,11 +169,11 @@ class TransferWorkers:
         if self.registry.is_silent:
             yield REGISTRY_WAIT_S
 
-    def _look(self, host: Host, question: InspectImage) -> Steps[Pin | None]:
+    def _inspect_image(self, host: Host, question: InspectImage) -> Steps[Pin | None]:
         yield from self._engine(host)
         return host.holdings.tags.get(question.name)
 
-    def _ask_registry(self, host: Host, question: QueryRegistry) -> Steps[Pin]:
+    def _query_registry(self, host: Host, question: QueryRegistry) -> Steps[Pin]:
         yield from self._reach_registry(host)
         return self.registry.resolve(question.name, question.login)
 
@@ -180,14 +185,14 @@ class TransferWorkers:
             yield variant.size_bytes / self.registry.bytes_per_s
             yield from self._reach_registry(host)
             self.registry.serve(image, question.login)
-            self._need_room(host)
+            self._require_disk_space(host)
             self._counters["images_pulled"] += 1
         host.holdings.bring(question.deployment, variant.id)
         return replace(
             image.pin, variants=tuple(variant if v.platform == image.platform else v for v in image.pin.variants)
         )
 
-    # Stores
+    # Blob stores
 
     def _find(self, host: Host, question: Find) -> Steps[Presence]:
         if isinstance(question.content, Image):
@@ -214,25 +219,25 @@ class TransferWorkers:
     def _ids(self, contents: Sequence[Content]) -> frozenset[str]:
         return frozenset(self.registry.identify(content).digest for content in contents)
 
-    def _need_room(self, host: Host) -> None:
+    def _require_disk_space(self, host: Host) -> None:
         if host.storage.failing is not None:
             self._counters["content_without_room"] += 1
             raise ContentFailed("no space left on device")
 
     # Files
 
-    def _lay_down(self, host: Host, question: PrepareMounts) -> Steps[tuple[Mount, ...]]:
+    def _prepare_mounts(self, host: Host, question: PrepareMounts) -> Steps[tuple[Mount, ...]]:
         yield ANSWER_S
         self._counters["files_laid"] += 1
         return host.files.lay_down(question, host.holdings, has_room=host.storage.failing is None)
 
     def _count_unpacked(self, host: Host, question: CountUnpacked) -> Steps[dict[str, int]]:
-        """Virtual archives are unpacked in one step."""
+        """Report no unpacking progress, because simulated archives are unpacked in one step."""
         yield ANSWER_S
         return {}
 
     def _guard_files(self, host: Host, question: GuardFiles) -> Steps[None]:
-        """Virtual files have no modes."""
+        """Only take time, because simulated files have no permissions to restrict."""
         yield ANSWER_S
 
     def _keep_files(self, host: Host, question: KeepFiles) -> Steps[None]:
@@ -245,7 +250,7 @@ class TransferWorkers:
     def _search(self, host: Host, question: Search) -> Steps[tuple[str, ...]]:
         yield ANSWER_S
         found = {trail(question.salt, path): imprint for path, imprint in host.files.own.items()}
-        return tuple(found.get(one.trail, "") for one in question.sought)
+        return tuple(found.get(sought.trail, "") for sought in question.sought)
 
     # Transfers
 
@@ -274,25 +279,27 @@ class TransferWorkers:
                 failures.append(f"{source.name}: {error}")
             else:
                 return
-        raise ContentFailed("; ".join(failures) or "it is not on this host, and no other is known to have it")
+        raise ContentFailed(
+            "; ".join(failures) or "the content is not on this host, and no other host is known to have it"
+        )
 
     def _fetch_from(self, host: Host, source: Source, deployment: DeploymentId, blob: Blob) -> Steps[None]:
         sender, key = self._issuer(source.ticket), (deployment, blob.digest)
         if source.host != sender.address.rpartition(":")[0]:
-            raise ContentFailed("its certificate is not that of the ticket")
+            raise ContentFailed("the peer's certificate does not match the transfer ticket")
 
         def offered_bytes() -> int:
             if _permit(sender, source.ticket, blob, to_upload=False).deployment != deployment:
-                raise ContentFailed("the ticket is refused")
+                raise ContentFailed("the peer rejected the transfer ticket")
             if sender.holdings.damages:
                 self._counters["content_damaged"] += 1
-                raise ContentFailed("what it has sent is damaged")
+                raise ContentFailed("the received data does not match its digest")
             for see in self._watching:
                 see(sender, host, deployment, blob)
             is_exported = blob.digest in sender.holdings.loaded and not (sender.engine.is_down or sender.engine_hangs)
             return blob.size_bytes if is_exported else sender.holdings.stored.get(key, 0)
 
-        yield from self._carry(sender, host, deployment, blob, offered_bytes)
+        yield from self._transfer(sender, host, deployment, blob, offered_bytes)
         self._counters["transfers"] += 1
 
     def _upload(self, host: Host, ticket: Ticket, content: Content) -> Steps[None]:
@@ -305,19 +312,21 @@ class TransferWorkers:
             _permit(receiver, ticket, blob, to_upload=True)
             return blob.size_bytes
 
-        yield from self._carry(host, receiver, deployment, blob, offered_bytes)
+        yield from self._transfer(host, receiver, deployment, blob, offered_bytes)
         self._counters["uploads"] += 1
 
     def _issuer(self, ticket: Ticket) -> Host:
         if ticket.certificate not in self._issuers:
-            raise ContentFailed("its certificate is not that of the ticket")
+            raise ContentFailed("the peer's certificate does not match the transfer ticket")
         return self._issuers[ticket.certificate]
 
-    def _carry(
+    def _transfer(
         self, sender: Host, receiver: Host, deployment: DeploymentId, blob: Blob, offered_bytes: Callable[[], int]
     ) -> Steps[None]:
-        """Go on from what ``receiver`` has, as fast as the link allows and as far as ``sender`` has it."""
-        key, heard_at = (deployment, blob.digest), self._clock.now
+        """Transfer a blob, resuming from the bytes that ``receiver`` has, limited by the link and by what ``sender``
+        has.
+        """
+        key, progressed_at = (deployment, blob.digest), self._clock.now
         self._readers[sender] += 1
         try:
             while not receiver.holdings.is_stored(deployment, blob):
@@ -328,15 +337,15 @@ class TransferWorkers:
                 if has > had:
                     self._store(receiver, key, has)
                     self._counters["content_bytes"] += has - had
-                    heard_at = self._clock.now
-                elif self._clock.now >= heard_at + SILENCE_S_MAX:
-                    raise ContentFailed(f"nothing has come for {SILENCE_S_MAX:g} s")
+                    progressed_at = self._clock.now
+                elif self._clock.now >= progressed_at + SILENCE_S_MAX:
+                    raise ContentFailed(f"the transfer received no data for {SILENCE_S_MAX:g} s")
         finally:
             self._readers[sender] -= 1
 
     def _step_bytes(self, sender: Host, receiver: Host) -> int:
-        reaches = self._network.reaches
-        reason = reaches(receiver.address, sender.address) or reaches(sender.address, receiver.address)
+        connect_error = self._network.connect_error
+        reason = connect_error(receiver.address, sender.address) or connect_error(sender.address, receiver.address)
         if reason == SILENT:
             return 0
         if reason:
@@ -347,13 +356,13 @@ class TransferWorkers:
 
     def _store(self, host: Host, key: tuple[DeploymentId, str], size_bytes: int) -> None:
         if key not in host.holdings.stored:
-            raise ContentFailed("it is not needed any more")
-        self._need_room(host)
+            raise ContentFailed("the content is no longer needed")
+        self._require_disk_space(host)
         host.holdings.stored[key] = size_bytes
 
 
 def _permit(issuer: Host, ticket: Ticket, blob: Blob, *, to_upload: bool) -> Permit:
     permit = issuer.holdings.permits.get(ticket.secret)
     if permit is None or (permit.life, permit.to_upload) != (issuer.life, to_upload) or blob.digest not in permit.ids:
-        raise ContentFailed("the ticket is refused")
+        raise ContentFailed("the peer rejected the transfer ticket")
     return permit

@@ -1,1 +1,1 @@
-"""Everything that a datacentre does to a cluster."""
+"""The faults that a simulation can inject into hosts, disks, networks and container engines, and operator actions."""

@@ -1,4 +1,4 @@
-"""What a fault is: something that goes wrong with some hosts, and is over at some time."""
+"""The interface of injectable faults, which affect some hosts for a limited time."""
 
 from __future__ import annotations
 
@@ -13,14 +13,17 @@ from simulations.host import Host
 from simulations.operator_commands import Order
 
 Mend = Callable[[], None]
-"""Ends a fault; what it broke works again."""
+"""A function that ends a fault and restores what it broke."""
 
 
 @dataclass(frozen=True, slots=True)
 class World:
-    """What faults act on. ``start(host)``: let its agent start, and join if its disk knows no cluster any more.
-    ``holders(app)``: the hosts whose agents hold that deployment; of any, if it is empty. ``order(host, operation,
-    app, arguments)``: give a command there, about a deployment unless ``app`` is empty. ``given``: all that were.
+    """The cluster and the callbacks that a fault can use.
+
+    - ``start(host)`` starts the host's agent, and joins it again if its disk has no record of the cluster.
+    - ``holders(app)`` returns the hosts that store that deployment, or any deployment if ``app`` is empty.
+    - ``order(host, operation, app, arguments)`` issues an operator command. ``app`` is empty if none is concerned.
+    - ``given`` lists all commands issued so far.
     """
 
     cluster: Cluster
@@ -38,17 +41,18 @@ class World:
 
 
 class Fault(Protocol):
-    """A kind of fault, with its measures as fields.
+    """A kind of fault, with its parameters as fields.
 
-    ``about``: what it is, for people. ``evidence``: counters of the cluster; if it struck, one of them has grown until
-    it was over. Otherwise it proved nothing, and the run says so. No evidence: the fault is its own.
+    ``about`` describes it in reports. ``evidence`` names cluster counters, one of which must grow while the fault is
+    active; otherwise the run reports that the fault had no effect. A fault without ``evidence`` always counts as
+    effective.
     """
 
     about: ClassVar[str]
     evidence: ClassVar[tuple[str, ...]]
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        """Break it. None: there was nothing that it could break."""
+        """Inject the fault. Return a function that ends it, or None if there was nothing to affect."""
 
 
 def without_agents(
@@ -58,7 +62,7 @@ def without_agents(
     with_host: bool = False,
     meanwhile: Callable[[Host], None] = lambda host: None,
 ) -> Mend | None:
-    """The agents that run on ``hosts`` end, ``with_host`` or alone; they start again when it is over."""
+    """Kill the agents on ``hosts``, cutting the power too if ``with_host``. Return a function that restarts them."""
     struck = [host for host in hosts if host.agent is not None]
     for host in struck:
         world.cluster.kill(host, with_host=with_host)
@@ -73,4 +77,4 @@ def without_agents(
 
 
 def nothing() -> None:
-    """The end of a fault that ends by itself."""
+    """Do nothing. This is the undo function of faults that need no cleanup."""

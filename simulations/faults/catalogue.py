@@ -1,4 +1,4 @@
-"""All kinds of faults by name, and how often each comes when chance decides."""
+"""The catalogue of fault kinds by name, with their weights for random fault injection."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from simulations.faults.base import Fault
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """``weight``: how often it comes by chance, compared to the others. ``hosts_max``: how many it then strikes, and
-    ``takes_away``: whether those are then without an agent. One that ``needs_images`` comes only where the scenario
-    declares some.
+    """A fault class and its settings for random injection.
+
+    ``weight`` is its relative frequency, ``hosts_max`` the most hosts that it affects, and ``takes_away`` whether it
+    stops their agents. A fault that ``needs_images`` is injected only if the scenario declares images.
     """
 
     make: type[Fault]
@@ -25,7 +26,7 @@ class Kind:
 
 
 def name_of(fault: Fault | type[Fault]) -> str:
-    """The name of its class, in lower case and with dashes."""
+    """Return the name of a fault in scenario files: its class name in kebab case, such as ``power-loss``."""
     kind = fault if isinstance(fault, type) else type(fault)
     return re.sub(r"(?<!^)(?=[A-Z])", "-", kind.__name__).lower()
 
@@ -88,4 +89,4 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(versions.Downgrade, 0, hosts_max=2),
     Kind(versions.FinishUpgrade, 0),
 )
-"""By name."""
+"""All fault kinds, by their name in scenario files."""

@@ -1,4 +1,4 @@
-"""What happens to disks."""
+"""Disk faults: full, slow, lost, corrupted and restored disks."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from simulations.host import Host
 
 @dataclass(frozen=True, slots=True)
 class DiskFull:
-    """Nothing can be written."""
+    """A fault that makes all disk writes fail."""
 
-    about: ClassVar[str] = "disks that are full"
+    about: ClassVar[str] = "disks are full"
     evidence: ClassVar[tuple[str, ...]] = ("writes_refused",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -31,10 +31,10 @@ class DiskFull:
 
 @dataclass(frozen=True, slots=True)
 class DiskSlow:
-    """Every write takes ``factor`` times as long."""
+    """A fault that makes every disk write take ``factor`` times as long."""
 
     factor: float = 100.0
-    about: ClassVar[str] = "disks that write slowly"
+    about: ClassVar[str] = "disk writes are slow"
     evidence: ClassVar[tuple[str, ...]] = ("writes_slow",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -50,9 +50,9 @@ class DiskSlow:
 
 @dataclass(frozen=True, slots=True)
 class DiskLost:
-    """The agents end, and start again on empty disks; their containers run on."""
+    """A fault that kills agents and restarts them with empty disks. Their containers keep running."""
 
-    about: ClassVar[str] = "disks that were replaced by empty ones"
+    about: ClassVar[str] = "disks are replaced by empty ones"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -61,9 +61,9 @@ class DiskLost:
 
 @dataclass(frozen=True, slots=True)
 class DiskUnreadable:
-    """The agents end, and their disks cannot be read when they start again."""
+    """A fault that kills agents and makes their disks unreadable before they restart."""
 
-    about: ClassVar[str] = "disks that became unreadable"
+    about: ClassVar[str] = "disks become unreadable"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -72,11 +72,12 @@ class DiskUnreadable:
 
 @dataclass(frozen=True, slots=True)
 class DiskForgets:
-    """The disks say that writes are durable and keep none of them: when it is over the hosts lose power, and are back
-    with what the disks had when it began.
+    """A fault in which disks acknowledge writes without making them durable.
+
+    When it ends, the hosts lose power and restart with the disk contents from before the fault.
     """
 
-    about: ClassVar[str] = "disks that forget what they wrote when the power goes"
+    about: ClassVar[str] = "disks lose acknowledged writes in a power failure"
     evidence: ClassVar[tuple[str, ...]] = ("hosts_lost",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -85,7 +86,7 @@ class DiskForgets:
         def mend() -> None:
             for host, machine, copy in struck:
                 if host.machine != machine:
-                    continue  # Another one has taken its place meanwhile, and has a disk of its own.
+                    continue  # The host was replaced meanwhile and has a new disk.
                 if host.agent is not None:
                     world.cluster.kill(host)
                 host.storage.restore(copy)
@@ -96,9 +97,9 @@ class DiskForgets:
 
 @dataclass(frozen=True, slots=True)
 class DiskCorrupted:
-    """The agents end, and find some bytes of their documents changed when they start again."""
+    """A fault that kills agents and corrupts bytes of their stored documents before they restart."""
 
-    about: ClassVar[str] = "disks on which bytes of documents have changed"
+    about: ClassVar[str] = "stored deployment documents are corrupted"
     evidence: ClassVar[tuple[str, ...]] = ("documents_corrupted",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -110,11 +111,9 @@ class DiskCorrupted:
 
 @dataclass(frozen=True, slots=True)
 class DiskDamaged:
-    """The agents end, and find that a record of theirs is not what they wrote when they start again: who they are, whom
-    they know, what was removed, or how they stand with the cluster.
-    """
+    """A fault that kills agents and corrupts one stored record: identity, peers, tombstones or trust state."""
 
-    about: ClassVar[str] = "disks on which bytes of other records have changed"
+    about: ClassVar[str] = "stored records other than documents are corrupted"
     evidence: ClassVar[tuple[str, ...]] = ("records_damaged",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -129,9 +128,9 @@ class DiskDamaged:
 
 @dataclass(frozen=True, slots=True)
 class DiskRestored:
-    """The agents end, and start again on disks as they were up to a minute ago, and without stored content."""
+    """A fault that restarts agents from a disk backup up to a minute old, without their stored images and files."""
 
-    about: ClassVar[str] = "disks that are restored from an old copy"
+    about: ClassVar[str] = "disks are restored from an old backup"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:

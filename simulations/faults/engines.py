@@ -1,4 +1,4 @@
-"""What happens to engines and to containers."""
+"""Faults of container engines and containers: outages, hangs, false responses, crashes and failing health checks."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from simulations.units import Seconds, Share
 
 @dataclass(frozen=True, slots=True)
 class EngineDown:
-    """The engines do not answer; their containers run on."""
+    """A fault that makes container engines unavailable while their containers keep running."""
 
-    about: ClassVar[str] = "engines that do not answer"
+    about: ClassVar[str] = "container engines are unavailable"
     evidence: ClassVar[tuple[str, ...]] = ("engine_refused",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -32,9 +32,9 @@ class EngineDown:
 
 @dataclass(frozen=True, slots=True)
 class EngineRestart:
-    """The engines end, and all their containers with them; they answer again when it is over."""
+    """A fault that stops container engines together with their containers. The engines return when it ends."""
 
-    about: ClassVar[str] = "engines that end with all their containers, and start again"
+    about: ClassVar[str] = "container engines restart and stop all their containers"
     evidence: ClassVar[tuple[str, ...]] = ("engine_refused",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -45,10 +45,10 @@ class EngineRestart:
 
 @dataclass(frozen=True, slots=True)
 class EngineSlow:
-    """To start or stop a container takes ``by_s`` longer."""
+    """A fault that makes starting or stopping a container take ``by_s`` seconds longer."""
 
     by_s: Seconds = 5.0
-    about: ClassVar[str] = "engines that are slow"
+    about: ClassVar[str] = "container engines are slow"
     evidence: ClassVar[tuple[str, ...]] = ()
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -64,9 +64,9 @@ class EngineSlow:
 
 @dataclass(frozen=True, slots=True)
 class EngineHang:
-    """The engines take what they are asked, and answer when it is over."""
+    """A fault in which container engines accept requests but respond only when the fault ends."""
 
-    about: ClassVar[str] = "engines that hang"
+    about: ClassVar[str] = "container engines hang"
     evidence: ClassVar[tuple[str, ...]] = ("engine_hung",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -82,10 +82,13 @@ class EngineHang:
 
 @dataclass(frozen=True, slots=True)
 class EngineLies:
-    """With a ``chance`` an answer is not true: that a container was started, or could not be; or one is left out."""
+    """A fault in which container engines respond falsely with probability ``chance``.
+
+    An engine misreports whether a container started, or omits a container from a listing.
+    """
 
     chance: Share = 0.3
-    about: ClassVar[str] = "engines that lie"
+    about: ClassVar[str] = "container engines return false responses"
     evidence: ClassVar[tuple[str, ...]] = ("engine_lied",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -101,9 +104,9 @@ class EngineLies:
 
 @dataclass(frozen=True, slots=True)
 class ContainerCrash:
-    """On each of the hosts a container that runs, if there is one, ends by itself."""
+    """A fault that crashes one random running container on each host that has one."""
 
-    about: ClassVar[str] = "containers that end by themselves"
+    about: ClassVar[str] = "containers crash"
     evidence: ClassVar[tuple[str, ...]] = ()
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -118,10 +121,10 @@ class ContainerCrash:
 
 @dataclass(frozen=True, slots=True)
 class CrashLoop:
-    """Whatever runs on the hosts ends within ``after_s`` of its start, again and again."""
+    """A fault that repeatedly crashes every container on the hosts within ``after_s`` seconds of its start."""
 
     after_s: Seconds = 0.5
-    about: ClassVar[str] = "containers that end by themselves again and again"
+    about: ClassVar[str] = "containers crash repeatedly"
     evidence: ClassVar[tuple[str, ...]] = ("containers_crashed",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -130,9 +133,9 @@ class CrashLoop:
 
 @dataclass(frozen=True, slots=True)
 class HealthFlap:
-    """The health checks of all containers on the hosts say that they are ill; then what they said before."""
+    """A fault that makes the health checks of all running containers on the hosts fail until it ends."""
 
-    about: ClassVar[str] = "containers whose health checks fail"
+    about: ClassVar[str] = "container health checks fail"
     evidence: ClassVar[tuple[str, ...]] = ()
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -149,7 +152,10 @@ class HealthFlap:
 
 
 def keep_ending(world: World, hosts: Sequence[Host], every_s: float, fingerprints: Collection[str] = ()) -> Mend:
-    """Until it is mended, containers on ``hosts`` end: all that run, or those with one of ``fingerprints``."""
+    """Crash the containers on ``hosts`` every ``every_s`` seconds, until the returned function is called.
+
+    If ``fingerprints`` is given, only containers with one of those configuration hashes crash.
+    """
     is_over = False
 
     def end() -> None:

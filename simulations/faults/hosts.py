@@ -1,4 +1,4 @@
-"""What happens to hosts and their agents, their clocks among them."""
+"""Faults of hosts, agents and clocks: power loss, crashes, upgrades, pauses and clock skew."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from simulations.units import Seconds, Share
 
 @dataclass(frozen=True, slots=True)
 class PowerLoss:
-    """The hosts go dark; they come back with their disks when it is over."""
+    """A fault that cuts the hosts' power. They reboot with their disks intact when it ends."""
 
-    about: ClassVar[str] = "hosts without power"
+    about: ClassVar[str] = "hosts lose power"
     evidence: ClassVar[tuple[str, ...]] = ("hosts_lost",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -27,9 +27,9 @@ class PowerLoss:
 
 @dataclass(frozen=True, slots=True)
 class HostReplaced:
-    """The hosts are gone for good, with all that is on them; when it is over there are empty ones in their place."""
+    """A fault that destroys hosts with all their data. Empty hosts take their place when it ends."""
 
-    about: ClassVar[str] = "hosts that are replaced by empty ones"
+    about: ClassVar[str] = "hosts are replaced by empty ones"
     evidence: ClassVar[tuple[str, ...]] = ("hosts_lost",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -48,9 +48,9 @@ def _empty(host: Host, now: float) -> None:
 
 @dataclass(frozen=True, slots=True)
 class AgentCrash:
-    """The agents end and their containers run on; the agents start again when it is over."""
+    """A fault that kills agents while their containers keep running. The agents restart when it ends."""
 
-    about: ClassVar[str] = "agents that ended, while their containers run on"
+    about: ClassVar[str] = "agents crash while their containers keep running"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -59,14 +59,16 @@ class AgentCrash:
 
 @dataclass(frozen=True, slots=True)
 class Upgrade:
-    """The agents end and start again: as those of the released version ``release``, or of the present one, which then
-    say that they are ``version``. ``speaks``: up to this version of the protocol.
+    """A fault that restarts agents with another Gary version.
+
+    They run the released version ``release`` or, if that is empty, the current code reporting itself as ``version``.
+    ``speaks`` is the highest protocol version that they support.
     """
 
     release: str = ""
     version: str = "next"
     speaks: int = VERSIONS.highest + 1
-    about: ClassVar[str] = "agents that are replaced by another version"
+    about: ClassVar[str] = "agents restart with another Gary version"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -81,9 +83,9 @@ class Upgrade:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """The agents stand still, as if stopped by a signal or by a virtual machine that moves; then they go on."""
+    """A fault that pauses agents until it ends, as SIGSTOP or a virtual machine migration would."""
 
-    about: ClassVar[str] = "agents that stand still"
+    about: ClassVar[str] = "agents are paused"
     evidence: ClassVar[tuple[str, ...]] = ("inputs_waited",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -101,10 +103,10 @@ class Pause:
 
 @dataclass(frozen=True, slots=True)
 class Starvation:
-    """The agents get to everything up to ``late_s`` late."""
+    """A fault that simulates CPU starvation: agents handle each input up to ``late_s`` seconds late."""
 
     late_s: Seconds = 1.0
-    about: ClassVar[str] = "agents that get hardly any CPU"
+    about: ClassVar[str] = "agents are starved of CPU"
     evidence: ClassVar[tuple[str, ...]] = ("inputs_late",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -120,10 +122,10 @@ class Starvation:
 
 @dataclass(frozen=True, slots=True)
 class ClockJump:
-    """The hosts' wall clocks are ``by_s`` wrong, fast or slow by chance."""
+    """A fault that sets each host's wall clock ``by_s`` seconds ahead or behind, at random."""
 
     by_s: Seconds = 3600.0
-    about: ClassVar[str] = "wall clocks that jump"
+    about: ClassVar[str] = "wall clocks jump"
     evidence: ClassVar[tuple[str, ...]] = ()
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -139,10 +141,10 @@ class ClockJump:
 
 @dataclass(frozen=True, slots=True)
 class Standstill:
-    """Time passes and nobody does anything, as if the whole cluster slept: all clocks are ``for_s`` further."""
+    """A fault that advances the clocks of all hosts by ``for_s`` at once, as if the cluster had been suspended."""
 
     for_s: Seconds = 8 * 86400.0
-    about: ClassVar[str] = "days that pass at once, for all hosts"
+    about: ClassVar[str] = "all clocks skip ahead, as after a long suspend"
     evidence: ClassVar[tuple[str, ...]] = ()
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -153,10 +155,10 @@ class Standstill:
 
 @dataclass(frozen=True, slots=True)
 class ClockDrift:
-    """The hosts' clocks and timers run ``rate`` fast or slow, by chance."""
+    """A fault that makes each host's clock and timers run fast or slow, at random, by the fraction ``rate``."""
 
     rate: Share = 0.01
-    about: ClassVar[str] = "clocks that run fast or slow"
+    about: ClassVar[str] = "clocks run fast or slow"
     evidence: ClassVar[tuple[str, ...]] = ()
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:

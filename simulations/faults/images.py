@@ -1,4 +1,4 @@
-"""What happens to images, and to the registry."""
+"""Faults of images and the registry: outages, moved tags, pruned images and corrupted transfers."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from simulations.host import Host
 
 @dataclass(frozen=True, slots=True)
 class RegistryDown:
-    """It refuses connections."""
+    """A fault that makes the image registry refuse connections."""
 
-    about: ClassVar[str] = "the registry is switched off"
+    about: ClassVar[str] = "the registry refuses connections"
     evidence: ClassVar[tuple[str, ...]] = ()
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -31,9 +31,9 @@ class RegistryDown:
 
 @dataclass(frozen=True, slots=True)
 class RegistrySilent:
-    """Its clients wait until they give up."""
+    """A fault that makes requests to the image registry time out."""
 
-    about: ClassVar[str] = "the registry does not answer"
+    about: ClassVar[str] = "registry requests time out"
     evidence: ClassVar[tuple[str, ...]] = ()
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -50,10 +50,10 @@ class RegistrySilent:
 
 @dataclass(frozen=True, slots=True)
 class TagMoved:
-    """``image`` (empty: one by chance) gets a new version, which the engines of the hosts have. Nobody deploys it."""
+    """A fault that moves the tag ``image`` (default: a random one) to a new version on the hosts, without a deploy."""
 
     image: str = ""
-    about: ClassVar[str] = "a tag means another image, at its origin and on some hosts"
+    about: ClassVar[str] = "an image tag moves to a new version, at its origin and on some hosts"
     evidence: ClassVar[tuple[str, ...]] = ()
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -68,21 +68,23 @@ class TagMoved:
 
 @dataclass(frozen=True, slots=True)
 class ImagesPruned:
-    """Somebody runs ``docker image prune --all``."""
+    """A fault that simulates a user running ``docker image prune --all`` on the hosts."""
 
-    about: ClassVar[str] = "engines that lose the images that no container uses"
+    about: ClassVar[str] = "unused images are pruned"
     evidence: ClassVar[tuple[str, ...]] = ()
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        pruned = sum(host.holdings.prune([one.id for one in host.engine.present(world.now)]) for host in hosts)
+        pruned = sum(
+            host.holdings.prune([container.id for container in host.engine.present(world.now)]) for host in hosts
+        )
         return nothing if pruned else None
 
 
 @dataclass(frozen=True, slots=True)
 class ImagesDamaged:
-    """What the hosts send does not have its digest."""
+    """A fault that corrupts the images and files that the hosts send to their peers."""
 
-    about: ClassVar[str] = "hosts that send damaged images"
+    about: ClassVar[str] = "hosts send corrupted images"
     evidence: ClassVar[tuple[str, ...]] = ("content_damaged",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:

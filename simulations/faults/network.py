@@ -1,4 +1,4 @@
-"""What goes wrong between hosts."""
+"""Network faults: partitions, packet loss, latency, duplication, reordering and low bandwidth."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ LINKS_REMEMBERED_MAX = 256
 
 @dataclass(frozen=True, slots=True)
 class Partition:
-    """The hosts on one side, all others on the other."""
+    """A fault that partitions the network into the selected hosts and all others."""
 
-    about: ClassVar[str] = "two sides that do not hear each other"
+    about: ClassVar[str] = "the network is partitioned in two"
     evidence: ClassVar[tuple[str, ...]] = ("cut",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -31,9 +31,9 @@ class Partition:
 
 @dataclass(frozen=True, slots=True)
 class Isolation:
-    """Each of the hosts alone: its cable is pulled."""
+    """A fault that disconnects each selected host from all other hosts."""
 
-    about: ClassVar[str] = "hosts that hear nobody and that nobody hears"
+    about: ClassVar[str] = "hosts are disconnected from the network"
     evidence: ClassVar[tuple[str, ...]] = ("cut",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -43,10 +43,10 @@ class Isolation:
 
 @dataclass(frozen=True, slots=True)
 class OneWay:
-    """The hosts hear everybody, and ``deaf`` share of the others do not hear them."""
+    """A fault that blocks traffic from the hosts to the share ``deaf`` of the other hosts, in that direction only."""
 
     deaf: Share = 1.0
-    about: ClassVar[str] = "hosts that others do not hear, though they hear them"
+    about: ClassVar[str] = "hosts can receive, but their outgoing traffic is blocked"
     evidence: ClassVar[tuple[str, ...]] = ("cut",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -60,10 +60,10 @@ class OneWay:
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """Frames to and from the hosts vanish."""
+    """A fault that drops frames to and from the hosts with probability ``chance``."""
 
     chance: Share = 0.1
-    about: ClassVar[str] = "frames that vanish"
+    about: ClassVar[str] = "network frames are lost"
     evidence: ClassVar[tuple[str, ...]] = ("lost",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -72,12 +72,15 @@ class Loss:
 
 @dataclass(frozen=True, slots=True)
 class Slowness:
-    """Frames to and from the hosts take ``factor`` times as long; with a chance of ``tails`` some ``tail_s`` more."""
+    """A fault that multiplies the latency to and from the hosts by ``factor``.
+
+    With probability ``tails``, a frame is delayed further, by ``tail_s`` on average.
+    """
 
     factor: float = 10.0
     tails: Share = 0.01
     tail_s: Seconds = 0.1
-    about: ClassVar[str] = "frames that take long"
+    about: ClassVar[str] = "network latency is high"
     evidence: ClassVar[tuple[str, ...]] = ("slowed",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -91,10 +94,10 @@ class Slowness:
 
 @dataclass(frozen=True, slots=True)
 class Stalls:
-    """Packets are lost and sent again, and what is behind them waits."""
+    """A fault that causes TCP retransmissions, which also delay the frames behind the lost packet."""
 
     chance: Share = 0.05
-    about: ClassVar[str] = "packets that are sent again while others wait behind them"
+    about: ClassVar[str] = "TCP retransmissions delay traffic"
     evidence: ClassVar[tuple[str, ...]] = ("stalled",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -103,10 +106,10 @@ class Stalls:
 
 @dataclass(frozen=True, slots=True)
 class Duplication:
-    """Frames come twice."""
+    """A fault that delivers frames to and from the hosts twice, with probability ``chance``."""
 
     chance: Share = 0.1
-    about: ClassVar[str] = "frames that come twice"
+    about: ClassVar[str] = "network frames are duplicated"
     evidence: ClassVar[tuple[str, ...]] = ("duplicated",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -115,10 +118,10 @@ class Duplication:
 
 @dataclass(frozen=True, slots=True)
 class Reordering:
-    """Frames overtake each other, as over connections that are made anew."""
+    """A fault that delivers frames out of order, as can happen when a connection is re-established."""
 
     chance: Share = 0.2
-    about: ClassVar[str] = "frames that overtake others"
+    about: ClassVar[str] = "network frames arrive out of order"
     evidence: ClassVar[tuple[str, ...]] = ("overtaken",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -127,10 +130,10 @@ class Reordering:
 
 @dataclass(frozen=True, slots=True)
 class Narrowness:
-    """The hosts can send so little that frames queue up."""
+    """A fault that limits the hosts' upload bandwidth so that frames queue up."""
 
     uplink_bytes_per_s: BytesPerSecond = 20_000.0
-    about: ClassVar[str] = "hosts whose uplink is too narrow"
+    about: ClassVar[str] = "hosts have too little upload bandwidth"
     evidence: ClassVar[tuple[str, ...]] = ("queued", "overflowed")
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -150,6 +153,6 @@ def _worsen(world: World, hosts: Sequence[Host], worsen: Callable[[Link], Link])
     struck = _addresses(hosts)
     if not struck:
         return None
-    # Of thousands of ways between hosts most are alike.
+    # Cache the result, because most of the thousands of links between hosts are equal.
     worsened = lru_cache(LINKS_REMEMBERED_MAX)(worsen)
     return world.cluster.network.impair(Impairment(lambda a, b: a in struck or b in struck, worsened))

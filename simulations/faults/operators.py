@@ -1,4 +1,4 @@
-"""What operators do meanwhile, and what they do wrong."""
+"""Operator actions and mistakes that a simulation injects like faults: scale, update, remove, expel and others."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ from simulations.host import Host
 from simulations.units import Seconds
 
 HOLDERS_MIN = 2
-"""So many copies of a document have to be left on hosts that are not expelled."""
+"""The number of copies of each document that must remain after a host is expelled."""
 
 _BAD = "registry.example/bad:1"
-_ENDS_S = 0.3
+_CRASH_INTERVAL_S = 0.3
 
 
 @dataclass(frozen=True, slots=True)
 class Scale:
-    """``service`` of ``app`` (empty: one by chance) gets as many containers as said, or any number up to ``up_to``."""
+    """Scales ``service`` of ``app`` (default: a random one) to ``replicas``, or to a random count up to ``up_to``."""
 
     app: str = ""
     service: str = "web"
     replicas: int = 0
     up_to: int = 6
-    about: ClassVar[str] = "a deployment gets another size"
+    about: ClassVar[str] = "a deployment is scaled"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -40,15 +40,16 @@ class Scale:
         if not holders:
             return None
         count = self.replicas or world.rng.randint(1, self.up_to)
-        world.order(_desk(world, holders), "scale", app, {"app": app, "services": {self.service: count}})
+        world.order(_command_host(world, holders), "scale", app, {"app": app, "services": {self.service: count}})
         return nothing
 
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """``app`` (empty: one by chance) gets another image, in all its services; or new versions of declared ones.
+    """Updates ``app`` (default: a random one) with a new image for all services, or new versions of declared images.
 
-    Its secrets, configs and files get other values. As often, one of its external secrets is set in place of all that.
+    Its secrets, configs and files get new values too. If it uses external secrets, half of the time one of those is
+    changed instead.
     """
 
     app: str = ""
@@ -74,16 +75,16 @@ class Update:
         if self.image or (not declared and spec == written):
             image = self.image or f"{spec.services[0].image.partition('@')[0]}@{world.rng.randrange(10**6)}"
             spec = _with_image(spec, image)
-        world.order(_desk(world, holders), "deploy", app, {"spec": to_json(spec)})
+        world.order(_command_host(world, holders), "deploy", app, {"spec": to_json(spec)})
         return nothing
 
 
 @dataclass(frozen=True, slots=True)
 class BadVersion:
-    """``app`` (empty: one by chance) gets an image whose containers soon end; then it is deployed as it was."""
+    """Deploys ``app`` (default: a random one) with a crashing image, and later redeploys the old version."""
 
     app: str = ""
-    about: ClassVar[str] = "a bad version is deployed, and then the old one"
+    about: ClassVar[str] = "a crashing version is deployed, and then the previous one"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -92,9 +93,11 @@ class BadVersion:
         if spec is None:
             return None
         bad = _with_image(spec, _BAD)
-        world.order(_desk(world, holders), "deploy", app, {"spec": to_json(bad)})
-        # Who cannot take it back, since nobody hears of that, gets on with it later: then its containers run well.
-        heal = keep_ending(world, world.cluster.hosts, _ENDS_S, {fingerprint(service) for service in bad.services})
+        world.order(_command_host(world, holders), "deploy", app, {"spec": to_json(bad)})
+        # The crashes stop when the fault ends, so the cluster recovers even if the redeploy does not get through.
+        heal = keep_ending(
+            world, world.cluster.hosts, _CRASH_INTERVAL_S, {fingerprint(service) for service in bad.services}
+        )
 
         def mend() -> None:
             heal()
@@ -105,7 +108,7 @@ class BadVersion:
 
 @dataclass(frozen=True, slots=True)
 class ScaleToZero:
-    """All services of ``app`` (empty: one by chance) are scaled to 0, and then to what they were."""
+    """Scales all services of ``app`` (default: a random one) to 0, and later back to their previous size."""
 
     app: str = ""
     about: ClassVar[str] = "a deployment is scaled to 0, and back"
@@ -117,7 +120,7 @@ class ScaleToZero:
         if spec is None:
             return None
         sizes = {service.name: service.replicas for service in spec.services}
-        world.order(_desk(world, holders), "scale", app, {"app": app, "services": dict.fromkeys(sizes, 0)})
+        world.order(_command_host(world, holders), "scale", app, {"app": app, "services": dict.fromkeys(sizes, 0)})
 
         def mend() -> None:
             anywhere = desks(world.cluster)
@@ -129,14 +132,14 @@ class ScaleToZero:
 
 @dataclass(frozen=True, slots=True)
 class Expel:
-    """One of the hosts is put out of the cluster for ever; if others hold what it holds, and it is the first one."""
+    """Permanently expels one host, if enough other hosts store its deployments and it knows of no earlier expulsion."""
 
     about: ClassVar[str] = "a host is expelled"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
         live = [host for host in world.cluster.live() if not host.stands_still]
-        victims = [host for host in hosts if host in live and _can_go(host, world)]
+        victims = [host for host in hosts if host in live and _can_expel(host, world)]
         others = [host for host in live if host not in victims[:1] and host.agent and host.agent.standing.vouches]
         if not victims or not others:
             return None
@@ -146,7 +149,7 @@ class Expel:
 
 @dataclass(frozen=True, slots=True)
 class Remove:
-    """``app`` (empty: one by chance) is removed."""
+    """Removes the deployment ``app`` (default: a random one)."""
 
     app: str = ""
     about: ClassVar[str] = "a deployment is removed"
@@ -156,13 +159,13 @@ class Remove:
         app, holders = _chosen(world, self.app)
         if not holders:
             return None
-        world.order(_desk(world, holders), "remove", app, {"app": app})
+        world.order(_command_host(world, holders), "remove", app, {"app": app})
         return nothing
 
 
 @dataclass(frozen=True, slots=True)
 class Redeploy:
-    """``app`` (empty: one by chance) is removed, and then deployed again, on any host."""
+    """Removes the deployment ``app`` (default: a random one), and later deploys it again through a random host."""
 
     app: str = ""
     about: ClassVar[str] = "a deployment is removed, and deployed again"
@@ -173,16 +176,16 @@ class Redeploy:
         spec = _spec(world, app, holders) if holders else None
         if spec is None:
             return None
-        world.order(_desk(world, holders), "remove", app, {"app": app})
+        world.order(_command_host(world, holders), "remove", app, {"app": app})
         return lambda: _deploy(world, spec)
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """A slot of ``app`` (empty: one by chance) that has data goes on with those that another host has."""
+    """Runs ``gary release --to`` to move a replica with data of ``app`` (default: a random one) to a random host."""
 
     app: str = ""
-    about: ClassVar[str] = "a service is moved to other data"
+    about: ClassVar[str] = "a replica is moved to another host without its data"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -194,13 +197,13 @@ class Release:
             return None
         to = world.rng.choice(desks(world.cluster))
         slot = world.rng.choice(slots)
-        world.order(_desk(world, holders), "release", app, {"app": app, "slot": slot, "to": to.name})
+        world.order(_command_host(world, holders), "release", app, {"app": app, "slot": slot, "to": to.name})
         return nothing
 
 
 @dataclass(frozen=True, slots=True)
 class Rotate:
-    """The cluster gets a new root."""
+    """Rotates the cluster's root CA."""
 
     overlap_s: Seconds = 86400.0
     about: ClassVar[str] = "the cluster gets a new root certificate"
@@ -216,12 +219,13 @@ class Rotate:
 
 @dataclass(frozen=True, slots=True)
 class Drain:
-    """The hosts leave the cluster on purpose, after somebody else keeps what they kept; they join again afterwards. Who
-    has data leaves only if an operator is to ``abandon_data``.
+    """Makes hosts leave the cluster after handing over their replicas, and join again later.
+
+    A host that has volume data leaves only if ``abandon_data`` is set.
     """
 
     abandon_data: bool = True
-    about: ClassVar[str] = "hosts that leave"
+    about: ClassVar[str] = "hosts are drained and leave the cluster"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -238,16 +242,17 @@ class Drain:
 
 
 def desks(cluster: Cluster) -> list[Host]:
-    """The hosts at which operators can give orders to the cluster. What is deployed on a host that has lost it is
-    deployed in another one.
+    """Return the hosts on which an operator can run commands: those with a responsive agent in the largest cluster.
+
+    A host that has lost its state forms a cluster of its own, so commands there would miss the main cluster.
     """
     able = [(host, host.agent.swim.cluster) for host in cluster.live() if host.agent and not host.stands_still]
-    main = Counter(of for _, of in able).most_common(1)
-    return [host for host, of in able if of == main[0][0]]
+    main = Counter(cluster_id for _, cluster_id in able).most_common(1)
+    return [host for host, cluster_id in able if cluster_id == main[0][0]]
 
 
-def _can_go(host: Host, world: World) -> bool:
-    """Whether nobody has been expelled yet, and enough others hold each of its documents."""
+def _can_expel(host: Host, world: World) -> bool:
+    """Whether the host may be expelled: it knows of no earlier expulsion, and enough others store its documents."""
     assert host.agent is not None
     if host.agent.standing.ledger.expulsions:
         return False
@@ -259,7 +264,7 @@ def _can_go(host: Host, world: World) -> bool:
 
 
 def _chosen(world: World, app: str) -> tuple[str, list[Host]]:
-    """``app``, or one by chance if it is empty, and the hosts that hold it and can take an order."""
+    """Return ``app`` (a random one if empty), and the hosts that store it and can accept a command."""
     apps = [app] if app else world.apps()
     if not apps:
         return "", []
@@ -268,7 +273,7 @@ def _chosen(world: World, app: str) -> tuple[str, list[Host]]:
 
 
 def _spec(world: World, app: str, holders: Sequence[Host]) -> Spec | None:
-    """What one of ``holders`` knows ``app`` to be."""
+    """Return the spec of ``app`` as a random one of ``holders`` knows it."""
     host = world.rng.choice(holders)
     assert host.agent is not None
     spec = next(d.state.spec for d in host.agent.deployments.values() if d.state.name == app)
@@ -280,14 +285,14 @@ def _with_image(spec: Spec, image: str) -> Spec:
 
 
 def _deploy(world: World, spec: Spec) -> None:
-    """If there is a host where that can be said."""
+    """Deploy ``spec`` through a random host, if any host can accept commands."""
     anywhere = desks(world.cluster)
     if anywhere:
         world.order(world.rng.choice(anywhere), "deploy", spec.name, {"spec": to_json(spec)})
 
 
-def _desk(world: World, holders: Sequence[Host]) -> Host:
-    """Where an operator gives an order: at one of the holders, or as often at any host of the cluster at all."""
+def _command_host(world: World, holders: Sequence[Host]) -> Host:
+    """Choose the host for a command: with equal probability one of ``holders``, or any host of the cluster."""
     anywhere = desks(world.cluster)
     near = [host for host in anywhere if host in holders]
     return world.rng.choice(world.rng.choice((near or anywhere, anywhere)))

@@ -1,4 +1,4 @@
-"""Bytes that no healthy software writes."""
+"""A fault that sends malformed document changes, which a correct agent never produces."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from simulations.host import Host
 
 @dataclass(frozen=True, slots=True)
 class Poison:
-    """Members of a deployment push to their fellows what is no change, or a change with some bytes flipped."""
+    """A fault in which a deployment's member sends random bytes or a corrupted change to the other members."""
 
-    about: ClassVar[str] = "members that push broken changes"
+    about: ClassVar[str] = "members send corrupted document changes"
     evidence: ClassVar[tuple[str, ...]] = ("poisoned",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -30,22 +30,22 @@ class Poison:
         assert agent is not None
         id = world.rng.choice(sorted(agent.deployments))
         deployment = agent.deployments[id]
-        fellows = [node for node in sorted(deployment.state.members) if node != agent.node]
+        peers = [node for node in sorted(deployment.state.members) if node != agent.node]
         changes = deployment.document.replica.recent(4)
-        for node in fellows:
+        for node in peers:
             member = agent.swim.member(node)
             if member is not None:
                 payload = encode(Sync(id, deployment.document.epoch, _broken(world.rng, changes)))
                 (send,) = agent.swim.send(node, payload, Lane.BULK)
                 assert isinstance(send, Send)
-                # Past whoever watches what agents do: no agent does this.
+                # Bypass the driver, so that checkers do not attribute this frame to the agent.
                 world.cluster.network.send(host.address, agent.node, send.peer, Lane.BULK, send.frame)
                 world.cluster.counters["poisoned"] += 1
-        return nothing if fellows else None
+        return nothing if peers else None
 
 
 def _broken(rng: random.Random, changes: Sequence[bytes]) -> bytes:
-    """A message that pushes no change, or one with a byte that is not what it was, or none at all."""
+    """Return a malformed sync message: random bytes, a push of random bytes, or a change with one bit flipped."""
     match rng.randrange(3):
         case 0:
             return rng.randbytes(rng.randrange(200))

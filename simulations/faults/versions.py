@@ -1,4 +1,4 @@
-"""Operators take an upgrade back, or end it. ``hosts.Upgrade`` is the way forward."""
+"""Operator actions that downgrade Gary or finish an upgrade. Upgrading itself is ``hosts.Upgrade``."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from simulations.releases.release import format_of
 
 @dataclass(frozen=True, slots=True)
 class Downgrade:
-    """Upgraded agents are replaced by those of the newest release, unless somebody has ended the upgrade."""
+    """Downgrades upgraded agents to the latest Gary release, unless an operator has finished the upgrade."""
 
-    about: ClassVar[str] = "agents that go back to the newest release"
+    about: ClassVar[str] = "agents are downgraded to the latest release"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
@@ -30,9 +30,9 @@ class Downgrade:
 
 @dataclass(frozen=True, slots=True)
 class FinishUpgrade:
-    """``gary upgrade --finish``, if no host runs a released version any more."""
+    """Runs ``gary upgrade --finish``, if no host runs an older release any more."""
 
-    about: ClassVar[str] = "the upgrade is ended"
+    about: ClassVar[str] = "an operator finishes the upgrade"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
     def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:

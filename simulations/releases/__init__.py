@@ -1,1 +1,1 @@
-"""Agents of released versions of Gary, beside those of the present one."""
+"""Run agents of released Gary versions in the same simulation as current ones, to test compatibility."""

@@ -1,7 +1,7 @@
-"""An agent of a released version, as the driver and observers of present ones see it.
+"""Adapt an agent of a released Gary version to the interface that the current simulator expects.
 
-It is given its inputs in its own classes, and what it asks for is told in the present ones. Whoever judges it reads its
-documents as the present version does: what the released one makes of them is its own affair.
+Inputs are translated into the release's classes, and its effects into the current ones. Checkers read its documents
+with the current code, regardless of how the release interprets them.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ from simulations import certificate_issuer
 from simulations.releases.release import Release, Seen, release_of
 
 _READER = b"\xfd" * 24
-_OF_A_VIEW = frozenset(field.name for field in fields(ClusterView)) - {"alive"}
+_VIEW_FIELDS = frozenset(field.name for field in fields(ClusterView)) - {"alive"}
 
 
 class ReleasedDeployment(Seen):
-    """On a member that runs ``release``. ``document`` is what its document says to the present version."""
+    """A deployment on an agent of an older release. ``document`` is its document as the current code reads it."""
 
     def __init__(self, it: Any, release: Release) -> None:
         super().__init__(it, release)
@@ -47,7 +47,7 @@ class ReleasedDeployment(Seen):
     @property
     def document(self) -> Document:
         theirs = self.it.document.replica
-        if theirs is not self._replica:  # It is of another epoch.
+        if theirs is not self._replica:  # The document was compacted into a new epoch.
             self._replica, self._document = theirs, Document(Replica(_READER, MAPS), "")
         mine = self._document.replica
         if mine.heads() != theirs.heads():
@@ -60,7 +60,7 @@ class ReleasedDeployment(Seen):
 
 
 class ReleasedAgent(Seen):
-    """Has all that ``gary.core.agent.Agent`` has for drivers and observers."""
+    """Wraps an agent of an older release in the interface of the current ``gary.core.agent.Agent``."""
 
     def __init__(self, it: Any, release: Release, public_key: bytes) -> None:
         super().__init__(it, release)
@@ -81,7 +81,7 @@ class ReleasedAgent(Seen):
 
     @property
     def deployments(self) -> Any:
-        """``ReleasedDeployment``s by their ids."""
+        """Return the agent's deployments as ``ReleasedDeployment`` objects, keyed by ID."""
         known = self._deployments
         self._deployments = {
             id: known[id] if id in known and known[id].it is it else ReleasedDeployment(it, self.release)
@@ -94,17 +94,17 @@ class ReleasedAgent(Seen):
         return self.it.alive
 
     def view(self, state: State) -> ClusterView:
-        """What ``state`` says is told to the agent in its own classes."""
+        """Return the released agent's view of the cluster for a deployment, translating ``state`` and the result."""
         known = self._states.get(state.name)
         if known is None or known[0] is not state:
             known = self._states[state.name] = state, self.release.to_released(state)
         view = Seen(self.it.view(known[1]), self.release)
-        named = (field.name for field in fields(view.it) if field.name in _OF_A_VIEW)
+        named = (field.name for field in fields(view.it) if field.name in _VIEW_FIELDS)
         return ClusterView(alive=self.alive, **{name: getattr(view, name) for name in named})
 
 
 class FirstAgent(ReleasedAgent):
-    """An agent of 0.1, which lacks some inputs and has another form of others."""
+    """Wraps an agent of Gary 0.1, which lacks some input methods and has different signatures for others."""
 
     def adopt(
         self,
@@ -118,8 +118,8 @@ class FirstAgent(ReleasedAgent):
         self.it.adopt(known, epochs, read, now)
 
     def answered(self, number: int, answer: object, now: float) -> Any:
-        """It has an input for each kind of question."""
-        if isinstance(answer, IoFailure):  # Of all that it asks, only a guest's knocking can fail here.
+        """Pass the result of an IO request to the matching input method; Gary 0.1 has one per request type."""
+        if isinstance(answer, IoFailure):  # Of its requests, only a join request can fail in a simulation.
             return self.knocked(number, None, answer.reason, now)
         if isinstance(answer, bytes):
             return self.knocked(number, answer, "", now)
@@ -150,14 +150,14 @@ def started(
     wall_s: float,
     agent_wait_s: float,
 ) -> ReleasedAgent:
-    """An agent of the release ``version`` on the disk as it is: it becomes what its daemon would make of that.
+    """Create an agent of the release ``version`` from the state in ``storage``, as that release's daemon would.
 
     Raises ``StorageFailed``.
     """
     release = release_of(version)
     found = storage.load()
     if found.needed > release.reads:
-        raise StorageFailed(f"a later version of Gary has written here what {version} cannot read")
+        raise StorageFailed(f"Gary {version} cannot read this state, which a later version has written")
     identity, writes = release.own(boot)(release.to_released(found), rng.randbytes)
     if not identity.is_founded:
         seed = rng.randbytes(SEED_SIZE_BYTES)
@@ -190,7 +190,9 @@ def started(
 
 @lru_cache(4)
 def _as_known_to(release: Release, roll: Roll) -> tuple[Any, dict[NodeId, Any]]:
-    """``roll`` in the classes of ``release``, and what the nodes publish of themselves, as that reads it."""
+    """Return the member list ``roll`` in the classes of ``release``, and the node profiles as that release decodes
+    them.
+    """
     published = [publication for node in roll.nodes if (publication := roll.directory.publication(node)) is not None]
     members = release.to_released((tuple(roll.members.values()), published))
     decode = release.own(decode_profile)

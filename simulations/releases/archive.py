@@ -1,9 +1,9 @@
-"""The sources of released versions: one compressed file each, made from the history.
+"""Create and read the source archives of released Gary versions, which are built from the git history.
 
     python -m simulations.releases.archive COMMIT
 
-writes the file of the release that COMMIT is. It has the modules of which an agent consists, and no others. It is what
-``git archive`` makes of them, so it is the same whoever makes it, and ``git get-tar-commit-id`` tells the commit.
+This writes the archive for the release at COMMIT, with only the modules that an agent needs. It uses ``git archive``,
+so the output is reproducible and ``git get-tar-commit-id`` shows the commit.
 """
 
 from __future__ import annotations
@@ -22,45 +22,45 @@ from typing import Final
 
 PACKAGES: Final = ("crdt", "gary", "gossip")
 ROOTS: Final = ("gary.core.agent", "gary.agent")
-"""What the simulation itself needs of a release, wherever that has it; the rest is what these import."""
+"""The modules that the simulator loads from a release, in their past and present locations. Their imports follow."""
 SUFFIX: Final = ".tar.xz"
 
 Sources = Mapping[str, str]
-"""The text of each module, by its path."""
+"""The source code of each module, keyed by path."""
 
 
 def releases() -> tuple[str, ...]:
-    """The versions that are there, in order."""
+    """Return the released versions that have an archive, oldest first."""
     names = (entry.name for entry in files(__package__).iterdir())
     found = [name.removesuffix(SUFFIX) for name in names if name.endswith(SUFFIX)]
     return tuple(sorted(found, key=in_order))
 
 
 def in_order(version: str) -> list[int]:
-    """A key that sorts versions such as ``0.2`` and ``0.10.1``."""
+    """Return a sort key for versions such as ``0.2`` and ``0.10.1``."""
     return [int(part) for part in version.split(".")]
 
 
 def read(version: str) -> tuple[str, Sources]:
-    """The commit that was released as ``version``, and its modules."""
+    """Return the commit ID and the module sources of the release ``version``."""
     return unpack(lzma.decompress((files(__package__) / f"{version}{SUFFIX}").read_bytes()))
 
 
 def unpack(archive: bytes) -> tuple[str, Sources]:
-    """Likewise, of a tar file that git has made."""
+    """Return the commit ID and the module sources in a tar file created by ``git archive``."""
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         members = ((member.name, tar.extractfile(member)) for member in tar.getmembers())
         return tar.pax_headers["comment"], {name: file.read().decode() for name, file in members if file is not None}
 
 
 def make(commit: str) -> bytes:
-    """A tar file of the modules that an agent of ``commit`` consists of."""
+    """Return a tar file of the modules that an agent needs at ``commit``."""
     _, sources = unpack(_archived(commit, PACKAGES))
     return _archived(commit, sorted(_needed(sources)))
 
 
 def path_of(module: str, sources: Sources) -> str | None:
-    """Where ``module`` is; None if there is none of that name."""
+    """Return the file path of ``module`` in ``sources``, or None if it is not there."""
     path = module.replace(".", "/")
     return next((file for file in (f"{path}.py", f"{path}/__init__.py") if file in sources), None)
 
@@ -71,7 +71,7 @@ def _archived(commit: str, paths: Iterable[str]) -> bytes:
 
 
 def _needed(sources: Sources) -> set[str]:
-    """The paths of ``ROOTS`` and of all that they import, wherever in them."""
+    """Return the paths of the ``ROOTS`` modules and of everything they import, directly or indirectly."""
     found: set[str] = set()
     modules = list(ROOTS)
     while modules:
@@ -84,7 +84,7 @@ def _needed(sources: Sources) -> set[str]:
 
 
 def _imported(node: ast.AST) -> Iterator[str]:
-    """What may be a module, of the names in import statements; but for those that only a type checker reads."""
+    """Yield the imported names that could be modules, skipping imports under ``TYPE_CHECKING``."""
     match node:
         case ast.If(test=ast.Name("TYPE_CHECKING")):
             return
@@ -100,7 +100,7 @@ def _imported(node: ast.AST) -> Iterator[str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("commit", metavar="COMMIT", help="what was released, in full or as git knows it")
+    parser.add_argument("commit", metavar="COMMIT", help="the release's commit: a hash, tag or other git revision")
     archive = make(parser.parse_args().commit)
     _, sources = unpack(archive)
     (version,) = re.findall(r'^__version__ = "([0-9.]+)"$', sources["gary/__init__.py"], re.MULTILINE)

@@ -1,7 +1,7 @@
-"""The packages of a released version, imported beside the present ones.
+"""Import the packages of a released Gary version alongside the current ones.
 
-They are modules of their own: ``gary.agent`` of 0.1.0 is ``released_0_1_0.gary.agent``, and what it imports is of 0.1.0
-as well, also what a function imports when it is called. Third parties are shared.
+They get their own namespace: ``gary.agent`` of 0.1.0 becomes ``released_0_1_0.gary.agent``. Its imports, including
+those inside functions, also resolve to 0.1.0. Third-party packages are shared.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from simulations.releases import archive
 
 @cache
 def package_of(version: str) -> str:
-    """The package that has those of ``version``."""
+    """Make the release ``version`` importable, and return the name of the package that contains its modules."""
     modules = _Modules(f"released_{version.replace('.', '_')}", archive.read(version)[1])
     sys.meta_path.append(modules)
     return modules.package
 
 
 class _Modules(MetaPathFinder, InspectLoader):
-    """Finds the modules of ``sources`` in ``package``, and loads them."""
+    """An import hook that loads the modules in ``sources`` as submodules of ``package``."""
 
     def __init__(self, package: str, sources: archive.Sources) -> None:
         self.package = package
@@ -55,7 +55,7 @@ class _Modules(MetaPathFinder, InspectLoader):
 
 
 class _Renaming(ast.NodeTransformer):
-    """Lets import statements name the packages by the names that they have here."""
+    """Rewrites a release's import statements to refer to its own namespace instead of the current packages."""
 
     def __init__(self, package: str) -> None:
         self._package = package
@@ -68,7 +68,10 @@ class _Renaming(ast.NodeTransformer):
     def visit_Import(self, node: ast.Import) -> ast.Import:
         own = [name.name for name in node.names if _is_own(name.name)]
         if own:
-            raise ImportError(f"line {node.lineno} imports {own[0]} as a whole, and would get the present one")
+            raise ImportError(
+                f"cannot redirect 'import {own[0]}' on line {node.lineno} to the release: only 'from' imports are "
+                "supported"
+            )
         return node
 
 

@@ -1,4 +1,4 @@
-"""One released version: its modules, and what its classes are to the present ones."""
+"""Load a released Gary version, and map its classes to the current ones."""
 
 from __future__ import annotations
 
@@ -16,9 +16,11 @@ from simulations.releases.translation import Translation
 
 
 class Release:
-    """``to_present(value)``: what the released version has made, in classes of the present one; objects that are no
-    data are ``Seen``. ``to_released(value)``: the other way round, without what the released version does not know.
-    ``reads``: the latest format that it reads.
+    """A released Gary version, loaded into the simulator.
+
+    ``to_present(value)`` converts the release's data to current classes, and wraps other objects in ``Seen``.
+    ``to_released(value)`` converts the other way, dropping what the release does not know. ``reads`` is the latest data
+    format that the release can read.
     """
 
     def __init__(self, version: str) -> None:
@@ -29,11 +31,11 @@ class Release:
         self.to_released = Translation(self._released, leaves_out=True)
 
     def module(self, name: str) -> Any:
-        """Its ``gary.agent``, for instance."""
+        """Import and return the release's version of a module, such as ``gary.agent``."""
         return import_module(f"{self._package}.{name}")
 
     def own(self, present: Any) -> Any:
-        """The release's own version of a present class or function."""
+        """Return the release's version of a current class or function."""
         module, name = names.released(self.version, (present.__module__, present.__qualname__))
         return getattr(self.module(module), name)
 
@@ -51,7 +53,7 @@ class Release:
 
 
 class _Effects(Translation):
-    """What was an effect for each kind of question is ``RequestIo`` now."""
+    """Translates a release's effects, wrapping the per-request effect types of old releases in ``RequestIo``."""
 
     def __call__(self, value: Any) -> Any:
         if isinstance(value, list):
@@ -61,14 +63,12 @@ class _Effects(Translation):
     def _effect(self, value: Any) -> Any:
         if type(value).__name__ == "Consult":
             return RequestIo(value.number, super().__call__(value.request))
-        turned = super().__call__(value)
-        return RequestIo(value.number, turned) if isinstance(turned, IoRequest) else turned
+        translated = super().__call__(value)
+        return RequestIo(value.number, translated) if isinstance(translated, IoRequest) else translated
 
 
 class Seen:
-    """``it``, of ``release``, as the present version sees it: what its attributes are, and what its methods take and
-    give, is translated.
-    """
+    """A proxy for an object of an older release. It translates attributes, method arguments and return values."""
 
     def __init__(self, it: Any, release: Release) -> None:
         self.it = it
@@ -82,18 +82,18 @@ class Seen:
 
 
 release_of = cache(Release)
-"""The one with that version's number; made once."""
+"""Return the ``Release`` for a version number, loading it only once."""
 
 
 def format_of(version: str) -> int:
-    """The latest format that the release ``version`` reads; for an empty one, that of the present version."""
+    """Return the latest data format that the release ``version`` reads. An empty version means the current code."""
     if not version:
         return formats.READS
     return max(format for format, since in formats.INTRODUCED_IN.items() if in_order(since) <= in_order(version))
 
 
 def _class_in(load: Callable[[str], Any], module: str, name: str) -> type | None:
-    """The class of that name that ``load`` finds, if any."""
+    """Return the class ``name`` from the module that ``load`` imports, or None if either does not exist."""
     try:
         found: type | None = getattr(load(module), name, None)
     except ModuleNotFoundError:

@@ -1,7 +1,7 @@
-"""What one version of Gary has made, as another version has it.
+"""Convert values between the classes of two Gary versions.
 
-Agents and those who drive them give each other dataclasses, named tuples and enumerations. The other version has a
-class of the same name; it gets the fields that both know, whatever their order.
+Agents and their driver exchange dataclasses, named tuples and enums. A value is converted to the corresponding class of
+the other version by copying the fields that both have, by name.
 """
 
 from __future__ import annotations
@@ -12,49 +12,53 @@ from dataclasses import fields, is_dataclass
 from enum import Enum
 from typing import Any, Final
 
-Turn = Callable[[Any], Any]
+Converter = Callable[[Any], Any]
 
 _RENAMED: Final = {"boot_epoch": ("epoch",), "epoch": ("boot_epoch",)}
-"""Fields that have other names in some versions."""
+"""Fields that have different names in some versions."""
 _UNKNOWN: Final = object()
-"""In place of what the other version has no name for."""
+"""A marker for a value that has no equivalent in the other version."""
 
 
 class Translation:
-    """``other(class)``: the class of that name in the other version, None if there is none; a class that belongs to
-    neither of them is its own. ``see``: what becomes of objects that are no data.
+    """Converts values from one Gary version's classes to another's.
 
-    What the other version does not know is left out of what it is in, if ``leaves_out``; otherwise it is a
+    ``other(class)`` returns the corresponding class, None if there is none, or the class itself if it is not Gary's.
+    ``see`` converts objects that are not plain data.
+
+    A value without an equivalent is dropped from its container if ``leaves_out`` is set, and otherwise raises
     ``LookupError``.
     """
 
-    def __init__(self, other: Callable[[type], type | None], *, leaves_out: bool, see: Turn = lambda it: it) -> None:
+    def __init__(
+        self, other: Callable[[type], type | None], *, leaves_out: bool, see: Converter = lambda it: it
+    ) -> None:
         self._other = other
         self._leaves_out = leaves_out
         self._see = see
-        self._turns: dict[type, Turn] = {}
+        self._converters: dict[type, Converter] = {}
 
     def __call__(self, value: Any) -> Any:
-        turned = self._turned(value)
-        if turned is _UNKNOWN:
-            raise _nothing_like(value)
-        return turned
+        converted = self._convert(value)
+        if converted is _UNKNOWN:
+            raise _no_equivalent(value)
+        return converted
 
-    def _turned(self, value: Any) -> Any:
-        """``_UNKNOWN`` for what is to be left out."""
+    def _convert(self, value: Any) -> Any:
+        """Convert ``value`` to the other version's class, or return ``_UNKNOWN`` if it must be dropped."""
         kind = type(value)
-        turn = self._turns.get(kind)
-        if turn is None:
-            turn = self._turns[kind] = self._turn(kind)
-        turned = turn(value)
-        if turned is _UNKNOWN and not self._leaves_out:
-            raise _nothing_like(value)
-        return turned
+        converter = self._converters.get(kind)
+        if converter is None:
+            converter = self._converters[kind] = self._converter_for(kind)
+        converted = converter(value)
+        if converted is _UNKNOWN and not self._leaves_out:
+            raise _no_equivalent(value)
+        return converted
 
-    def _turn(self, kind: type) -> Turn:
-        """How values of ``kind`` are translated."""
+    def _converter_for(self, kind: type) -> Converter:
+        """Return the function that converts values of type ``kind`` to the other version."""
         if kind in (tuple, list, set, frozenset, deque):
-            return lambda value: kind(turned for turned in map(self._turned, value) if turned is not _UNKNOWN)
+            return lambda value: kind(converted for converted in map(self._convert, value) if converted is not _UNKNOWN)
         if kind is dict:
             return self._mapping
         other = self._other(kind)
@@ -71,21 +75,21 @@ class Translation:
         return lambda value: other(**self._mapping({name: getattr(value, mine) for name, mine in names.items()}))
 
     def _mapping(self, value: dict[Any, Any]) -> dict[Any, Any]:
-        pairs = ((self._turned(key), self._turned(content)) for key, content in value.items())
+        pairs = ((self._convert(key), self._convert(content)) for key, content in value.items())
         return {key: content for key, content in pairs if key is not _UNKNOWN and content is not _UNKNOWN}
 
 
 def _name_in(known: tuple[str, ...], name: str) -> str:
-    """The field that is called ``name`` in one version, as another one with the fields ``known`` calls it."""
+    """Return the name of the field ``name`` in another version, whose class has the fields ``known``."""
     return next((other for other in _RENAMED.get(name, ()) if other in known and name not in known), name)
 
 
 def _fields(kind: Any) -> tuple[str, ...] | None:
-    """What one of that kind is made of; None for what is no data."""
+    """Return the field names of a dataclass or named tuple, or None for any other class."""
     if is_dataclass(kind):
         return tuple(field.name for field in fields(kind) if field.init)
     return getattr(kind, "_fields", None)
 
 
-def _nothing_like(value: object) -> LookupError:
-    return LookupError(f"the other version of Gary knows nothing like {value!r}")
+def _no_equivalent(value: object) -> LookupError:
+    return LookupError(f"the other Gary version has no equivalent of {value!r}")

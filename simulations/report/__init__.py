@@ -1,1 +1,1 @@
-"""How the result of a run is shown: in a terminal, and as a page."""
+"""Present simulation results in the terminal and as HTML pages."""

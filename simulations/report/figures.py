@@ -1,4 +1,4 @@
-"""Key figures of a result, once for all ways to show them."""
+"""Compute the summary statistics of simulation results, for both terminal and HTML reports."""
 
 from __future__ import annotations
 
@@ -10,70 +10,77 @@ from typing import Final
 from simulations import units
 from simulations.result import Result
 
-HEADS: Final = ("run", "findings", "slots lost", "back: median", "p99", "most lost", "sent/s")
-"""Of the columns of ``rows``."""
+HEADS: Final = ("run", "findings", "slots lost", "recovery: median", "p99", "max down", "sent/s")
+"""The column headings for ``rows``."""
 _QUANTILES: Final = {"median": 0.5, "p90": 0.9, "p99": 0.99}
 
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """``value`` in words, with its unit."""
+    """A named statistic in a report, with its value formatted including the unit."""
 
     name: str
     value: str
 
 
 def quantile(values: Sequence[float], share: float) -> float:
-    """The smallest of ``values``, of which there is one at least, that is not exceeded by ``share`` of them."""
+    """Return the nearest-rank quantile ``share`` (0 to 1) of ``values``, which must not be empty."""
     ordered = sorted(values)
     return ordered[min(len(ordered) - 1, max(0, -(-int(share * 1000) * len(ordered) // 1000) - 1))]
 
 
 def headline(result: Result) -> str:
-    """Whether all is well, in a sentence."""
+    """Return a one-line summary of whether the run passed its checks."""
     if not result.is_whole:
-        return "It was stopped before its end" + (f", with {_findings(result)}" if result.findings else "")
-    return f"All {len(result.checks)} checks hold" if not result.findings else _findings(result)
+        return "Stopped before completion" + (f", with {_findings(result)}" if result.findings else "")
+    return f"All {len(result.checks)} checks passed" if not result.findings else _findings(result)
 
 
 def figures(result: Result) -> list[Figure]:
-    """What one wants to know first."""
+    """Return the summary statistics shown at the top of a run's report."""
     took = times_to_recover([result])
     never = len(result.recoveries) - len(took)
     found = [
         Figure("hosts, deployments, seed", f"{result.nodes}, {result.deployments}, {result.seed}"),
         Figure("simulated", f"{units.in_words(result.simulated_s)}{_speed(result)}"),
-        Figure("faults and orders", str(len(result.happenings))),
-        Figure("slots that stopped to run", f"{len(result.recoveries)}{f', {never} for ever' if never else ''}"),
+        Figure("faults and commands", str(len(result.happenings))),
+        Figure("replica outages", f"{len(result.recoveries)}{f', {never} never recovered' if never else ''}"),
     ]
     if took:
         values = ", ".join(units.in_words(quantile(took, share)) for share in (0.5, 0.99, 1.0))
-        found.append(Figure("ran again after: median, p99, longest", values))
+        found.append(Figure("recovery time: median, p99, max", values))
     lost = [sample.lost / sample.wanted for sample in result.samples if sample.wanted]
     if lost:
-        found.append(Figure("slots that ran no more, of all wanted, at most", f"{max(lost):.0%}"))
+        found.append(Figure("most replicas down at once", f"{max(lost):.0%}"))
     if result.samples:
         converged = min(sample.converged for sample in result.samples)
         found.append(
-            Figure("agents with a true view: least, at the end", f"{converged:.0%}, {result.samples[-1].converged:.0%}")
+            Figure(
+                "agents with a correct member list: min, final", f"{converged:.0%}, {result.samples[-1].converged:.0%}"
+            )
         )
         mean = sum(sample.bytes_mean for sample in result.samples) / len(result.samples)
         most = max(sample.bytes_max for sample in result.samples)
-        found.append(Figure("sent by an agent in a second: mean, most", f"{units.size(mean)}, {units.size(most)}"))
+        found.append(Figure("sent per agent per second: mean, max", f"{units.size(mean)}, {units.size(most)}"))
         found.append(Figure("largest document", units.size(max(s.document_bytes_max for s in result.samples))))
     return found
 
 
 def rows(results: Sequence[Result]) -> list[tuple[str, ...]]:
-    """Each run of many, under ``HEADS``, and by what it differs from the others."""
-    words = [shlex.split(result.replay) for result in results]
-    common = set(words[0]).intersection(*words) if words else set()
+    """Return one table row per run of a sweep, labelled with its seed and the settings that differ between runs."""
+    commands = [shlex.split(result.replay) for result in results]
+    common = set(commands[0]).intersection(*commands) if commands else set()
     return [
         (
-            " ".join([f"seed {result.seed}", *(word for word in said if "=" in word and word not in common)]),
+            " ".join(
+                [
+                    f"seed {result.seed}",
+                    *(argument for argument in arguments if "=" in argument and argument not in common),
+                ]
+            ),
             *_row(result),
         )
-        for result, said in zip(results, words, strict=True)
+        for result, arguments in zip(results, commands, strict=True)
     ]
 
 
@@ -92,25 +99,25 @@ def _row(result: Result) -> tuple[str, ...]:
 
 
 def headline_of_all(results: Sequence[Result]) -> str:
-    """Whether all is well in all runs, in a sentence."""
+    """Return a one-line summary of how many runs of a sweep passed."""
     if not results:
-        return "no run has ended"
+        return "no run has finished"
     bad = sum(not result.is_good for result in results)
-    return f"{bad} of {len(results)} runs found something" if bad else f"all is well in all {len(results)} runs"
+    return f"{bad} of {len(results)} runs failed" if bad else f"all {len(results)} runs passed"
 
 
 def failures_first(results: Sequence[Result]) -> list[Result]:
-    """In the order in which a person wants to read about them."""
+    """Sort results with failed runs first, then by settings and seed."""
     return sorted(results, key=lambda r: (r.is_good, r.replay.removesuffix(f" --seed {r.seed}"), r.seed))
 
 
 def times_to_recover(results: Sequence[Result]) -> list[float]:
-    """For how long slots did not run, in seconds; those that never ran again are left out."""
+    """Return the duration in seconds of each replica outage, omitting replicas that never recovered."""
     return [r.took_s for result in results for r in result.recoveries if r.took_s is not None]
 
 
 def marked_quantiles(values: Sequence[float]) -> dict[str, float]:
-    """Where a plot of times, in seconds, has its marks, each under its words."""
+    """Return the median, p90 and p99 of durations in seconds, keyed by their labels in a plot."""
     found = {label: quantile(values, share) for label, share in _QUANTILES.items()}
     return {f"{label} {units.in_words(value)}": value for label, value in found.items()}
 

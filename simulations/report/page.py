@@ -1,4 +1,4 @@
-"""A result as one page for a browser, which needs nothing else."""
+"""Render a simulation result as a self-contained HTML page."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ from simulations.report.figures import figures, headline, marked_quantiles, time
 from simulations.result import Promise, Result
 
 ROWS_MAX: Final = 60
-"""Slots in the chart of promises."""
+"""The maximum number of slots in the placement chart."""
 LINES_MAX: Final = 200
-"""Lines of a table."""
+"""The maximum number of rows in a table."""
 SHORT_CHARACTERS_MAX: Final = 16
-"""What is no longer stays on one line."""
+"""Table cells up to this length are not wrapped."""
 
 _STYLE: Final = (files("simulations.report") / "page.css").read_text(encoding="utf-8")
 
 
 def page(result: Result) -> str:
-    """The page; equal for equal results."""
+    """Return the HTML report for a run. Equal results give identical pages."""
     return document(f"{result.scenario}, seed {result.seed}", "\n".join(_sections(result)))
 
 
 def document(title: str, body: str) -> str:
-    """A whole page of HTML around ``body``."""
+    """Wrap ``body`` in a complete HTML document with the report's stylesheet."""
     return (
         f'<!doctype html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
         f'<meta name="viewport" content="width=device-width, initial-scale=1">\n'
@@ -37,10 +37,10 @@ def document(title: str, body: str) -> str:
 
 
 def table(heads: Sequence[str], rows: Sequence[Sequence[str]], *, what: str = "lines") -> str:
-    """A table of text, with as many rows as a person may want to see."""
+    """Return an HTML table of at most ``LINES_MAX`` rows, with a note on how many were omitted."""
     shown = "".join("<tr>" + "".join(map(_cell, row)) + "</tr>\n" for row in rows[:LINES_MAX])
     more = len(rows) - LINES_MAX
-    rest = f'<p class="pale">and {more} more {what}, which the JSON has</p>' if more > 0 else ""
+    rest = f'<p class="pale">and {more} more {what}; see the JSON output</p>' if more > 0 else ""
     head = "".join(f"<th>{escape(name)}</th>" for name in heads)
     return f'<div class="wide"><table><thead><tr>{head}</tr></thead><tbody>\n{shown}</tbody></table></div>{rest}'
 
@@ -51,39 +51,39 @@ def _cell(text: str) -> str:
 
 
 def recoveries(results: Sequence[Result], title: str) -> Iterator[str]:
-    """How the times in which slots did not run are distributed; nothing if all ran all the time."""
+    """Yield a heading and a chart of replica recovery times, or nothing if no replica had to recover."""
     took = times_to_recover(results)
     if took:
         yield f"<h2>{escape(title)}</h2>"
-        yield plots.distribution(took, marked_quantiles(took), name="recoveries", x="seconds until it ran again")
+        yield plots.distribution(
+            took, marked_quantiles(took), name="recoveries", x="seconds until the replica ran again"
+        )
 
 
 def _sections(result: Result) -> Iterator[str]:
-    mood = "good" if result.is_good else "bad"
-    yield f'<h1>{escape(result.scenario)}: <span class="{mood}">{escape(headline(result))}</span></h1>'
+    css_class = "good" if result.is_good else "bad"
+    yield f'<h1>{escape(result.scenario)}: <span class="{css_class}">{escape(headline(result))}</span></h1>'
     yield f'<p class="pale">{escape(result.about)}</p>'
     facts = "".join(f"<div><span>{escape(f.name)}</span><b>{escape(f.value)}</b></div>" for f in figures(result))
     yield f'<div class="facts">{facts}</div>'
-    yield f"<p>The same again: <code>{escape(result.replay)}</code></p>"
+    yield f"<p>To reproduce this run: <code>{escape(result.replay)}</code></p>"
     if result.findings:
-        yield "<h2>What was found to be wrong</h2>"
-        yield table(("at", "check", "found"), [(f"{f.at_s:.1f} s", f.check, f.said) for f in result.findings])
+        yield "<h2>Failed checks</h2>"
+        yield table(("at", "check", "finding"), [(f"{f.at_s:.1f} s", f.check, f.said) for f in result.findings])
     yield from _plots(result)
     if result.happenings:
-        yield "<h2>What happened</h2>"
+        yield "<h2>Faults and commands</h2>"
         yield table(
-            ("at", "until", "what", "whom"),
+            ("start", "end", "kind", "description"),
             [
                 (f"{h.at_s:.1f} s", "" if h.until_s is None else f"{h.until_s:.1f} s", h.kind, h.about)
                 for h in result.happenings
             ],
         )
-    yield "<h2>What was checked</h2>"
-    yield table(
-        ("check", "what has to be true", "findings"), [(c.name, c.about, str(c.findings)) for c in result.checks]
-    )
-    yield "<h2>Counted</h2>"
-    yield table(("what", "how often"), [(name, f"{count:,}") for name, count in result.counters.items()])
+    yield "<h2>Checks</h2>"
+    yield table(("check", "requirement", "findings"), [(c.name, c.about, str(c.findings)) for c in result.checks])
+    yield "<h2>Counters</h2>"
+    yield table(("counter", "value"), [(name, f"{count:,}") for name, count in result.counters.items()])
     yield f'<p class="pale">Gary {escape(result.version)}. Trace {escape(result.trace)}.</p>'
 
 
@@ -98,7 +98,7 @@ def _plots(result: Result) -> Iterator[str]:
         title: str,
         y: str,
         *,
-        said: str = "",
+        caption: str = "",
         percent: bool = False,
         in_bytes: bool = False,
         logarithmic: bool = False,
@@ -108,41 +108,41 @@ def _plots(result: Result) -> Iterator[str]:
             label.replace("_", " "): [(s.at_s, v) for s, v in zip(samples, found, strict=True)]
             for label, found in values.items()
         }
-        about = f'<p class="pale">{escape(said)}</p>\n' if said else ""
+        about = f'<p class="pale">{escape(caption)}</p>\n' if caption else ""
         return f"<h2>{escape(title)}</h2>\n{about}" + plots.timeline(
             series, spans, name=name, y=y, percent=percent, in_bytes=in_bytes, logarithmic=logarithmic
         )
 
     yield over_time(
         "slots",
-        "Slots wanted and kept",
+        "Wanted and running replicas",
         "slots",
-        said="Shaded: faults at work." if spans else "",
+        caption="Faults were active in the shaded periods." if spans else "",
         wanted=[s.wanted for s in samples],
-        kept=[s.kept for s in samples],
-        kept_twice=[s.doubled for s in samples],
+        running=[s.kept for s in samples],
+        duplicated=[s.doubled for s in samples],
     )
     yield over_time(
         "views",
-        "Agents whose view of who is alive is the truth",
+        "Agents with a correct list of live nodes",
         "share",
-        said="One that is wrong about a single node counts as wrong.",
+        caption="An agent that is wrong about a single node counts as incorrect.",
         percent=True,
         share=[s.converged for s in samples],
     )
-    yield from recoveries([result], "How long slots did not run")
+    yield from recoveries([result], "Replica recovery times")
     yield over_time(
         "bytes",
-        "Bytes sent by an agent in a second",
-        "sent a second",
+        "Traffic sent per agent",
+        "bytes per second",
         in_bytes=True,
         logarithmic=True,
         mean=[s.bytes_mean for s in samples],
-        most=[s.bytes_max for s in samples],
+        max=[s.bytes_max for s in samples],
     )
     yield over_time(
         "documents",
-        "Sizes of documents",
+        "Deployment document sizes",
         "size",
         in_bytes=True,
         mean=[s.document_bytes_mean for s in samples],
@@ -152,7 +152,7 @@ def _plots(result: Result) -> Iterator[str]:
 
 
 def _merged(spans: Iterable[tuple[float, float]]) -> list[tuple[float, float]]:
-    """The times in which there was any of ``spans``."""
+    """Merge overlapping time intervals, and drop empty ones."""
     merged: list[tuple[float, float]] = []
     for low, high in sorted(spans):
         if merged and low <= merged[-1][1]:
@@ -162,21 +162,21 @@ def _merged(spans: Iterable[tuple[float, float]]) -> list[tuple[float, float]]:
     return merged
 
 
-def _as_people_count(key: tuple[str, str]) -> list[tuple[str, int]]:
-    """``app-2`` comes before ``app-10``."""
+def _natural_sort_key(key: tuple[str, str]) -> list[tuple[str, int]]:
+    """Return a natural sort key, so that ``app-2`` sorts before ``app-10``."""
     return [(word, int(number or 0)) for part in key for word, number in re.findall(r"(\D*)(\d*)", part)]
 
 
 def _promises(result: Result, spans: Sequence[tuple[float, float]]) -> Iterator[str]:
-    of: dict[tuple[str, str], list[Promise]] = {}
+    by_slot: dict[tuple[str, str], list[Promise]] = {}
     for promise in result.promises:
-        of.setdefault((promise.deployment, promise.slot), []).append(promise)
-    # Those whose keeper changed most often have most to tell.
-    chosen = sorted(of, key=lambda key: -len({promise.host for promise in of[key]}))[:ROWS_MAX]
+        by_slot.setdefault((promise.deployment, promise.slot), []).append(promise)
+    # Show the slots that ran on the most hosts, since they are the most informative.
+    chosen = sorted(by_slot, key=lambda key: -len({promise.host for promise in by_slot[key]}))[:ROWS_MAX]
     if not chosen:
         return
-    rows = sorted(chosen, key=_as_people_count)
-    hosts = {host: number for number, host in enumerate(sorted({p.host for key in rows for p in of[key]}))}
+    rows = sorted(chosen, key=_natural_sort_key)
+    hosts = {host: number for number, host in enumerate(sorted({p.host for key in rows for p in by_slot[key]}))}
     end = result.samples[-1].at_s
     found = [
         plots.Bar(
@@ -188,10 +188,14 @@ def _promises(result: Result, spans: Sequence[tuple[float, float]]) -> Iterator[
             promise.state != "healthy",
         )
         for number, key in enumerate(rows)
-        for promise in of[key]
+        for promise in by_slot[key]
     ]
-    yield "<h2>Who promised what, and when</h2>"
-    hidden = f" {len(of) - len(rows)} slots, whose keepers changed least, are not shown." if len(of) > len(rows) else ""
-    said = "Each bar is a host's promise, pale while it is not healthy; two below each other are about the same slot."
-    yield f'<p class="pale">{said}{hidden}</p>'
+    yield "<h2>Replica placement over time</h2>"
+    hidden = (
+        f" The {len(by_slot) - len(rows)} slots that moved least are not shown." if len(by_slot) > len(rows) else ""
+    )
+    caption = (
+        "Each bar is a host's promise to run a replica, pale while unhealthy. Stacked bars are for the same replica."
+    )
+    yield f'<p class="pale">{caption}{hidden}</p>'
     yield plots.bars([f"{deployment} {slot}" for deployment, slot in rows], found, spans, name="promises")

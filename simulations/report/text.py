@@ -1,4 +1,4 @@
-"""Results in a terminal."""
+"""Format simulation results for the terminal."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ RUNS_MAX: Final = 30
 
 
 def show(renderable: RenderableType) -> None:
-    """Write it to stdout."""
-    # What may not be broken into lines may be wider than the terminal.
+    """Print a report to stdout."""
+    # Do not crop: unwrapped lines, such as the replay command, may be wider than the terminal.
     Console().print(renderable, crop=False)
 
 
 def summary(result: Result) -> RenderableType:
-    """What a person wants to know at the end of a run."""
+    """Return the terminal report of one run: outcome, statistics, findings and replay command."""
     style = "bold green" if result.is_good else "bold red"
     parts: list[RenderableType] = [Text(f"{result.scenario}: {headline(result)}", style=style)]
     table = Table(show_header=False, box=None, padding=(0, 2, 0, 0), pad_edge=False)
@@ -32,18 +32,18 @@ def summary(result: Result) -> RenderableType:
         table.add_row(figure.name, Text(figure.value))
     parts.append(table)
     if result.findings:
-        wrong = Table("at", "check", "found", box=None, padding=(0, 2, 0, 0), pad_edge=False)
+        wrong = Table("at", "check", "finding", box=None, padding=(0, 2, 0, 0), pad_edge=False)
         for finding in result.findings[:FINDINGS_MAX]:
             wrong.add_row(f"{finding.at_s:.1f} s", finding.check, escape(finding.said))
         parts.append(wrong)
         if len(result.findings) > FINDINGS_MAX:
-            parts.append(Text(f"and {len(result.findings) - FINDINGS_MAX} more (--json has all)"))
+            parts.append(Text(f"and {len(result.findings) - FINDINGS_MAX} more (use --json to see all)"))
         parts.append(_command(result))
     return Group(*parts)
 
 
 def merged_summary(results: Sequence[Result]) -> RenderableType:
-    """Of a sweep: failures first, then how the runs differ."""
+    """Return the terminal report of a sweep: one row per run with failures first, and their replay commands."""
     bad = [result for result in results if not result.is_good]
     parts: list[RenderableType] = [Text(headline_of_all(results), style="bold red" if bad else "bold green")]
     shown = Table(Column(HEADS[0], overflow="fold"), *HEADS[1:], box=None, padding=(0, 2, 0, 0), pad_edge=False)
@@ -57,5 +57,5 @@ def merged_summary(results: Sequence[Result]) -> RenderableType:
 
 
 def _command(result: Result) -> Text:
-    """What does it again, on one line, however long: people copy it."""
+    """Return the command that reproduces a run, unwrapped so that it can be copied."""
     return Text(f"replay: {result.replay}", no_wrap=True, overflow="ignore")

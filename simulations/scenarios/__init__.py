@@ -1,1 +1,1 @@
-"""What scenarios are, how they are read, and those that come with Gary."""
+"""Simulation scenarios: their data model, the TOML reader, and the built-in scenarios."""

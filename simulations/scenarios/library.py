@@ -1,4 +1,4 @@
-"""Where scenarios come from: files, and those that come with Gary."""
+"""Find built-in scenarios and scenario files, and apply command-line overrides to them."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ _SHIPPED = files("simulations.scenarios") / "shipped"
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A scenario as it was written: ``text``, ``file`` for errors, and outlines of the ``files`` that it names."""
+    """An unparsed scenario: its TOML ``text``, its ``file`` name, and outlines of its Compose ``files``."""
 
     file: str
     text: str
     files: dict[str, str] = field(default_factory=dict)
 
     def read(self, sets: Sequence[tuple[str, str]] = ()) -> Scenario:
-        """Raises ``ScenarioError``. Without a name of its own, the scenario has that of its file."""
+        """Parse the scenario with the overrides ``sets``, named after its file by default. Raises ``ScenarioError``."""
         scenario = read(self.text, self.file, self._opened, sets)
         return scenario if scenario.name else replace(scenario, name=Path(self.file).stem)
 
@@ -36,42 +36,42 @@ class Source:
 
 
 def names() -> list[str]:
-    """Those that come with Gary, sorted."""
+    """Return the sorted names of the built-in scenarios."""
     return sorted(Path(entry.name).stem for entry in _SHIPPED.iterdir() if entry.name.endswith(".toml"))
 
 
 def find(given: str) -> Source:
-    """The scenario of that name, or in that file. Raises ``ScenarioError``."""
+    """Load the built-in scenario or the TOML file named ``given``. Raises ``ScenarioError``."""
     if given in names():
         return Source(f"{given}.toml", (_SHIPPED / f"{given}.toml").read_text(encoding="utf-8"))
     if not given.lower().endswith(".toml"):
-        said = f"there is no such scenario; there are {', '.join(names())}, and files that end with .toml"
-        raise ScenarioError(given, [Problem(0, "", said)])
+        message = f"unknown scenario; expected a .toml file or one of {', '.join(names())}"
+        raise ScenarioError(given, [Problem(0, "", message)])
     try:
         text = read_text(Path(given))
     except TextFileError as error:
         raise ScenarioError.of_file(given, error) from error
     if all(line.lstrip()[:1] in ("", "#") for line in text.split("\n")):
-        said = "is empty; 'gary simulate scenarios zone-loss' prints a scenario to start from"
-        raise ScenarioError(given, [Problem(0, "", said)])
+        message = "the file is empty; 'gary simulate scenarios zone-loss' prints a scenario to start from"
+        raise ScenarioError(given, [Problem(0, "", message)])
     return Source(given, text)
 
 
 @dataclass(frozen=True, slots=True)
 class Changes:
-    """What the command line says differently. None: as the scenario says. ``sets``: keys of its file, and values."""
+    """Command-line overrides of a scenario. None keeps the scenario's value; ``sets`` holds the ``--set`` pairs."""
 
     nodes: int | None = None
     deployments: int | None = None
     for_s: float | None = None
     seed: int | None = None
     chance: bool = False
-    """All kinds of faults by chance, too, until a tenth of the time is left."""
+    """Whether to add random faults of all kinds, between 10% and 90% of the run."""
     sets: tuple[tuple[str, str], ...] = ()
 
     def apply(self, source: Source) -> Scenario:
-        """The scenario of ``source`` with these changes. Raises ``ScenarioError``."""
-        # A key of the file, too, so that a fault that would come later is a mistake.
+        """Return the scenario of ``source`` with these overrides applied. Raises ``ScenarioError``."""
+        # Override the duration as a key of the file, so that a fault planned after the end is reported as an error.
         lasts = () if self.for_s is None else (("for", units.exactly(self.for_s)),)
         scenario = source.read((*self.sets, *lasts))
         scenario = replace(
@@ -88,7 +88,7 @@ class Changes:
 
 
 def _spread(groups: tuple[Hosts, ...], nodes: int) -> tuple[Hosts, ...]:
-    """So many hosts, in groups as large in proportion, of at least one each."""
+    """Resize the host groups proportionally to ``nodes`` hosts in total, with at least one each if there are enough."""
     total, left = sum(group.count for group in groups), nodes
     spread = []
     for number, group in enumerate(groups):

@@ -1,7 +1,7 @@
-"""A scenario: what there is, what happens to it, and what to expect.
+"""The data model of a scenario: hosts, deployments, faults and expected results.
 
-Every class here is a table of a scenario file, and its fields are that table's keys: ``memory_bytes`` is written as
-``memory`` with a unit (``reader``).
+Each class is a table in a scenario file, and its fields are the table's keys. Unit suffixes are dropped:
+``memory_bytes`` is written as ``memory``, with the unit in the value (see ``reader``).
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from simulations.units import Bytes, BytesPerSecond, Seconds, Share, Span
 
 @dataclass(frozen=True, slots=True)
 class Hosts:
-    """So many hosts of one kind.
+    """A group of ``count`` identical hosts.
 
-    ``zone`` empty: they are dealt over all zones, and in each over its racks. ``joins_s``: when they start and join;
-    until ``joins_s`` + ``within_s`` all have; None: they are there from the beginning. ``release``: the released
-    version whose agents they run; empty: the present one, whose agents say that they are ``version``. ``speaks``: up to
-    this version of the protocol between nodes.
-    ``vouch``: whether they may hold the secret of the cluster's root.
+    - ``zone``: if empty, the hosts are spread over all zones. Within a zone they are spread over its racks.
+    - ``joins_s``: when they start joining, all within ``within_s``. None means they are members from the start.
+    - ``release``: the released Gary version that they run. If empty, they run the current code and report ``version``.
+    - ``speaks``: the highest node-to-node protocol version that they support.
+    - ``vouch``: whether they may hold the cluster's CA key.
     """
 
     count: int = 1
@@ -44,10 +44,11 @@ class Hosts:
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """How frames get from one place to another (``simulations.network.Link``).
+    """The properties of a network link in a scenario (see ``simulations.network.Link``).
 
-    ``delay_s``: drawn uniformly from it; with a chance of ``tails`` there come as many as ``tail_s`` seconds on top, on
-    average. ``loss``: frames vanish. ``stalls``: packets are sent again, and what is behind them waits.
+    ``delay_s`` is the range of the uniformly distributed latency. With probability ``tails``, a frame is delayed
+    further, by ``tail_s`` on average. ``loss`` is the probability that a frame is dropped, and ``stalls`` that of a
+    retransmission, which also delays later frames.
     """
 
     delay_s: Span = (0.0002, 0.001)
@@ -59,7 +60,7 @@ class Way:
 
 @dataclass(frozen=True, slots=True)
 class Between:
-    """``way``: from each of two ``zones`` to the other."""
+    """The network link ``way`` between two particular ``zones``, in both directions."""
 
     zones: tuple[str, ...] = ()
     way: Way = Way()
@@ -72,11 +73,11 @@ _FAR = Way(delay_s=(0.0005, 0.0015))
 
 @dataclass(frozen=True, slots=True)
 class Topology:
-    """Where hosts are, and how frames get from one to another.
+    """The zones and racks of a scenario, and the network links between them.
 
-    ``zones`` and, in each, ``racks``. ``in_rack``: within one; ``in_zone``: from rack to rack; ``far``: from zone to
-    zone, unless ``between`` says something else about the two. ``handshake_s``: computed at both ends of a new
-    connection. ``uplink_bytes_per_s``: what a host can send; 0: without limit.
+    Each zone has ``racks`` racks. ``in_rack`` is the link within a rack, ``in_zone`` between racks, and ``far`` between
+    zones, unless ``between`` overrides it. ``handshake_s`` is the CPU time for a new connection at both ends.
+    ``uplink_bytes_per_s`` is each host's upload bandwidth; 0 means unlimited.
     """
 
     zones: tuple[str, ...] = ("z0", "z1", "z2")
@@ -91,7 +92,7 @@ class Topology:
 
 @dataclass(frozen=True, slots=True)
 class Engines:
-    """How long engines take: ``pull_s`` for an image that a host does not have, ``start_s`` and ``stop_s``."""
+    """The time that container engines need to pull a missing image, and to start and stop a container."""
 
     pull_s: Span = (0.5, 3.0)
     start_s: Span = (0.1, 0.4)
@@ -100,7 +101,7 @@ class Engines:
 
 @dataclass(frozen=True, slots=True)
 class Disks:
-    """``write_s``: how long a write takes. ``stalls``: the chance that one takes ``stall_s`` more."""
+    """Disk latency: a write takes ``write_s``, and with probability ``stalls`` it takes ``stall_s`` longer."""
 
     write_s: Span = (0.001, 0.004)
     stalls: Share = 0.0
@@ -109,14 +110,15 @@ class Disks:
 
 @dataclass(frozen=True, slots=True)
 class Deployments:
-    """``count`` deployments, of ``replicas`` containers each or as ``compose`` says; with several, names are numbered.
+    """A group of ``count`` deployments, each with ``replicas`` containers or defined by the ``compose`` file.
 
-    ``volume``: what each container writes its data to, a volume's name or a directory; empty: it has none. ``readers``:
-    so many containers of another service only read that.
-    ``networks``: its containers are in so many private networks, each with another service that is in that one alone;
-    0: they are in the default one, if any deployment has networks.
-    ``files``: its containers mount secrets, a config, and a directory that goes along.
-    ``at_s``: when they are deployed, each on a host of its own, all within ``within_s``.
+    - ``name``: gets a numeric suffix if there are several deployments.
+    - ``volume``: the volume name or directory to which each container writes; empty for none.
+    - ``readers``: the number of containers of a second service that mounts the volume read-only.
+    - ``networks``: the number of private networks, each with one extra service that is only in that network. With 0,
+      containers use the default network, if any deployment has networks.
+    - ``files``: whether containers mount secrets, a config and an uploaded directory.
+    - ``at_s``: when they are deployed, each through a random host, all within ``within_s``.
     """
 
     name: str = "app"
@@ -133,13 +135,13 @@ class Deployments:
 
     @property
     def title(self) -> str:
-        """The name of a single one, and what those of several begin with."""
+        """Return the deployment's name, which is the name prefix if the group has several deployments."""
         return self.compose.name if self.compose else self.name
 
 
 @dataclass(frozen=True, slots=True)
 class Where:
-    """Which hosts: all conditions hold. ``count`` or ``share``: so many of those, by chance; neither: all of them."""
+    """Selects the hosts that match all given conditions, or a random ``count`` or ``share`` of them."""
 
     zone: str = ""
     rack: str = ""
@@ -151,8 +153,9 @@ class Where:
 
 @dataclass(frozen=True, slots=True)
 class Planned:
-    """``fault`` strikes at ``at_s`` and is over after ``lasts_s`` (None: with the last of them all); ``times`` times in
-    all, each ``every_s`` after the one before.
+    """A scheduled fault that starts at ``at_s`` and lasts ``lasts_s`` (None: until all faults are ended).
+
+    It is injected ``times`` times, at intervals of ``every_s``.
     """
 
     fault: Fault
@@ -165,8 +168,10 @@ class Planned:
 
 @dataclass(frozen=True, slots=True)
 class Chance:
-    """Faults by chance, from ``from_s`` on for ``for_s``, with a ``pause_s`` between two; each ``lasts_s``. ``kinds``:
-    how often each comes, compared to the others; empty: as often as ``faults.catalogue`` says.
+    """The settings for random faults, which are injected from ``from_s`` for a period of ``for_s``.
+
+    ``pause_s`` is the time between two faults, and ``lasts_s`` the duration of each. ``kinds`` gives the relative
+    frequency of each kind; if it is empty, the weights in ``faults.catalogue`` apply.
     """
 
     for_s: Seconds = 0.0
@@ -178,11 +183,12 @@ class Chance:
 
 @dataclass(frozen=True, slots=True)
 class Expect:
-    """What a run of the scenario has to show, beside what every run has to.
+    """A scenario's own pass criteria, in addition to the checks of every run.
 
-    ``whole_within_s``: after the last fault all is well within that time. ``kept``: the share of slots that, once
-    they have run, run at any time. ``recovery_s``: the longest time that a slot may be without a
-    container. ``sent_bytes_per_s``: what an agent may send, on average over all agents and the whole run.
+    - ``whole_within_s``: the time within which the cluster must converge after the last fault.
+    - ``kept``: the share of slots that must be running at all times, once they have started.
+    - ``recovery_s``: the longest time that a slot may be without a running container.
+    - ``sent_bytes_per_s``: the traffic limit per agent, averaged over all agents and the whole run.
     """
 
     whole_within_s: Seconds = 120.0
@@ -193,12 +199,13 @@ class Expect:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """``name``: empty for that of its file. ``for_s``: how long things happen. Then faults end, and all has to become
-    well (``expect.whole_within_s``).
+    """A complete description of a simulation run.
 
-    ``forming``: ``at once``: all hosts have known each other for long when the run begins; ``by tokens``: they join one
-    by one, with the whole protocol. ``profile``: of gossip. ``epoch_changes``: after so many changes a document begins
-    anew.
+    - ``name``: defaults to the file name.
+    - ``for_s``: how long faults are injected. The cluster must then converge within ``expect.whole_within_s``.
+    - ``forming``: ``at once`` starts with an established cluster; ``by tokens`` runs the full join protocol.
+    - ``profile``: the gossip timing profile.
+    - ``epoch_changes``: the number of changes after which a document is compacted.
     """
 
     name: str = ""

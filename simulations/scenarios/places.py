@@ -1,4 +1,4 @@
-"""On which line of a TOML text each key stands. ``tomllib`` does not say."""
+"""Find the line number of each key in a TOML file, which ``tomllib`` does not report."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from collections import Counter
 from typing import TypeAlias
 
 Path: TypeAlias = tuple[str | int, ...]
-"""Keys, and indices in arrays of tables, from the top."""
+"""The path to a TOML value: its keys and array-of-tables indices, outermost first."""
 
 
 def lines(text: str) -> dict[Path, int]:
-    """The line, from 1, of every table and every key that is not within a value. ``text`` is valid TOML."""
+    """Return the 1-based line of every table and key in the valid TOML ``text``, except keys nested inside values."""
     found: dict[Path, int] = {}
     table: Path = ()
     tables: Counter[Path] = Counter()
@@ -24,7 +24,7 @@ def lines(text: str) -> dict[Path, int]:
         try:
             parsed = tomllib.loads(statement)
         except tomllib.TOMLDecodeError:
-            continue  # It goes on in the next line.
+            continue  # The statement continues on the next line.
         head, statement = statement.lstrip(), ""
         if head.startswith("["):
             table = _indexed(_keys(parsed), tables, is_another=head.startswith("[["))
@@ -38,14 +38,14 @@ def lines(text: str) -> dict[Path, int]:
 
 
 def line_of(path: Path, found: dict[Path, int]) -> int:
-    """The line of ``path``, or of what it is in."""
+    """Return the line number of ``path``, or else that of its nearest enclosing key or table."""
     while path and path not in found:
         path = path[:-1]
     return found.get(path, 1)
 
 
 def _keys(parsed: object) -> tuple[str, ...]:
-    """The keys of tables that have one each, outermost first."""
+    """Return the keys of nested single-key tables, outermost first."""
     keys: list[str] = []
     while (isinstance(parsed, dict) and len(parsed) == 1) or (isinstance(parsed, list) and len(parsed) == 1):
         if isinstance(parsed, list):
@@ -57,7 +57,7 @@ def _keys(parsed: object) -> tuple[str, ...]:
 
 
 def _indexed(keys: tuple[str, ...], tables: Counter[Path], *, is_another: bool) -> Path:
-    """The path of a table's head: keys of arrays of tables are followed by the index of the last one."""
+    """Return the path of a table header, adding the current index after each key that names an array of tables."""
     path: Path = ()
     for number, key in enumerate(keys):
         path = (*path, key)

@@ -1,4 +1,4 @@
-"""A user's Compose file as a run has it, and as a trace keeps it: with stand-ins, and whole by itself."""
+"""Convert a user's Compose file to a self-contained outline for simulations and traces, without secret values."""
 
 from __future__ import annotations
 
@@ -11,16 +11,19 @@ from simulations.content.placeholders import filled, without_values
 
 
 def outline(path: Path) -> str:
-    """Nothing is built, and no file of a secret, config or mount is opened. Raises ``ComposeErrors``."""
+    """Return a JSON outline of a Compose file, with sensitive values replaced. Raises ``ComposeErrors``.
+
+    No image is built, and no secret, config or mounted file is opened.
+    """
     application = read([Source(path)], lambda variable: None)
     built = [build.image for build in application.builds]
     return json.dumps({"spec": to_json(without_values(application.spec)), "built": built})
 
 
 def in_outline(name: str, text: str) -> tuple[Spec, list[str]]:
-    """What is deployed, and the images that are built for it. Raises ``ValueError``."""
+    """Parse the outline of a Compose file into its spec and the images that it builds. Raises ``ValueError``."""
     try:
-        said = json.loads(text)
-        return filled(from_json(said["spec"])), [str(image) for image in said["built"]]
+        recorded = json.loads(text)
+        return filled(from_json(recorded["spec"])), [str(image) for image in recorded["built"]]
     except (ValueError, TypeError, KeyError, RecursionError, SpecError) as error:
-        raise ValueError(f"what was recorded of {name} is damaged; record the run anew") from error
+        raise ValueError(f"the recorded outline of {name} is invalid; record the run again") from error

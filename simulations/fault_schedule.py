@@ -1,4 +1,4 @@
-"""When faults strike, whom, and when they are over: as planned, and by chance."""
+"""Schedule planned and random faults: when each starts, which hosts it affects, and when it ends."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from simulations.result import Happening
 from simulations.scenarios.model import Chance, Planned, Where
 
 LIVE_MIN = 2
-"""Chance leaves so many agents running."""
+"""Random faults leave at least this many agents running."""
 
 
 @dataclass(slots=True)
-class _Striking:
-    """A fault that is at work. ``counted``: its evidence when it began. ``is_planned``: somebody counts on it."""
+class _ActiveFault:
+    """An active fault. ``counted`` is the initial sum of its evidence counters; ``is_planned`` is false if random."""
 
     fault: Fault
     index: int
@@ -27,8 +27,10 @@ class _Striking:
 
 
 class Schedule:
-    """All faults of one run. ``happenings``: what struck. ``unproven``: what was planned and left no trace, ``missed``:
-    what was planned and found nothing to break.
+    """Starts and ends all faults of one simulation run.
+
+    ``happenings`` lists the injected faults. ``unproven`` lists planned faults that had no measurable effect, and
+    ``missed`` those that found nothing to affect.
     """
 
     def __init__(self, world: World) -> None:
@@ -37,40 +39,40 @@ class Schedule:
         self.missed: list[str] = []
         self._world = world
         self._began_s = 0.0
-        self._striking: list[_Striking] = []
+        self._active: list[_ActiveFault] = []
         self._stopped = False
 
     @property
     def at_work(self) -> int:
-        """How many faults are not over."""
-        return len(self._striking)
+        """Return the number of active faults."""
+        return len(self._active)
 
     def begin(self, planned: Sequence[Planned], chance: Chance) -> None:
-        """From now on, everything happens in its time."""
+        """Schedule the planned and the random faults, with times relative to now."""
         after = self._world.cluster.clock.after
         self._began_s = self._world.now
         for plan in planned:
             for number in range(plan.times):
                 at_s = plan.at_s + number * plan.every_s
-                after(at_s, self._strike_planned, replace(plan, at_s=at_s))
+                after(at_s, self._inject_planned, replace(plan, at_s=at_s))
         if chance.for_s:
-            after(chance.from_s, self._strike_by_chance, chance, self._world.now + chance.from_s + chance.for_s)
+            after(chance.from_s, self._inject_random, chance, self._world.now + chance.from_s + chance.for_s)
 
     def end(self) -> None:
-        """Nothing strikes any more, and all that did is over."""
+        """End all active faults, and inject no new ones."""
         self._stopped = True
-        while self._striking:
-            self._over(self._striking[-1])
+        while self._active:
+            self._end_fault(self._active[-1])
 
-    # Inside
+    # Helpers
 
-    def _strike_planned(self, plan: Planned) -> None:
+    def _inject_planned(self, plan: Planned) -> None:
         if self._stopped:
             return
-        if not self._strike(plan.fault, _chosen(plan.where, self._world), plan.lasts_s, is_planned=True):
-            self.missed.append(f"{name_of(plan.fault)} at {plan.at_s:g} s found nothing to break")
+        if not self._inject(plan.fault, _chosen(plan.where, self._world), plan.lasts_s, is_planned=True):
+            self.missed.append(f"planned fault {name_of(plan.fault)} at {plan.at_s:g} s found nothing to affect")
 
-    def _strike_by_chance(self, chance: Chance, until_s: float) -> None:
+    def _inject_random(self, chance: Chance, until_s: float) -> None:
         world = self._world
         if self._stopped or world.now >= until_s:
             return
@@ -82,43 +84,43 @@ class Schedule:
         if spare > 0:
             most = min(kind.hosts_max, spare)
             hosts = world.rng.sample(live, world.rng.randint(1, most))
-            self._strike(kind.make(), hosts, world.rng.uniform(*chance.lasts_s), is_planned=False)
-        world.cluster.clock.after(world.rng.uniform(*chance.pause_s), self._strike_by_chance, chance, until_s)
+            self._inject(kind.make(), hosts, world.rng.uniform(*chance.lasts_s), is_planned=False)
+        world.cluster.clock.after(world.rng.uniform(*chance.pause_s), self._inject_random, chance, until_s)
 
-    def _strike(self, fault: Fault, hosts: Sequence[Host], lasts_s: float | None, *, is_planned: bool) -> bool:
+    def _inject(self, fault: Fault, hosts: Sequence[Host], lasts_s: float | None, *, is_planned: bool) -> bool:
         world = self._world
         counted, given = self._evidence(fault), len(world.given)
         mend = fault.strike(world, hosts)
         if mend is None:
             return False
         apps = [order.app for order in world.given[given:] if order.app]
-        about = f"{fault.about}: {', '.join(apps) or _in_words(hosts, world)}"
+        about = f"{fault.about}: {', '.join(apps) or _describe_hosts(hosts, world)}"
         self.happenings.append(Happening(world.now - self._began_s, name_of(fault), about))
-        striking = _Striking(fault, len(self.happenings) - 1, mend, counted, is_planned)
-        self._striking.append(striking)
+        active = _ActiveFault(fault, len(self.happenings) - 1, mend, counted, is_planned)
+        self._active.append(active)
         if lasts_s is not None:
-            world.cluster.clock.after(lasts_s, self._over, striking)
+            world.cluster.clock.after(lasts_s, self._end_fault, active)
         return True
 
-    def _over(self, striking: _Striking) -> None:
-        if striking not in self._striking:
+    def _end_fault(self, active: _ActiveFault) -> None:
+        if active not in self._active:
             return
-        self._striking.remove(striking)
-        striking.mend()
+        self._active.remove(active)
+        active.mend()
         until_s = self._world.now - self._began_s
-        happening = replace(self.happenings[striking.index], until_s=until_s)
-        if striking.fault.evidence and self._evidence(striking.fault) <= striking.counted:
-            happening = replace(happening, about=f"{happening.about}; it changed nothing")
-            if striking.is_planned:
+        happening = replace(self.happenings[active.index], until_s=until_s)
+        if active.fault.evidence and self._evidence(active.fault) <= active.counted:
+            happening = replace(happening, about=f"{happening.about} (no effect)")
+            if active.is_planned:
                 self.unproven.append(f"{happening.kind} at {happening.at_s:.1f} s: {happening.about}")
-        self.happenings[striking.index] = happening
+        self.happenings[active.index] = happening
 
     def _evidence(self, fault: Fault) -> int:
         return sum(self._world.cluster.counters.get(name, 0) for name in fault.evidence)
 
 
 def _chosen(where: Where, world: World) -> list[Host]:
-    """The hosts that ``where`` means, now."""
+    """Return the running hosts that the selector ``where`` currently matches."""
     conditions: list[Callable[[Host], bool]] = []
     if where.zone:
         conditions.append(lambda host: host.labels.get("zone") == where.zone)
@@ -136,7 +138,7 @@ def _chosen(where: Where, world: World) -> list[Host]:
     return hosts if count >= len(hosts) else world.rng.sample(hosts, count)
 
 
-def _in_words(hosts: Sequence[Host], world: World) -> str:
+def _describe_hosts(hosts: Sequence[Host], world: World) -> str:
     if len(hosts) == len(world.cluster.hosts):
         return "all hosts"
     names = ", ".join(host.name for host in hosts[:4])
