@@ -1,7 +1,7 @@
-"""Where a released version has the modules and classes that have another place or name now.
+"""Map the modules and classes of released Gary versions to their current names.
 
-To rename something that agents and the driver exchange, add it to the ``Moves`` of the newest release. Older releases
-follow, because the moves of all later releases apply to them as well.
+To rename something that agents and the driver exchange, add it to the ``Moves`` of the newest release. This covers
+older releases too, because the moves of all later releases also apply to them.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from typing import Final
 from simulations.releases.archive import releases
 
 Place = tuple[str, str]
-"""A module, and a name in it."""
+"""The location of a class or function: its module and its name."""
 
 
 @dataclass(frozen=True)
 class Moves:
-    """What moved between a release and the next version, from the old place to the new one.
+    """The modules and classes that were renamed between a release and the next version, from old name to new.
 
-    A key of ``modules`` also covers the modules below it. The longest key that fits is used.
+    A key of ``modules`` also covers its submodules. The longest matching key is used.
     """
 
     modules: Mapping[str, str] = field(default_factory=dict)
@@ -137,14 +137,14 @@ _MOVES_AFTER: Final = {
 
 
 def released(version: str, place: Place) -> Place:
-    """The place that a present class or function had in ``version``."""
+    """Return the module and name that a current class or function had in the release ``version``."""
     for moves in reversed(_moves_since(version)):
         place = moves.back(place)
     return place
 
 
 def present(version: str, place: Place) -> Place:
-    """The place that a class of ``version`` has now."""
+    """Return the current module and name of a class from the release ``version``."""
     for moves in _moves_since(version):
         place = moves.forward(place)
     return place

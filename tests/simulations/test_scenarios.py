@@ -123,7 +123,7 @@ def test_all_that_is_wrong_is_told_at_once_with_line_and_key() -> None:
     ],
 )
 def test_what_cannot_be_is_refused_by_name(text: str, words: str) -> None:
-    assert any(words in problem.said for problem in problems(text)), problems(text)
+    assert any(words in problem.message for problem in problems(text)), problems(text)
 
 
 @given(st.text(max_size=300))
