@@ -30,7 +30,7 @@ def parser(prog: str, name: str) -> argparse.ArgumentParser:
             "\n\nOther commands: " + ", ".join(other for other in COMMANDS if other != DEFAULT) + " (each has --help)"
         )
     command_parser = argparse.ArgumentParser(
-        description=about.replace("%", "%%"), formatter_class=argparse.RawDescriptionHelpFormatter, **own
+        description=about, formatter_class=argparse.RawDescriptionHelpFormatter, **own
     )
     command_parser.add_argument(
         COMPILED, action="store_true", help="compile the simulator with mypyc (cached) to run about 1.5 times as fast"
