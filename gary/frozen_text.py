@@ -25,7 +25,7 @@ CONTENT_KINDS: Final = ("the image", "the path", "the secret", "the config")
 ENGINE_DOWN: Final = "its {runtime} engine does not answer"
 """In a member's status report."""
 HEALTH_CHECK_FAILED: Final = "its health check failed"
-"""The start of an unhealthy container's ``reason``, as runtimes report it. ``": "`` and the check's output may follow."""
+"""The start of an unhealthy container's ``reason``, as runtimes report it. The check's output may follow."""
 
 # The start of an entry in ``Mount.replaces``.
 IN_PLACE: Final = "in place "
