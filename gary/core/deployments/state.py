@@ -6,7 +6,7 @@ Nodes that have the same changes compute the same ``State``. The ``document`` mo
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cached_property
@@ -479,6 +479,11 @@ class State:
         """Whether the current spec requires ``slot``. For a global service this is true for any node."""
         service = self.service(slot)
         return service is not None and (service.mode is Mode.GLOBAL or self._is_replica(slot))
+
+    def generation_of(self, slot: Slot, fingerprints: Container[str]) -> Generation | None:
+        """Return the latest generation in which the slot's service has one of these configuration hashes."""
+        alike = (each for each in self.specs if self.fingerprints.get((each, service_of(slot))) in fingerprints)
+        return max(alike, key=lambda generation: generation.order, default=None)
 
     def is_current(self, promise: Promise) -> bool:
         """Whether the promised container matches the current spec, so that it needs no update."""

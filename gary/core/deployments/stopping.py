@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from gary.core.deployments.reconciler import by_slot
 from gary.core.deployments.state import Promise, PromiseState, State
-from gary.identity import Claim, Generation, NodeId, Slot, service_of
+from gary.identity import Claim, NodeId, service_of
 from gary.runtime.base import Container, ContainerState
 
 
@@ -44,7 +44,7 @@ def _promises(state: State, node: NodeId, boot_epoch: int, containers: Iterable[
         fingerprints = {container.labels.fingerprint for container in present}
         if _is_covered(state, state.promise(node, slot), fingerprints):
             continue
-        if (generation := _generation(state, slot, fingerprints)) is not None:
+        if (generation := state.generation_of(slot, fingerprints)) is not None:
             claim = Claim(sys.maxsize, node)
             yield Promise(
                 node, slot, claim, generation, boot_epoch, PromiseState.STARTING, reason="the container is stopping"
@@ -62,13 +62,3 @@ def _is_covered(state: State, own: Promise | None, fingerprints: set[str]) -> bo
         if generation is not None
     )
     return own.state is PromiseState.HEALTHY or not fingerprints.isdisjoint(expected)
-
-
-def _generation(state: State, slot: Slot, fingerprints: set[str]) -> Generation | None:
-    """Return the latest generation in which the slot's service has one of these configuration hashes."""
-    alike = (
-        generation
-        for generation in state.specs
-        if state.fingerprints.get((generation, service_of(slot))) in fingerprints
-    )
-    return max(alike, key=lambda generation: generation.order, default=None)

@@ -68,8 +68,8 @@ from gary.core.deployments.updates.plan import restart_policy
 from gary.core.deployments.updates.replacements import wanted_fingerprint
 from gary.core.deployments.updates.slot_updater import SlotUpdater, is_replacement, with_update_delay
 from gary.core.deployments.wake_up import WakeUp
-from gary.identity import Claim, DeploymentId, Slot, service_of
-from gary.runtime.base import Container, ContainerState
+from gary.identity import Claim, DeploymentId, Generation, Slot, service_of
+from gary.runtime.base import Container, ContainerState, Health
 from gary.spec import Service
 
 
@@ -157,9 +157,31 @@ class SlotSupervisor:
             state=PromiseState.STARTING,
             instead_of=tuple(p.node for p in live_promises(state, view, slot) if p.yielding),
         )
+        if own is None and (generation := self._healthy_old_generation(state, slot)) is not None:
+            promise = replace(promise, generation=generation, state=PromiseState.HEALTHY, once_healthy=True)
         draft.promise(promise)
         self.restart_states.pop(slot, None)
         reset_terminal_status(state, self._node.node, slot, draft)
+
+    def _healthy_old_generation(self, state: State, slot: Slot) -> Generation | None:
+        """Return the generation of a healthy container of an earlier version that still runs on ``slot``, if any.
+
+        A node loses its promises when it leaves the deployment after a long outage. If it promised the latest
+        generation on its return, it would replace that container out of turn, even while the update fails elsewhere.
+        """
+        if slot in self._operations.busy or state.effective is None:
+            return None
+        fingerprints = {
+            container.labels.fingerprint
+            for container in self.containers().get(slot, ())
+            if container.state is ContainerState.RUNNING
+            and container.health in (Health.NONE, Health.HEALTHY)
+            and not container.is_paused
+        }
+        generation = state.generation_of(slot, fingerprints)
+        if generation is None or generation.instance != state.effective.instance:
+            return None
+        return None if generation == state.effective else generation
 
     def adoptable(self, state: State, view: ClusterView, containers: Containers) -> list[Slot]:
         """Return the unassigned slots whose container already runs on this node, so the node can claim them at once.
