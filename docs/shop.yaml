@@ -1,4 +1,4 @@
-# The application of the tour: one web server and five workers, as plain programs of the host.
+# The sample application of the tour: a web server and five workers that run as plain processes, without Docker.
 name: shop
 
 services:

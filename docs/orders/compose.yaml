@@ -1,4 +1,4 @@
-# nginx, Gunicorn, PostgreSQL and Redis. The image is Debian 12 with orders.py in /srv and these packages:
+# A sample application with a database. All services use one image: Debian 12 with /srv/orders.py and these packages:
 # nginx gunicorn python3-psycopg2 python3-redis postgresql redis-server wget
 name: orders
 

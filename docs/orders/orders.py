@@ -1,4 +1,4 @@
-"""Takes orders into PostgreSQL and counts visits in Redis. Run as a program, it makes its table."""
+"""A WSGI app that stores orders in PostgreSQL and counts visits in Redis. Run it as a script to create its tables."""
 
 from contextlib import closing
 from pathlib import Path
