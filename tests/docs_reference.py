@@ -1,6 +1,6 @@
-"""The parts of the documents that say what the code, or a file of results beside them, says.
+"""Generate the parts of the documentation that are derived from the code or from committed result files.
 
-``python -m tests.docs_reference`` writes them anew.
+Run ``python -m tests.docs_reference`` to update them.
 """
 
 from __future__ import annotations
@@ -40,33 +40,40 @@ DOCS = REPOSITORY / "docs"
 REFERENCE = DOCS / "reference"
 LIFEGUARD = DOCS / "internals" / "lifeguard.json"
 
-_TOLD_BY_THE_HOST = {
-    "state_dir": "`/var/lib/gary` for root, else `gary` in `$XDG_STATE_HOME`, which is `~/.local/state` if not set",
-    "name": "the host's name",
-    "runtimes": "`docker` if it answers, and `process`",
+_COMPUTED_DEFAULTS = {
+    "state_dir": "`/var/lib/gary` for root, otherwise `$XDG_STATE_HOME/gary` or `~/.local/state/gary`",
+    "name": "the host name",
+    "runtimes": "`process`, and `docker` if it responds",
     "socket": "`agent.sock` in the state directory",
-    "gpus": "if the engine has a toolkit for them",
+    "gpus": "`true` if Docker has a GPU toolkit",
     "socket_owner": "the agent's user",
     "socket_group": "the agent's group",
-    "content_port": "two above that of `bind`",
-    "advertise": "the bound address, or that of the default route",
+    "content_port": "the port of `bind` plus 2, or else any free port",
+    "advertise": "the `bind` address, or the address of the default route",
 }
 
 
 _WITHOUT_FLAG = {
-    "agent_wait_s": "Replace what a node keeps only after so many seconds when its agent has gone and its host is up.",
+    "agent_wait_s": "Seconds to delay failover when another node's agent is down but its host is up.",
 }
-"""What settings mean that are in the file and the environment alone."""
+"""The descriptions of the settings that have no flag, and therefore no help text."""
+
+
+def _format_default(value: object) -> str:
+    """Return a default value as a table cell. Booleans are in lower case, as in TOML."""
+    if value in ("", ()):
+        return "none"
+    return f"`{str(value).lower() if isinstance(value, bool) else value}`"
 
 
 def settings() -> str:
-    """Every setting of an agent: its three names, its default, its meaning."""
+    """Return the table of agent settings, with each one's file key, flag, variable, default and description."""
     command = get_command(app).commands["agent"]  # type: ignore[attr-defined]
     options = {parameter.name: parameter for parameter in command.params}
     defaults = {field.name: field.default for field in fields(AgentConfig)}
     rows = ["| `gary.toml` | flag | environment | default | meaning |", "| --- | --- | --- | --- | --- |"]
     for name in SETTING_NAMES:
-        default = _TOLD_BY_THE_HOST.get(name) or (f"`{defaults[name]}`" if defaults[name] not in ("", ()) else "none")
+        default = _COMPUTED_DEFAULTS.get(name) or _format_default(defaults[name])
         if name in _WITHOUT_FLAG:
             rows.append(f"| `{name}` | none | `GARY_{name.upper()}` | {default} | {_WITHOUT_FLAG[name]} |")
             continue
@@ -77,19 +84,19 @@ def settings() -> str:
 
 
 def routes() -> str:
-    """Every route of the API with its arguments."""
-    rows = ["| method | path | query | body | answer |", "| --- | --- | --- | --- | --- |"]
+    """Return the table of API routes and their arguments."""
+    rows = ["| method | path | query | body | response |", "| --- | --- | --- | --- | --- |"]
     for route in ROUTES:
         query = ", ".join(f"`{field.name}`" for field in route.query)
         body = ", ".join(f"`{field.name}`" for field in route.body)
-        answer = "JSON lines" if route.streams else "JSON"
-        rows.append(f"| {route.method} | `{route.path}` | {query} | {body} | {answer} |")
+        response = "JSON lines" if route.streams else "JSON"
+        rows.append(f"| {route.method} | `{route.path}` | {query} | {body} | {response} |")
     rows.append("| GET | `/metrics` | | | Prometheus text |")
     return "\n".join(rows) + "\n"
 
 
 def statuses() -> str:
-    """The HTTP status of every code of an error."""
+    """Return the table that maps HTTP statuses to error codes."""
     rows = ["| status | code |", "| --- | --- |"]
     by_status: dict[int, list[str]] = {}
     for code, status in STATUS.items():
@@ -99,12 +106,12 @@ def statuses() -> str:
 
 
 def lifeguard(part: Callable[[Sequence[Result]], str]) -> Callable[[], str]:
-    """A part of the Lifeguard experiment's results, as they are committed."""
+    """Return a function that renders ``part`` of the committed results of the Lifeguard experiment."""
     return lambda: part(from_json(LIFEGUARD.read_text(encoding="utf-8")))
 
 
 def scenarios() -> str:
-    """Those that ship."""
+    """Return the table of built-in simulation scenarios."""
     rows = ["| scenario | hosts | time | what happens |", "| --- | ---: | --- | --- |"]
     for name in names():
         scenario = find(name).read()
@@ -113,7 +120,7 @@ def scenarios() -> str:
 
 
 def faults() -> str:
-    """Every kind of fault, with its measures."""
+    """Return the table of the simulator's fault kinds and their parameters."""
     rows = ["| `kind` | what | measures |", "| --- | --- | --- |"]
     for name, kind in KINDS.items():
         measures = ", ".join(f"`{key_of(field.name)}`" for field in fields(kind.make))  # type: ignore[arg-type]
@@ -121,8 +128,8 @@ def faults() -> str:
     return "\n".join(rows) + "\n"
 
 
-def played() -> str:
-    """What a run of a scenario prints; how long it took here is left out."""
+def example_run() -> str:
+    """Run the scenario ``zone-loss`` and return its summary as a code block, without the elapsed real time."""
     run = Run(find("zone-loss").read())
     for _ in run.steps():
         pass
@@ -135,7 +142,7 @@ def played() -> str:
 BLOCKS: dict[str, tuple[tuple[str, Callable[[], str]], ...]] = {
     "reference/config.md": (("settings", settings),),
     "reference/api.md": (("routes", routes), ("statuses", statuses)),
-    "operating/simulating.md": (("run", played), ("scenarios", scenarios), ("faults", faults)),
+    "operating/simulating.md": (("run", example_run), ("scenarios", scenarios), ("faults", faults)),
     "internals/lifeguard.md": (
         ("accuracy", lifeguard(accuracy_markdown)),
         ("cost", lifeguard(cost_markdown)),
@@ -146,7 +153,7 @@ BLOCKS: dict[str, tuple[tuple[str, Callable[[], str]], ...]] = {
 
 
 def written(name: str) -> str:
-    """The page ``name`` as it ought to be."""
+    """Return the page ``name`` with its generated blocks brought up to date."""
     text = (DOCS / name).read_text(encoding="utf-8")
     for marker, content in BLOCKS[name]:
         text = with_block(text, marker, content())

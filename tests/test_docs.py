@@ -1,4 +1,4 @@
-"""What the documentation shows is so: links lead somewhere, commands parse, tables say what the code says."""
+"""Check the documentation against the code: links resolve, commands and examples parse, and tables are up to date."""
 
 from __future__ import annotations
 
@@ -75,17 +75,18 @@ def _anchors(text: str) -> set[str]:
 
 
 def _commands(text: str) -> Iterator[str]:
-    """Every ``gary`` command line that a page shows, in blocks and in the run of the text."""
+    """Yield every ``gary`` command line in a page, from console blocks and from inline code."""
     for language, content in FENCE.findall(text):
         if language == "console":
             yield from (line for line in TYPED.findall(content) if line.startswith("gary "))
     for code in re.findall(r"`(gary [^`]+)`", _prose(text)):
         if not re.search(r"[…\[|]|COMMAND", code):
-            yield code if code.count(" ") > 1 else f"{code} --help"  # A mere name stands for the command.
+            # Inline code that only names a command may omit its required arguments.
+            yield code if code.count(" ") > 1 else f"{code} --help"
 
 
 @page
-def test_every_link_of_a_page_leads_somewhere(path: Path) -> None:
+def test_every_link_of_a_page_resolves(path: Path) -> None:
     text = path.read_text(encoding="utf-8")
     broken = []
     for link in LINK.findall(_prose(text)):
@@ -100,8 +101,8 @@ def test_every_link_of_a_page_leads_somewhere(path: Path) -> None:
 
 def test_the_versions_of_formats_are_those_of_the_code() -> None:
     text = (REPOSITORY / "docs" / "internals" / "formats.md").read_text(encoding="utf-8")
-    said = dict(re.findall(r"^\| [^|]+ \| `([^`]+)`[^|]* \| (\d+) \|", text, re.MULTILINE))
-    assert {module: int(version) for module, version in said.items()} == {
+    documented = dict(re.findall(r"^\| [^|]+ \| `([^`]+)`[^|]* \| (\d+) \|", text, re.MULTILINE))
+    assert {module: int(version) for module, version in documented.items()} == {
         "gary/core/deployments/document.py": formats.READS,
         "gary/spec/codec.py": formats.READS,
         "gary/storage/": formats.READS,
@@ -130,7 +131,7 @@ def test_every_page_can_be_reached_from_the_readme() -> None:
 
 
 @page
-def test_every_command_that_a_page_shows_can_be_typed(path: Path) -> None:
+def test_every_command_that_a_page_shows_parses(path: Path) -> None:
     root: Any = get_command(app)
     wrong = []
     for line in dict.fromkeys(_commands(path.read_text(encoding="utf-8"))):
@@ -141,14 +142,14 @@ def test_every_command_that_a_page_shows_can_be_typed(path: Path) -> None:
             if rest:
                 name, command, arguments = root.resolve_command(context, rest)
                 command.make_context(name, arguments, parent=context)
-        except Exception as error:  # noqa: BLE001 - the kinds are Typer's own; --help and --version end with Exit
+        except Exception as error:  # noqa: BLE001 - Typer has its own exception types; --help and --version raise Exit
             if type(error).__name__ != "Exit":
                 wrong.append(f"{line}: {error!r}")
     assert not wrong
 
 
 @page
-def test_every_test_and_file_that_a_page_names_is_there(path: Path) -> None:
+def test_every_test_and_file_that_a_page_names_exists(path: Path) -> None:
     code = re.findall(r"`([^`\n]+)`", _prose(path.read_text(encoding="utf-8")))
     named = {word for word in code if re.fullmatch(r"test_[a-z0-9_]+", word)}
     assert named <= _all_tests() | {file.stem for file in (REPOSITORY / "tests").rglob("*.py")}
@@ -162,7 +163,7 @@ def _all_tests() -> set[str]:
 
 
 @page
-def test_every_example_of_a_page_can_be_read(path: Path, tmp_path: Path) -> None:
+def test_every_example_of_a_page_parses(path: Path, tmp_path: Path) -> None:
     text = path.read_text(encoding="utf-8")
     for language, content in FENCE.findall(text):
         match language:
@@ -182,7 +183,7 @@ def test_every_example_of_a_page_can_be_read(path: Path, tmp_path: Path) -> None
 
 
 def _blocks(text: str, marker: str) -> list[str]:
-    """The contents of the blocks below the comment ``marker``."""
+    """Return the contents of the code blocks that directly follow the HTML comment ``marker``."""
     return re.findall(rf"^<!-- {marker} -->\n```\w+\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
 
 
@@ -199,7 +200,7 @@ def test_the_page_on_transports_shows_all_of_the_example_word_for_word() -> None
 
 
 @pytest.mark.long
-def test_what_the_page_on_transports_has_half_way_keeps_the_contract_without_credentials(tmp_path: Path) -> None:
+def test_the_transport_tutorial_passes_the_contract_tests_before_it_adds_tls(tmp_path: Path) -> None:
     text = TRANSPORT.read_text(encoding="utf-8")
     *first, _methods, _functions = _blocks(text, "of the example")
     (tmp_path / "gary_grpc.py").write_text("".join([*first, *_blocks(text, "for now")]), encoding="utf-8")
@@ -207,7 +208,7 @@ def test_what_the_page_on_transports_has_half_way_keeps_the_contract_without_cre
         (content,) = _blocks(text, f"file: {name}")
         (tmp_path / name).write_text(content, encoding="utf-8")
     (command,) = re.findall(r"^\$ \.venv/bin/python (-m pytest -k .*)$", text, re.MULTILINE)
-    ended = subprocess.run(
+    completed = subprocess.run(
         [sys.executable, *shlex.split(command)],
         cwd=tmp_path,
         env=os.environ | {"PYTHONPATH": str(tmp_path)},
@@ -216,16 +217,16 @@ def test_what_the_page_on_transports_has_half_way_keeps_the_contract_without_cre
         timeout=120,
         check=False,
     )
-    assert ended.returncode == 0, ended.stdout
-    assert re.search(r"^=* ?3\d passed", ended.stdout, re.MULTILINE), ended.stdout
+    assert completed.returncode == 0, completed.stdout
+    assert re.search(r"^=* ?3\d passed", completed.stdout, re.MULTILINE), completed.stdout
 
 
-# What shows a run of a simulation has to play it.
-_PLAYED = "operating/simulating.md"
+# Generating this page runs a simulation, so its test is marked as long.
+_SIMULATION_PAGE = "operating/simulating.md"
 
 
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=pytest.mark.long if name == _PLAYED else ()) for name in sorted(BLOCKS)]
+    "name", [pytest.param(name, marks=pytest.mark.long if name == _SIMULATION_PAGE else ()) for name in sorted(BLOCKS)]
 )
 def test_generated_references_are_current(name: str) -> None:
     assert (DOCS / name).read_text(encoding="utf-8") == written(name), "python -m tests.docs_reference"
@@ -249,7 +250,7 @@ def test_requests_shown_for_curl_have_a_route_and_its_arguments() -> None:
                 readers[name](value)
 
 
-def test_patience_is_what_the_page_on_timing_says() -> None:
+def test_the_failover_delays_on_the_timing_page_match_the_code() -> None:
     text = (REPOSITORY / "docs" / "internals" / "timing.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| (\d) of (\d) peers \| (\d+) % \| ([\d.]+) s \|$", text, re.MULTILINE)
     assert len(rows) == 4
@@ -293,7 +294,7 @@ def test_the_tour_shows_the_sample_and_its_steps_and_the_readme_some_of_it() -> 
 
 @pytest.mark.long
 def test_the_commands_of_the_tour_do_what_the_page_shows() -> None:
-    """All but the death of a host, which takes its time; the demo and the simulation prove that one."""
+    """Skip the host failure, which is slow. The tests of the demo and of the simulator cover it."""
     recorded = dict(_scenes(block(PAGE.read_text(encoding="utf-8"), TRANSCRIPT)))
     deployed = set(SLOT.findall(recorded["node-2$ gary status shop"]))
     cut = next(index for index, step in enumerate(STEPS) if isinstance(step, PowerCut))
@@ -307,7 +308,7 @@ def test_the_commands_of_the_tour_do_what_the_page_shows() -> None:
             assert _headings(output) == _headings(expected), scene.text
             shown = set(SLOT.findall(output))
             if "scale" in prompt or "deploy" in prompt:
-                # The page shows a terminal. Elsewhere the progress of each slot stays, too.
+                # The page shows terminal output. Without a terminal, the progress lines of each slot remain too.
                 assert set(SLOT.findall(expected)) <= shown <= deployed, scene.text
             elif "events" not in prompt:
                 assert shown == set(SLOT.findall(expected)), scene.text
@@ -322,7 +323,7 @@ def _check_metrics(walked: Tour) -> None:
 
 
 def _scenes(transcript: str) -> list[tuple[str, str]]:
-    """(prompt and command, output), a repeated command once."""
+    """Split a transcript into pairs of command line and output. The outputs of a repeated command are joined."""
     scenes: dict[str, list[str]] = {}
     output: list[str] = []
     for line in transcript.splitlines():
@@ -334,30 +335,35 @@ def _scenes(transcript: str) -> list[tuple[str, str]]:
 
 
 def _headings(output: str) -> set[tuple[str, ...]]:
-    """Without the columns of single nodes: one that offers itself late on a busy machine is no member."""
+    """Return the table headings in ``output``, without the per-node columns.
+
+    Those columns vary: on a busy machine, a node may volunteer too late to become a member of the deployment.
+    """
     lines = (re.sub(r" +", " ", re.sub(r"node-\d SAYS", "", line)) for line in output.splitlines())
     return {tuple(line.split()) for line in lines if HEADING.fullmatch(line)}
 
 
 @pytest.mark.long
-def test_the_member_that_the_page_on_gossip_shows_sees_another_come_and_die(tmp_path: Path) -> None:
+def test_the_gossip_example_detects_that_another_member_joins_and_dies(tmp_path: Path) -> None:
     page_text = (REPOSITORY / "docs" / "extending" / "gossip.md").read_text(encoding="utf-8")
     [program] = re.findall(r"<!-- file: members.py -->\n```python\n(.*?)^```$", page_text, re.MULTILINE | re.DOTALL)
     (tmp_path / "members.py").write_text(program, encoding="utf-8")
-    one, other = (f"127.0.0.1:{port}" for port in free_ports(2))
+    first_address, second_address = (f"127.0.0.1:{port}" for port in free_ports(2))
     command = [sys.executable, str(tmp_path / "members.py")]
-    with _running([*command, one]) as (first, _):
-        assert first.readline() == f"{one} listens\n"
-        with _running([*command, other, one]) as (second, process):
-            assert [second.readline() for _ in range(2)] == [f"{other} listens\n", f"{one} alive\n"]
-            assert first.readline() == f"{other} alive\n"
+    with _running([*command, first_address]) as (first, _):
+        assert first.readline() == f"{first_address} listens\n"
+        with _running([*command, second_address, first_address]) as (second, process):
+            assert [second.readline() for _ in range(2)] == [f"{second_address} listens\n", f"{first_address} alive\n"]
+            assert first.readline() == f"{second_address} alive\n"
             process.kill()
-        assert [first.readline() for _ in range(2)] == [f"{other} suspect\n", f"{other} dead\n"]
+        assert [first.readline() for _ in range(2)] == [f"{second_address} suspect\n", f"{second_address} dead\n"]
 
 
 @contextlib.contextmanager
 def _running(command: list[str]) -> Iterator[tuple[IO[str], subprocess.Popen[str]]]:
-    """Its output, which ends when nothing more is to be waited for."""
+    """Run ``command``, and yield its stdout and its process. The process is killed after a timeout, so reads cannot
+    hang.
+    """
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         deadline = threading.Timer(PROGRAM_TIMEOUT_S, process.kill)
         deadline.start()
