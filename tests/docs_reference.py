@@ -121,10 +121,10 @@ def scenarios() -> str:
 
 def faults() -> str:
     """Return the table of the simulator's fault kinds and their parameters."""
-    rows = ["| `kind` | what | measures |", "| --- | --- | --- |"]
+    rows = ["| `kind` | effect | parameters |", "| --- | --- | --- |"]
     for name, kind in KINDS.items():
-        measures = ", ".join(f"`{key_of(field.name)}`" for field in fields(kind.make))  # type: ignore[arg-type]
-        rows.append(f"| `{name}` | {kind.make.about} | {measures} |")
+        parameters = ", ".join(f"`{key_of(field.name)}`" for field in fields(kind.make))  # type: ignore[arg-type]
+        rows.append(f"| `{name}` | {kind.make.about} | {parameters} |")
     return "\n".join(rows) + "\n"
 
 
