@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from crdt.chunks import HASH_SIZE_BYTES, ChangeChunk, Limits, Reader, signed, unsigned
-from crdt.columns import decode_deltas, decode_numbers, decode_texts, encode_deltas, encode_numbers, encode_texts
+from crdt.columns import decode_deltas, decode_numbers, decode_strings, encode_deltas, encode_numbers, encode_strings
 from crdt.errors import MalformedChange
 
 ACTOR_SIZE_BYTES = 24
@@ -116,7 +116,7 @@ def encode_change(change: Change) -> bytes:
     columns = {
         _OBJECT_ACTOR: encode_numbers([index[SKELETON_ACTOR]] * len(writes)),
         _OBJECT_COUNTER: encode_numbers([write.object_counter for write in writes]),
-        _KEY: encode_texts([write.key for write in writes]),
+        _KEY: encode_strings([write.key for write in writes]),
         _INSERT: unsigned(len(writes)),
         _ACTION: encode_numbers([_ACTION_SET] * len(writes)),
         _VALUE_META: encode_numbers([len(write.value) << 4 | _VALUE_BYTES for write in writes]),
@@ -176,7 +176,7 @@ def _read_columns(reader: Reader) -> dict[int, bytes]:
 
 
 def _writes(columns: dict[int, bytes], actors: list[bytes], limits: Limits) -> tuple[SetKey, ...]:
-    keys = decode_texts(columns.get(_KEY, b""), limits.writes_max)
+    keys = decode_strings(columns.get(_KEY, b""), limits.writes_max)
     if not keys:
         raise MalformedChange("invalid change: no writes")
     if any(len(key.encode()) > limits.key_size_bytes_max for key in set(keys) if key):

@@ -161,7 +161,7 @@ def plain_change(raw: bytes, limits: Limits) -> bytes:
     return seal_change(open_change(raw, limits).contents) if kind == COMPRESSED_CHANGE else raw
 
 
-def as_others_take_it(raw: bytes, limits: Limits) -> bytes:
+def limit_compression(raw: bytes, limits: Limits) -> bytes:
     """Return the local change ``raw``, decompressed if its compression ratio is so high that peers would reject it."""
     kind, _, contents = open_chunk(raw)
     if kind != COMPRESSED_CHANGE:

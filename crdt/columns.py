@@ -42,7 +42,7 @@ def decode_numbers(column: bytes, rows_max: int) -> list[int | None]:
     return decode_runs(column, rows_max, Reader.unsigned)
 
 
-def decode_texts(column: bytes, rows_max: int) -> list[str | None]:
+def decode_strings(column: bytes, rows_max: int) -> list[str | None]:
     return decode_runs(column, rows_max, _text)
 
 
@@ -60,7 +60,7 @@ def encode_numbers(rows: Sequence[int | None]) -> bytes:
     return _encode_runs(rows, unsigned)
 
 
-def encode_texts(rows: Sequence[str]) -> bytes:
+def encode_strings(rows: Sequence[str]) -> bytes:
     return _encode_runs(rows, _encode_text)
 
 

@@ -12,7 +12,7 @@ from crdt.chunks import Limits
 
 
 @dataclass(frozen=True, slots=True)
-class Arrived:
+class ReceivedChange:
     """A received change, both decoded and as its original bytes."""
 
     change: Change
@@ -26,7 +26,7 @@ class PendingChanges:
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
-        self._by_hash: dict[bytes, tuple[Arrived, bytes]] = {}
+        self._by_hash: dict[bytes, tuple[ReceivedChange, bytes]] = {}
         self._by_dependency: dict[bytes, dict[bytes, None]] = {}
         self._size_bytes = 0
         self.dropped = 0
@@ -37,7 +37,7 @@ class PendingChanges:
     def __contains__(self, change_hash: bytes) -> bool:
         return change_hash in self._by_hash
 
-    def add(self, arrived: Arrived, missing: bytes) -> None:
+    def add(self, arrived: ReceivedChange, missing: bytes) -> None:
         """Buffer the change ``arrived`` until its dependency ``missing`` is released. A full buffer drops its oldest
         changes.
         """
@@ -48,11 +48,11 @@ class PendingChanges:
             self._take(next(iter(self._by_hash)))
             self.dropped += 1
 
-    def release(self, dependency: bytes) -> list[Arrived]:
+    def release(self, dependency: bytes) -> list[ReceivedChange]:
         """Remove and return the changes that were waiting for ``dependency``, in order of arrival."""
         return [self._take(waiting) for waiting in list(self._by_dependency.get(dependency, ()))]
 
-    def _take(self, change_hash: bytes) -> Arrived:
+    def _take(self, change_hash: bytes) -> ReceivedChange:
         arrived, missing = self._by_hash.pop(change_hash)
         filed = self._by_dependency[missing]
         del filed[change_hash]
@@ -62,6 +62,6 @@ class PendingChanges:
         return arrived
 
 
-def _size_bytes(arrived: Arrived) -> int:
+def _size_bytes(arrived: ReceivedChange) -> int:
     """Estimate the memory that a buffered change uses: its encoded bytes, decoded values and object overhead."""
     return len(arrived.raw) + sum(128 + len(write.key) + len(write.value) for write in arrived.change.writes)

@@ -20,11 +20,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from crdt.changes import ACTOR_SIZE_BYTES, Change, decode_change
-from crdt.chunks import ChangeChunk, Limits, as_others_take_it, open_change, plain_change
+from crdt.chunks import ChangeChunk, Limits, limit_compression, open_change, plain_change
 from crdt.document import AutomergeDocument
 from crdt.errors import CorruptReplica, LibraryFailed, MalformedChange, WriteRefused
 from crdt.history import History, Permit
-from crdt.pending_changes import Arrived, PendingChanges
+from crdt.pending_changes import PendingChanges, ReceivedChange
 from crdt.snapshots import check_snapshot
 
 
@@ -183,7 +183,7 @@ class Replica:
             return b""
         try:
             values = {(self._objects[name], key): value for (name, key), value in changed.items()}
-            raw = as_others_take_it(self._document.put(self._actor, values), self._limits)
+            raw = limit_compression(self._document.put(self._actor, values), self._limits)
             change = self._decode(open_change(raw, self._limits))
             refusal = self._history.judge(change, _permit_all)
         except (LibraryFailed, MalformedChange) as error:
@@ -202,7 +202,7 @@ class Replica:
         have no effect.
         """
         refused: list[Refusal] = []
-        ready: list[Arrived] = []
+        ready: list[ReceivedChange] = []
         batch: set[bytes] = set()
         for raw in changes:
             try:
@@ -210,7 +210,7 @@ class Replica:
                 if chunk.hash in self._history or chunk.hash in batch:
                     continue
                 if chunk.hash not in self._waiting:
-                    ready.append(Arrived(self._decode(chunk), raw))
+                    ready.append(ReceivedChange(self._decode(chunk), raw))
                 batch.add(chunk.hash)
             except MalformedChange as error:
                 refused.append(Refusal(b"", b"", str(error)))
@@ -242,9 +242,11 @@ class Replica:
     def _decode(self, chunk: ChangeChunk) -> Change:
         return decode_change(chunk, self._limits)
 
-    def _integrate(self, ready: Sequence[Arrived], permit: Permit, refused: list[Refusal]) -> list[Arrived]:
+    def _integrate(
+        self, ready: Sequence[ReceivedChange], permit: Permit, refused: list[Refusal]
+    ) -> list[ReceivedChange]:
         """Apply the valid changes in ``ready`` whose dependencies are present, and return them in the order applied."""
-        accepted: list[Arrived] = []
+        accepted: list[ReceivedChange] = []
         try:
             for arrived in self._admissible(ready, permit, refused):
                 self._history.integrate(arrived.change, arrived.raw)
@@ -260,7 +262,9 @@ class Replica:
             raise
         return accepted
 
-    def _admissible(self, ready: Sequence[Arrived], permit: Permit, refused: list[Refusal]) -> Iterator[Arrived]:
+    def _admissible(
+        self, ready: Sequence[ReceivedChange], permit: Permit, refused: list[Refusal]
+    ) -> Iterator[ReceivedChange]:
         """Yield the valid changes whose dependencies are present. The caller must apply each one before taking the
         next.
         """
@@ -279,7 +283,7 @@ class Replica:
             yield arrived
             queue.extend(self._waiting.release(change.hash))
 
-    def _rebuild(self, without: Sequence[Arrived] = ()) -> None:
+    def _rebuild(self, without: Sequence[ReceivedChange] = ()) -> None:
         """Rebuild the Automerge document and the history from the stored changes, leaving out the failed batch
         ``without``.
         """
@@ -295,7 +299,7 @@ class Replica:
         try:
             check_snapshot(snapshot, self._limits)
             loaded = AutomergeDocument.load(snapshot)
-            self._build_from([as_others_take_it(raw, self._limits) for raw in loaded.changes()], permit)
+            self._build_from([limit_compression(raw, self._limits) for raw in loaded.changes()], permit)
             heads = loaded.heads()
         except (MalformedChange, LibraryFailed) as error:
             raise CorruptReplica(f"cannot load the document snapshot: {error}") from error

@@ -244,7 +244,7 @@ def content_ports(config: AgentConfig) -> tuple[int, ...]:
     return (0,) if port > 65535 or host.startswith("127.") or host in ("::1", "localhost") else (port, 0)
 
 
-def own_host(config: AgentConfig) -> str:
+def local_address(config: AgentConfig) -> str:
     """Return the IP address at which this host can connect to its own agent's ports."""
     host = split_address(config.bind)[0]
     return "127.0.0.1" if host in _WILDCARDS else host

@@ -56,7 +56,7 @@ def deployment_id(pseudonym: Pseudonym, secret: bytes) -> DeploymentId:
     return hashlib.blake2b(pseudonym.encode(), key=secret, digest_size=16).hexdigest()
 
 
-def plain_name(written: str) -> str:
+def normalized_name(written: str) -> str:
     """Normalize a service or network name from a Compose file: lower case, ``-`` for ``.``, and no leading ``_`` or
     ``-``.
     """

@@ -48,7 +48,7 @@ def version_of(member: Member, published: Incarnation) -> Version:
     return Version(member.node, member.incarnation, member.status.rank, published)
 
 
-class Reconciliation:
+class AntiEntropy:
     """The anti-entropy logic of one node: decides when to sync membership state with a peer, and answers each step."""
 
     def __init__(
@@ -147,7 +147,7 @@ class Reconciliation:
         self._counters["syncs_started"] += 1
         self._outbox.send(peer, Lane.BULK, Buckets(self._digest.buckets))
 
-    def brought_news(self) -> None:
+    def reset_backoff(self) -> None:
         """Reset the sync backoff, because the last sync changed the local membership state."""
         self._interval_s = self._config.sync_interval_s
         self._not_before = min(self._not_before, self._started_at + self._interval_s)

@@ -43,7 +43,7 @@ minutes to detect a lost peer, and up to two more to retransmit after a partitio
 """
 ACCEPTED_OF_NODE_MAX = 4
 """Maximum inbound connections from one node on one lane; the oldest is closed first. A node needs at most two."""
-STRANGERS_MAX = 64
+PENDING_HANDSHAKES_MAX = 64
 """Maximum inbound connections that have not sent their hello (handshake) message; the oldest is closed first."""
 GUESTS_MAX = 64
 """Maximum connections from guests (joining nodes) on one lane. More are refused, and guests never displace members."""
@@ -124,7 +124,7 @@ class Link(Protocol):
         """Abort the connection attempt of ``dialer``, or close its connection. The dialer never reconnects."""
 
 
-class LaneEnd:
+class LaneConnections:
     """This node's connections and send queues for one lane (probe or bulk traffic).
 
     Both lanes share ``traffic``. Call ``expel`` after adding a node to ``traffic.expelled``.
@@ -433,7 +433,7 @@ class LaneEnd:
 
     def _limit_pending_handshakes(self) -> None:
         pending = [pipe for pipe in self._pipes.values() if pipe.dial is None and pipe.peer is None]
-        if len(pending) > STRANGERS_MAX:
+        if len(pending) > PENDING_HANDSHAKES_MAX:
             self._count["connections_surplus"] += 1
             self._drop(pending[0])
 

@@ -7,7 +7,7 @@ has cleaned them up, a socket filter drops new packets from the same sources.
 
 epoll wakes ``HandshakeLimiter`` when a connection is waiting to be accepted, and the lowest free descriptor shows
 whether enough have arrived to count again. nng often accepts single connections before that wake-up, so they are also
-counted every ``PATIENCE_S``.
+counted every ``HANDSHAKE_TIMEOUT_S``.
 
 nng 1.11 also leaks many connections that close just as the handshake ends. Each holds a descriptor and about 40 KB
 until the listener is closed. This module counts those too, and asks for the listener to be reopened if there are too
@@ -36,15 +36,15 @@ WAITING_MAX: Final = 256
 """Maximum number of pending handshakes; above it, they are cut to half. Raising it costs memory. If it is too low,
 legitimate peers that connect at the same time displace each other.
 """
-PATIENCE_S: Final = 10.0
+HANDSHAKE_TIMEOUT_S: Final = 10.0
 """Handshake timeout. A connection is closed after one to two times this long. Each check takes under a millisecond."""
-LEFT_BEHIND_MAX: Final = 256
+LEAKED_MAX: Final = 256
 """Maximum number of connections that nng may leak before the listener is reopened, which briefly disconnects all peers.
 Raising it costs descriptors and memory. Normal peers cause less than one leak a day.
 """
 RECHECK_DELAY_S: Final = 0.05
 """Delay before checking again after a new connection, by which time nng has accepted those that arrived with it."""
-SHUT_OUT_S: Final = 0.1
+BLOCK_S: Final = 0.1
 """Minimum time for which packets are dropped from source addresses that opened too many connections."""
 _SOURCES_SHUT_OUT_MAX: Final = 32
 RECOUNT_AFTER_MIN: Final = 16
@@ -105,7 +105,7 @@ class HandshakeLimiter:
         settled: Callable[[], Collection[str]],
         listen_again: Callable[[], None],
         waiting_max: int = WAITING_MAX,
-        left_behind_max: int = LEFT_BEHIND_MAX,
+        left_behind_max: int = LEAKED_MAX,
     ) -> None:
         self._settled = settled
         self._listen_again = listen_again
@@ -125,10 +125,10 @@ class HandshakeLimiter:
         self._left_behind: frozenset[int] = frozenset()
         self._reported: frozenset[int] = frozenset()
         self._count_at = 0
-        self._inspection = self._loop.call_later(PATIENCE_S, self._inspect)
+        self._inspection = self._loop.call_later(HANDSHAKE_TIMEOUT_S, self._inspect)
         self._recheck_timer: asyncio.TimerHandle | None = None
         self._unblock_timer: asyncio.TimerHandle | None = None
-        self.turned_away = 0
+        self.shed = 0
 
     @staticmethod
     def works_here() -> bool:
@@ -178,7 +178,7 @@ class HandshakeLimiter:
 
     def _inspect(self) -> None:
         """Close handshakes that were already pending at the last inspection, and check for leaked connections."""
-        self._inspection = self._loop.call_later(PATIENCE_S, self._inspect)
+        self._inspection = self._loop.call_later(HANDSHAKE_TIMEOUT_S, self._inspect)
         self._count()
         for remote in self._waited & self._waiting.keys():
             self._disconnect(remote)
@@ -242,7 +242,7 @@ class HandshakeLimiter:
             if self._is_ours(sock) and address_of(sock.getpeername()) == remote:
                 sock.shutdown(socket.SHUT_RDWR)
                 self._leaving |= {remote}
-                self.turned_away += 1
+                self.shed += 1
 
     @contextlib.contextmanager
     def _copy(self, descriptor: int) -> Iterator[socket.socket]:
@@ -264,7 +264,7 @@ class HandshakeLimiter:
         )
         if self._unblock_timer is not None:
             self._unblock_timer.cancel()
-        self._unblock_timer = self._loop.call_later(SHUT_OUT_S, self._unblock)
+        self._unblock_timer = self._loop.call_later(BLOCK_S, self._unblock)
 
     def _unblock(self) -> None:
         self._unblock_timer = None

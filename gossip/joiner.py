@@ -111,7 +111,7 @@ class Joiner:
         if attempt is not None:
             self.fail(attempt, _FAILURE_OF_REFUSAL.get(reason, JoinFailure.REFUSED), detail or reason)
 
-    def version_not_spoken(self, version: int) -> None:
+    def unsupported_version(self, version: int) -> None:
         """Fail all joins in progress, because a reply in an unsupported protocol version cannot be matched to its
         request.
         """
@@ -137,7 +137,7 @@ class Joiner:
         self._seeks_until = self._outbox.now + self._config.forget_after_s
         self._is_rejoining = bool(self._seeds)
         self._rejoin_interval_s = self._config.join_retry_s
-        self.rejoin_again()
+        self.contact_seeds()
 
     @property
     def sought(self) -> tuple[Peer, ...]:
@@ -168,7 +168,7 @@ class Joiner:
             return False
         return self._membership.size > len(self._seeds) + len(self._membership.dead)
 
-    def rejoin_again(self) -> None:
+    def contact_seeds(self) -> None:
         """Contact a few remembered peers (seeds): with a join request, or a ping once this node has a live peer."""
         if len(self._membership.live_others):
             self._is_rejoining = False

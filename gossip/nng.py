@@ -27,7 +27,7 @@ from typing import Any
 import pynng as untyped_pynng
 
 from gossip import framing
-from gossip.connections import BATCH_BYTES, LaneEnd
+from gossip.connections import BATCH_BYTES, LaneConnections
 from gossip.cork import Corks
 from gossip.dialler import Dial, Dialler, advertised_address, join_address, split_address
 from gossip.errors import TransportError
@@ -163,7 +163,7 @@ class _Socket:
         # The bulk lane is not corked: it is silent when idle, and under load the delay would limit throughput.
         self._is_corked = tls is not None and lane == Lane.PROBE and Corks.work_here()
 
-    def attach(self, end: LaneEnd) -> None:
+    def attach(self, end: LaneConnections) -> None:
         """Start reporting opened and closed connections and incoming messages to ``end``, on the running event loop."""
         self._loop = asyncio.get_running_loop()
         self._corks = Corks(self._loop.call_later)
@@ -189,7 +189,7 @@ class _Socket:
         if self._is_corked and remote:
             self._corks.found(pipe.id, _pipe_address(pipe.pipe, b"local-address"), remote)
 
-    def _on_disconnect(self, end: LaneEnd, pipe: int) -> None:
+    def _on_disconnect(self, end: LaneConnections, pipe: int) -> None:
         dialer = self._dialer(pipe)
         self._present.pop(pipe, None)
         self._corks.gone(pipe)
@@ -411,7 +411,7 @@ class NngTransport:
     def __init__(self, config: TransportConfig) -> None:
         self._config = config
         self._traffic = Traffic(config, COUNTERS)
-        self._ends: dict[Lane, LaneEnd] = {}
+        self._ends: dict[Lane, LaneConnections] = {}
         self._sockets: dict[Lane, _Socket] = {}
         self._address = ""
         self._renewing = asyncio.Lock()
@@ -475,7 +475,7 @@ class NngTransport:
     def _attach(self, receiver: Receiver, tls: _Tls | None) -> None:
         self._sockets = {lane: _Socket(lane, self._config.frame_size_bytes_max, tls) for lane in Lane}
         for lane, sock in self._sockets.items():
-            self._ends[lane] = LaneEnd(lane, self._config, sock, self._dialler, receiver, self._traffic)
+            self._ends[lane] = LaneConnections(lane, self._config, sock, self._dialler, receiver, self._traffic)
             sock.attach(self._ends[lane])
 
     def _detach(self) -> list[_Socket]:
@@ -524,7 +524,7 @@ class NngTransport:
         return {
             **self._traffic.count,
             **{reason: sum(failed[reason] for failed in handshakes) for reason in _HANDSHAKES.values()},
-            "handshakes_shed": 0 if self._handshake_limiter is None else self._handshake_limiter.turned_away,
+            "handshakes_shed": 0 if self._handshake_limiter is None else self._handshake_limiter.shed,
             "connections": sum(end.connections for end in self._ends.values()),
         }
 

@@ -130,7 +130,7 @@ class Outbox:
         del self._armed[place]
         return True
 
-    def speaks(self, node: str, highest: int) -> None:
+    def set_peer_version(self, node: str, highest: int) -> None:
         """Record the highest protocol version that ``node`` supports."""
         common = min(highest, self._versions.highest)
         if common > self._versions.lowest:

@@ -205,7 +205,7 @@ class Prober:
         if node is not None:
             self._probe(node, now)
 
-    def audience(self, count: int) -> list[str]:
+    def gossip_targets(self, count: int) -> list[str]:
         """Return up to ``count`` members to gossip to. Suspects come last if pings will soon notify them anyway."""
         return self._choose_peers(count, suspects_last=self._config.buddy and self._config.probe_early_peers > 0)
 
@@ -257,7 +257,7 @@ class Prober:
         """Gauges by name: the indirect probes in progress for other members, and the scheduled early probes."""
         return {"relayed_probes": len(self._relayed), "early_probes": len(self._early)}
 
-    def doubt(self, node: str) -> None:
+    def probe_early(self, node: str) -> None:
         """Schedule an early probe of ``node``, which may have failed, unless one is pending or the limit is reached."""
         doubted = node in self._early or node in self._pending or self._accuses(node)
         if doubted or len(self._early) >= self._config.probe_early_peers:
@@ -265,12 +265,12 @@ class Prober:
         self._early[node] = None
         self._outbox.arm(TimerKind.PROBE_EARLY, self._rng.uniform(0, self._config.probe_early_jitter_s), node)
 
-    def doubt_with_others(self, node: str) -> None:
+    def maybe_probe_early(self, node: str) -> None:
         """Schedule an early probe of ``node`` at random, so that about ``probe_early_peers`` members of the cluster do
         so.
         """
         if self._rng.random() * self._membership.size < self._config.probe_early_peers:
-            self.doubt(node)
+            self.probe_early(node)
 
     def early(self, node: str, now: float) -> None:
         """Run the scheduled early probe of ``node``, unless this node already accuses it of having failed."""
@@ -315,7 +315,7 @@ class Prober:
         self._sequence += 1
         self._send_ping(peer, self._sequence, now)
 
-    def ping_with_others(self, peer: Peer, now: float) -> None:
+    def maybe_ping(self, peer: Peer, now: float) -> None:
         """Ping ``peer`` at random, so that about ``probe_early_peers`` members of the cluster do so."""
         if self._rng.random() * self._membership.size < self._config.probe_early_peers:
             self.ping(peer, now)
@@ -376,7 +376,7 @@ class Prober:
         early.
         """
         if node in self._membership.live_others:
-            self.doubt_with_others(node)
+            self.maybe_probe_early(node)
 
     def refused(self, node: str, now: float) -> None:
         """Handle a definite failure to deliver a frame to ``node``, and update the probes in which it is target or
@@ -388,7 +388,7 @@ class Prober:
             # cluster.
             is_relayed = any(relayed.target == node for relayed in self._relayed.values())
             if node in self._membership.live_others:
-                (self.doubt_with_others if is_relayed else self.doubt)(node)
+                (self.maybe_probe_early if is_relayed else self.probe_early)(node)
         else:
             self._refused(probe, now)
         for own_sequence, relayed in list(self._relayed.items()):
@@ -503,7 +503,7 @@ class Prober:
         for relay in probe.silent:
             if not any(accuser != self._membership.node for accuser in self._suspicions.accusers(relay)):
                 self._health.silence(relay)
-            self.doubt(relay)
+            self.probe_early(relay)
         self._accuse(probe.node, now)
 
     def _finish(self, probe: PendingProbe) -> None:

@@ -52,14 +52,14 @@ class Evidence:
 class Suspicion:
     """The state of the suspicion that one member has failed.
 
-    ``outcome`` is the status that the member gets at the deadline ``ends``. ``is_over_elsewhere`` is set if another
+    ``outcome`` is the status that the member gets at the deadline ``ends``. ``is_reported_down`` is set if another
     node already reports it as dead or left. ``accusers`` are the nodes that reported it.
     """
 
     started: float
     ends: float = math.inf
     outcome: Status = Status.DEAD
-    is_over_elsewhere: bool = False
+    is_reported_down: bool = False
     accusers: tuple[str, ...] = ()
 
 
@@ -117,10 +117,10 @@ class Suspicions:
         running = self._running.get(node)
         return Evidence(running.accusers, running.started) if running else None
 
-    def over_elsewhere(self, node: str, outcome: Status) -> None:
+    def mark_reported_down(self, node: str, outcome: Status) -> None:
         """Record that another node reports the suspect ``node`` as dead or left, which minimizes its timeout."""
         running = self._running[node]
-        running.is_over_elsewhere = True
+        running.is_reported_down = True
         if outcome.rank > running.outcome.rank:
             running.outcome = outcome
 
@@ -152,7 +152,7 @@ class Suspicions:
             self._bounds_s = (members, self._config.suspicion_bounds_s(members))
         min_s, max_s = self._bounds_s[1]
         confirmations = max(0, len(running.accusers) - 1)
-        if running.is_over_elsewhere:
+        if running.is_reported_down:
             return running.started + min_s
         return running.started + suspicion_timeout_s(confirmations, self.wanted(able), min_s, max_s)
 

@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
-from gossip.antientropy import Reconciliation
+from gossip.antientropy import AntiEntropy
 from gossip.config import SwimConfig
 from gossip.directory import Advertisement, Publication
 from gossip.effects import Deliver, Effect, Heard, Joined, JoinFailure, MarkDiffers, Timer, TimerKind
@@ -109,8 +109,8 @@ class Swim:
             config,
             self._counters,
             versions,
-            claim_about=lambda about: self._view.news_about(about),
-            publication_of=lambda about: self._view.news_of_publication(about),
+            claim_about=lambda about: self._view.encoded_claim(about),
+            publication_of=lambda about: self._view.encoded_publication(about),
         )
         self._view = View(
             myself=Member(node, address, Incarnation(epoch, 0), Status.ALIVE),
@@ -138,7 +138,7 @@ class Swim:
             claim_about=self._view.claim_about,
             accuse=self._view.accuse,
         )
-        self._reconciliation = Reconciliation(
+        self._reconciliation = AntiEntropy(
             config=config,
             membership=self._membership,
             directory=self.directory,
@@ -434,7 +434,7 @@ class Swim:
             return []
         stalled_s = self._health.stalled_s(timer.due_at, now)
         if stalled_s:
-            self._view.stood_still(stalled_s, now)
+            self._view.extend_suspicions(stalled_s, now)
         match timer.kind:
             case TimerKind.PROBE:
                 self._prober.turn(now)
@@ -447,7 +447,7 @@ class Swim:
             case TimerKind.RELAY:
                 self._prober.relay_timeout(int(timer.key))
             case TimerKind.SUSPICION:
-                self._view.suspicions_over(now)
+                self._view.expire_suspicions(now)
             case TimerKind.GOSSIP:
                 self._gossip(now)
             case TimerKind.REDIAL:
@@ -459,7 +459,7 @@ class Swim:
             case TimerKind.JOIN:
                 self._joining.retry(timer.key, now)
             case TimerKind.REJOIN:
-                self._joining.rejoin_again()
+                self._joining.contact_seeds()
         return self._finish()
 
     # Incoming frames, by kind of sender
@@ -475,7 +475,7 @@ class Swim:
         if sender is None:
             return
         self._membership.heard(sender, now)
-        self._outbox.speaks(frame.sender, frame.highest)
+        self._outbox.set_peer_version(frame.sender, frame.highest)
         if refuted:
             self._reconciliation.refute(Peer(frame.sender, sender.address), refuted, now)
         if sender.status is Status.DEAD and self._view.may_answer(frame.sender, now):
@@ -486,9 +486,9 @@ class Swim:
         if not isinstance(message, (Ping, Ack)):  # Fast path: nearly all messages are pings or acks.
             match message:
                 case Claim():
-                    return self._view.hear(message, sender, now)
+                    return self._view.merge_claim(message, sender, now)
                 case Publication():
-                    return self._view.hear_publication(message, sender)
+                    return self._view.merge_publication(message, sender)
                 case Records():
                     return self._handle_records(message, sender, now)
                 case Payload():
@@ -504,7 +504,7 @@ class Swim:
         member = self._membership.get(sender)
         if isinstance(message, Ping) and (member is None or not _matches_member(member, message)):
             pinger = Member(sender, message.address, message.incarnation, Status.ALIVE)
-            self._view.hear(Claim(pinger), sender, now)
+            self._view.merge_claim(Claim(pinger), sender, now)
             member = self._membership.get(sender)
         if member is None:
             self._counters["drop_unknown_sender"] += 1
@@ -576,11 +576,11 @@ class Swim:
         """
         self._counters["drop_version"] += 1
         if frame.cluster:
-            self._joining.version_not_spoken(frame.version)
+            self._joining.unsupported_version(frame.version)
         if self._version_replies.allows(frame.sender, now):
             member = self._membership.get(frame.sender)
             if member is not None:
-                self._outbox.speaks(frame.sender, frame.highest)
+                self._outbox.set_peer_version(frame.sender, frame.highest)
             # The address of an unknown sender is in the unreadable part of the frame, so use its existing connection.
             self._outbox.send(Peer(frame.sender, member.address if member else ""), Lane.PROBE)
 
@@ -661,11 +661,11 @@ class Swim:
     def _handle_records(self, records: Records, sender: str, now: float) -> None:
         quiet, before = sender == self._quiet_from and now < self._quiet_until, self.digest
         for claim in records.claims:
-            self._view.hear(claim, sender, now, record=True, quiet=quiet)
+            self._view.merge_claim(claim, sender, now, record=True, quiet=quiet)
         for publication in records.publications:
-            self._view.hear_publication(publication, sender, quiet=quiet)
+            self._view.merge_publication(publication, sender, quiet=quiet)
         if self.digest != before:
-            self._reconciliation.brought_news()
+            self._reconciliation.reset_backoff()
 
     def _handle_broadcast(self, news: News, sender: str) -> None:
         if len(news.body) > self._config.news_bytes_max:
@@ -677,11 +677,11 @@ class Swim:
 
     def _doubted(self, node: str) -> None:
         if not self._view.has_left:
-            self._prober.doubt_with_others(node)
+            self._prober.maybe_probe_early(node)
 
     def _moved(self, former: Peer, now: float) -> None:
         if not self._view.has_left:
-            self._prober.ping_with_others(former, now)
+            self._prober.maybe_ping(former, now)
 
     def _gone(self, node: str) -> None:
         self._prober.forget(node)
@@ -697,7 +697,7 @@ class Swim:
             del recent[next(iter(recent))]
         if recent and self._rng.random() * self._membership.size < _GOSSIP_TO_DEAD_PEERS:
             self._gossip_to(self._rng.choice(list(recent)), counts=False)
-        for node in self._prober.audience(self._config.gossip_fanout):
+        for node in self._prober.gossip_targets(self._config.gossip_fanout):
             self._gossip_to(node, counts=True)
 
     def _gossip_to(self, node: str, *, counts: bool) -> None:

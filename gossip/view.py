@@ -102,11 +102,11 @@ class View:
         down_for_s = int(now - self.membership.down_since(node))
         return Claim(member, down_for_s=min(max(0, down_for_s), DOWN_FOR_S_MAX))
 
-    def news_about(self, node: str) -> bytes:
+    def encoded_claim(self, node: str) -> bytes:
         """Return the encoded membership update (claim) that describes the current state of ``node``."""
         return encode(self.claim_about(node, self._outbox.now))
 
-    def news_of_publication(self, node: str) -> bytes:
+    def encoded_publication(self, node: str) -> bytes:
         """Return the encoded advertisement (metadata) of ``node``, which must have one."""
         publication = self.directory.publication(node)
         assert publication is not None
@@ -118,7 +118,7 @@ class View:
 
     # Claims
 
-    def hear(self, claim: Claim, sender: str, now: float, *, record: bool = False, quiet: bool = False) -> None:
+    def merge_claim(self, claim: Claim, sender: str, now: float, *, record: bool = False, quiet: bool = False) -> None:
         """Apply the membership update ``claim`` from ``sender`` if it overrides the stored state.
 
         ``record`` marks a claim from a state sync, which may be old, so other nodes still have to confirm a death.
@@ -160,7 +160,7 @@ class View:
             return
         self._merge(Claim(held.with_status(Status.SUSPECT), (self.node,)), held, self.node, now, quiet=False)
 
-    def suspicions_over(self, now: float) -> None:
+    def expire_suspicions(self, now: float) -> None:
         """Declare the suspects whose timeout has expired dead (or left), unless their deadline has been extended."""
         self._suspicions_at = float("inf")
         for node in self.suspicions.take_due(now + _EARLY_S):
@@ -176,7 +176,7 @@ class View:
             self._apply(Claim(held.with_status(outcome)), now, quiet=False)
         self._arm_suspicion_timer(now)
 
-    def time_suspicions(self, now: float) -> None:
+    def reschedule_suspicions(self, now: float) -> None:
         """Recompute the deadlines of all suspicions. They never expire on a node that has left, as it gets no
         refutations.
         """
@@ -184,10 +184,10 @@ class View:
             self.suspicions.time(node, self._deadline(node))
         self._arm_suspicion_timer(now)
 
-    def stood_still(self, duration_s: float, now: float) -> None:
+    def extend_suspicions(self, duration_s: float, now: float) -> None:
         """Extend all suspicion timeouts by ``duration_s``, the time for which this process was stalled."""
         self.suspicions.postpone(duration_s)
-        self.time_suspicions(now)
+        self.reschedule_suspicions(now)
 
     def become(self, status: Status, incarnation: Incarnation, now: float) -> None:
         """Set this node's own status and incarnation, and gossip the change."""
@@ -197,7 +197,7 @@ class View:
         if incarnation.epoch != before.incarnation.epoch:
             self._outbox.emit(EpochRaised(incarnation.epoch))
         if status is not before.status:
-            self.time_suspicions(now)
+            self.reschedule_suspicions(now)
             self._outbox.emit(MemberChanged(self.membership.myself, before.status))
 
     def spread_myself(self) -> None:
@@ -246,7 +246,7 @@ class View:
         self._store_publication(Publication(self.node, version, advertisement))
         self._spread_publication(self.node)
 
-    def hear_publication(self, publication: Publication, sender: str, *, quiet: bool = False) -> None:
+    def merge_publication(self, publication: Publication, sender: str, *, quiet: bool = False) -> None:
         """Store another node's advertisement (metadata) if it is newer. Buffer it if that node is still unknown."""
         node = publication.node
         if publication is self.directory.publication(node):
@@ -331,7 +331,7 @@ class View:
             if held.status is not Status.LEFT:
                 self._outbox.emit(MemberChanged(held.with_status(Status.LEFT), held.status))
             self.forget(node)
-        self.time_suspicions(now)
+        self.reschedule_suspicions(now)
 
     def forget_all(self) -> None:
         """Remove all other members, because this node is joining another cluster."""
@@ -412,7 +412,7 @@ class View:
         elif held.status is Status.SUSPECT:
             self._confirm(suspect, accuser, now)
         if confirmed:
-            self.suspicions.over_elsewhere(node, member.status)
+            self.suspicions.mark_reported_down(node, member.status)
             self._time_suspicion(node, now)
 
     def _apply(self, claim: Claim, now: float, *, quiet: bool) -> None:
@@ -495,7 +495,7 @@ class View:
     def _adopt_orphan(self, node: str) -> None:
         orphan = self.directory.claim_orphan(node)
         if orphan is not None:
-            self.hear_publication(orphan, node)
+            self.merge_publication(orphan, node)
 
     # How suspicions are timed
 
@@ -525,7 +525,7 @@ class View:
         wanted = self.suspicions.wanted(self.membership.able_to_confirm)
         if wanted != self._confirmations_wanted:
             self._confirmations_wanted = wanted
-            self.time_suspicions(now)
+            self.reschedule_suspicions(now)
 
     # Claims about this node
 

@@ -10,7 +10,7 @@ from gossip import PROFILES, VERSIONS, VersionRange
 from simulations.cluster import Cluster
 from simulations.host import Host
 from simulations.network import Link
-from simulations.scenarios.model import Hosts, Scenario, Topology, Way
+from simulations.scenarios.model import Hosts, LinkSettings, Scenario, Topology
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ def _links(topology: Topology, places: dict[str, Place]) -> Callable[[str, str],
     return between
 
 
-def _link(way: Way, uplink_bytes_per_s: float) -> Link:
+def _link(way: LinkSettings, uplink_bytes_per_s: float) -> Link:
     return Link(
         delay_s=way.delay_s,
         tails=way.tails,

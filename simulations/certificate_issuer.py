@@ -18,15 +18,15 @@ from gary.core.certificate_requests import (
     CreateCa,
     Examine,
     GuestCertified,
+    IssuerResponse,
     Keys,
     MakeKeys,
-    NotaryAnswer,
     RotateCa,
 )
 from gary.core.io_requests import IoRequest
 
 
-def answer(request: IoRequest[Any], rng: random.Random) -> NotaryAnswer:
+def answer(request: IoRequest[Any], rng: random.Random) -> IssuerResponse:
     """Return placeholder keys or certificates for a certificate request. Issuing always succeeds."""
     match request:
         case CreateCa(root, node):

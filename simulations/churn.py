@@ -16,7 +16,7 @@ from statistics import fmean
 from typing import Final
 
 from gossip import SwimConfig
-from simulations.growth import Spread, Witnesses, mean_of, spread
+from simulations.growth import MembershipLog, PropagationTimes, mean_of, spread
 from simulations.swarm import Agent, Swarm
 
 AGENTS: Final = 2000
@@ -49,20 +49,20 @@ class Churn:
       them.
     - ``comparisons``: full comparisons of the member list started per agent per minute.
     - ``false_deaths``: live members that some agent declared dead.
-    - ``astray``: agents whose member list differs from the majority's after a quiet period.
+    - ``diverged``: agents whose member list differs from the majority's after a quiet period.
     """
 
     agents: int
     replaced: int
     sent: Traffic
     received: Traffic
-    killed: Spread
-    silent: Spread
-    newcomer: Spread
+    killed: PropagationTimes
+    silent: PropagationTimes
+    newcomer: PropagationTimes
     told_lacking: float
     comparisons: float
     false_deaths: int
-    astray: int
+    diverged: int
 
 
 def traffic(samples: Sequence[int]) -> Traffic:
@@ -113,7 +113,7 @@ def churn(
     config: SwimConfig | None = None,
 ) -> Churn:
     """Run the experiment: replace a share of ``agents`` each minute, and measure for ``duration_s`` after a warm-up."""
-    witnesses = Witnesses()
+    witnesses = MembershipLog()
     swarm = Swarm(config or SwimConfig(), seed, told=witnesses.told)
     swarm.form(agents)
     gc.collect()
@@ -154,19 +154,19 @@ def churn(
             not (node in replacing.died_at and min(times.values()) >= replacing.died_at[node])
             for node, times in witnesses.dead_at.items()
         ),
-        astray=len(live) - max(Counter(agent.swim.alive() for agent in live).values()),
+        diverged=len(live) - max(Counter(agent.swim.alive() for agent in live).values()),
     )
 
 
 def _deaths(
-    replacing: _MemberReplacer, witnesses: Witnesses, live: Sequence[Agent]
-) -> tuple[list[Spread], list[Spread]]:
+    replacing: _MemberReplacer, witnesses: MembershipLog, live: Sequence[Agent]
+) -> tuple[list[PropagationTimes], list[PropagationTimes]]:
     """Return the detection times for killed and for silenced members.
 
     Only agents that were members at the time of the death and are still alive count as observers.
     """
-    killed: list[Spread] = []
-    silent: list[Spread] = []
+    killed: list[PropagationTimes] = []
+    silent: list[PropagationTimes] = []
     for node, died_at in replacing.died_at.items():
         told = witnesses.dead_at[node]
         there = [agent for agent in live if replacing.joined_at.get(agent.swim.node, -1.0) < died_at]
@@ -175,9 +175,9 @@ def _deaths(
     return killed, silent
 
 
-def _newcomers(replacing: _MemberReplacer, witnesses: Witnesses) -> list[Spread]:
+def _newcomers(replacing: _MemberReplacer, witnesses: MembershipLog) -> list[PropagationTimes]:
     """Return how long each new member took to become known to the existing members, from when the first knew it."""
-    spreads: list[Spread] = []
+    spreads: list[PropagationTimes] = []
     for node, joined_at in replacing.joined_at.items():
         there = [agent.index for agent in replacing.live if replacing.joined_at.get(agent.swim.node, -1.0) < joined_at]
         told = witnesses.new_at[node]
@@ -205,7 +205,7 @@ def table(result: Churn) -> str:
             "of membership updates were sent because a digest showed that they were missing. Each agent started "
             f"{result.comparisons:.2f} full member list comparisons per minute. Live members declared dead: "
             f"{result.false_deaths}. Agents with a diverging member list {_QUIET_S} s after the last change: "
-            f"{result.astray}.",
+            f"{result.diverged}.",
             "",
         )
     )
@@ -219,6 +219,6 @@ def problems(result: Churn) -> list[str]:
             found.append(f"too much traffic {name} per agent: mean {measured.mean:.0f} B/s, p99 {measured.p99} B/s")
     if result.false_deaths:
         found.append(f"{result.false_deaths} live members were declared dead")
-    if result.astray:
-        found.append(f"{result.astray} agents ended with a member list that differs from the majority's")
+    if result.diverged:
+        found.append(f"{result.diverged} agents ended with a member list that differs from the majority's")
     return found

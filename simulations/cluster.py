@@ -42,10 +42,10 @@ from simulations.content.files import IN_MEMORY
 from simulations.driver import Driver
 from simulations.host import AnyAgent, Host
 from simulations.network import Endpoint, Link, Network
-from simulations.releases.agent import started
+from simulations.releases.agent import create_released_agent
 from simulations.releases.release import format_of
 from simulations.timing import Timing
-from simulations.visibility import Sight
+from simulations.visibility import ViewChecker
 
 FORMING_S = 2.0
 """The time within which a new agent has queried its container engine and advertised its capacity."""
@@ -104,13 +104,13 @@ class Cluster:
         self.resolving: set[int] = set()
         """The numbers of the ``resolve`` commands, in which an operator shows a spec to an agent before deploying it.
         """
-        self._view_checker = Sight()
+        self._view_checker = ViewChecker()
         # A separate generator, so that operator commands do not change the other random events.
         self._operators_rng = random.Random(f"operators {seed}")
         self.operator_key = KeyPair(self._operators_rng.randbytes(SEED_SIZE_BYTES))
         self.driver = Driver(self.clock, self.network, self.rng, self.counters, partial(self.kill, with_host=False))
-        self.couriers = self.driver.couriers
-        self.registry = self.couriers.registry
+        self.transfer_service = self.driver.transfer_service
+        self.registry = self.transfer_service.registry
         self.hosts: list[Host] = []
         for _ in range(count):
             self.add(capacity)
@@ -191,7 +191,7 @@ class Cluster:
         )
         wall_s = host.wall_offset_s + self.clock.now
         if host.release:
-            agent = started(
+            agent = create_released_agent(
                 host.release,
                 host.storage,
                 settings,
@@ -284,12 +284,12 @@ class Cluster:
             self.counters["hosts_lost" if with_host else "agents_lost"] += 1
         host.agent = None
         host.life += 1
-        host.look_at = host.unseen_since = None
+        host.look_at = host.engine_down_since = None
         host.written_at = host.late_at = self.clock.now
         self.driver.lose_unwritten(host)
-        host.stands_still = False
+        host.is_paused = False
         host.timers.clear()
-        host.far_timers.clear()
+        host.long_timers.clear()
         host.overdue.clear()
         host.waiting.clear()
         host.hanging.clear()
@@ -304,11 +304,11 @@ class Cluster:
 
     def pause(self, host: Host) -> None:
         """Pause the agent's process, as SIGSTOP does. Its containers keep running."""
-        host.stands_still = True
+        host.is_paused = True
 
     def resume(self, host: Host) -> None:
         """Resume a paused agent. It handles overdue timers first and queued inputs second, as a real agent may."""
-        host.stands_still = False
+        host.is_paused = False
         overdue, waiting, host.overdue, host.waiting = host.overdue, host.waiting, [], []
         for callback in (*overdue, *waiting):
             callback()
@@ -375,7 +375,7 @@ class Cluster:
         number = self.post(host, operation, arguments)
         if not self.run_until(lambda: any(reply.last for reply in host.replies[number]), wait_s, 0.01):
             raise TimeoutError(f"{operation} on {host.name} timed out after {wait_s} s of virtual time")
-        yield from said_in(host.replies.pop(number))
+        yield from reply_items(host.replies.pop(number))
 
     def post(self, host: Host, operation: str, arguments: Mapping[str, Any]) -> int:
         """Send a command without waiting and return its number. Its replies are collected in ``host.replies``."""
@@ -415,7 +415,7 @@ class Cluster:
         number = self.post_upload(host, ticket, content, ended.append)
         while not ended:
             self.run(0.01)
-        list(said_in(host.replies.pop(number)))
+        list(reply_items(host.replies.pop(number)))
 
     def post_upload(self, host: Host, ticket: Ticket, content: Content, ended: Callable[[int], None]) -> int:
         """Start an upload and return its number. ``ended`` is called with it once ``host.replies`` has the outcome."""
@@ -429,7 +429,7 @@ class Cluster:
                 host.replies[number].append(Reply(number, error=error.to_json()))
             self.clock.after(0.0, ended, number)
 
-        self.couriers.upload(host, ticket, content, on_done)
+        self.transfer_service.upload(host, ticket, content, on_done)
         return number
 
     def answer(self, host: Host, operation: str, arguments: Mapping[str, Any] | None = None) -> Any:
@@ -456,7 +456,7 @@ class Cluster:
     def _containers(self, host: Host) -> Sequence[Container]:
         return host.engine.present(self.clock.now)
 
-    def started(self) -> dict[str, float]:
+    def create_released_agent(self) -> dict[str, float]:
         """Return the start time of each running container by ID. Compare two results to detect restarts."""
         running = (c for host in self.hosts for c in self._containers(host) if c.state is ContainerState.RUNNING)
         return {container.id: container.started_at_s for container in running}
@@ -467,14 +467,14 @@ class Cluster:
 
     def sees_all(self) -> bool:
         """Whether every running agent considers exactly the running agents alive."""
-        return not self._view_checker.mistaken(self.live())
+        return not self._view_checker.with_wrong_view(self.live())
 
 
 def _pause(agent: AnyAgent, now: float) -> list[Effect]:
     return agent.pause(now)
 
 
-def said_in(replies: Sequence[Reply]) -> Iterator[Mapping[str, Any]]:
+def reply_items(replies: Sequence[Reply]) -> Iterator[Mapping[str, Any]]:
     """Yield the items of a command's replies. Raises ``CommandError`` if a reply contains an error."""
     for reply in replies:
         error = None if reply.error is None else error_in(reply.error)

@@ -88,7 +88,7 @@ def default_cache(environment: Mapping[str, str]) -> Path:
     return Path(environment.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "gary"
 
 
-def take_over(directory: Path, module: str, arguments: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
+def exec_module(directory: Path, module: str, arguments: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
     """Replace this process with ``python -m MODULE``, importing packages from ``directory`` first."""
     path = os.pathsep.join([str(directory), *filter(None, [environment.get("PYTHONPATH")])])
     # -P keeps packages in the working directory from shadowing the compiled ones.

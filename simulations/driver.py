@@ -46,7 +46,7 @@ from gary.core.io_requests import (
     SendJoinRequest,
     VolumesSeen,
 )
-from gary.daemon.inspection import DIAL_TIMEOUT_S
+from gary.daemon.host_diagnostics import DIAL_TIMEOUT_S
 from gary.errors import StorageFailed
 from gary.identity import NodeId
 from gary.network.base import NetworkFailed, Wanted
@@ -58,7 +58,7 @@ from gossip import CancelTimer, Lane, Peer, Send, SetTimer, Timer
 from simulations import certificate_issuer
 from simulations.clock import Clock
 from simulations.content.transfer_workers import TransferWorkers
-from simulations.host import WALL_S, AnyAgent, Host, Request
+from simulations.host import WALL_S, AnyAgent, Host, HungRequest
 from simulations.network import SILENT, Endpoint, Network
 
 _pack_time: Final = struct.Struct("<d").pack
@@ -119,7 +119,7 @@ class Driver:
         kill: Callable[[Host], None],
     ) -> None:
         self.ended: Callable[[Host, Exception], None] | None = None
-        self.couriers = TransferWorkers(clock, network, counters)
+        self.transfer_service = TransferWorkers(clock, network, counters)
         self._clock = clock
         self._network = network
         self._rng = rng
@@ -163,7 +163,7 @@ class Driver:
         self._deliver(host, life, _receive, (sender, lane, frame))
 
     def _deliver(self, host: Host, life: int, take: Take, given: Any) -> None:
-        if host.stands_still:
+        if host.is_paused:
             self._counters["inputs_waited"] += 1
             host.waiting.append(partial(self._deliver, host, life, take, given))
         elif host.late_s or host.late_at > self._clock.now:
@@ -193,7 +193,7 @@ class Driver:
     def farewell(self, host: Host, life: int, node: NodeId) -> bytes:
         """Return the message that the agent sends when the expelled ``node`` tries to reconnect."""
         agent = host.agent
-        is_there = host.life == life and not host.stands_still
+        is_there = host.life == life and not host.is_paused
         return agent.farewell(node) if is_there and agent is not None else b""
 
     def _later(self, host: Host, life: int, delay_s: float, call: Input) -> None:
@@ -250,18 +250,18 @@ class Driver:
     def _set_timer(self, host: Host, life: int, effect: SetTimer) -> None:
         host.timers.add(effect.timer.token)
         if effect.delay_s > LONG_TIMER_S:
-            host.far_timers.append((self._clock.now + effect.delay_s / host.clock_rate, effect.timer))
+            host.long_timers.append((self._clock.now + effect.delay_s / host.clock_rate, effect.timer))
         self._clock.after(effect.delay_s / host.clock_rate, self._timed_out, host, life, effect.timer)
 
-    def pass_over(self, host: Host, for_s: float) -> None:
+    def skip_time(self, host: Host, for_s: float) -> None:
         """Advance the clocks of ``host`` by ``for_s`` at once, and fire the long timers that were due meanwhile."""
         host.clock_ahead_s += for_s
-        far, host.far_timers = host.far_timers, []
+        far, host.long_timers = host.long_timers, []
         for due_s, timer in far:
             if due_s <= self._clock.now + for_s:
                 self._clock.after(0.0, self._timed_out, host, host.life, timer)
             else:
-                host.far_timers.append((due_s - for_s, timer))
+                host.long_timers.append((due_s - for_s, timer))
 
     def _cancel_timer(self, host: Host, life: int, effect: CancelTimer) -> None:
         host.timers.discard(effect.timer.token)
@@ -270,7 +270,7 @@ class Driver:
         """Fire a timer unless it was cancelled. For a paused agent, queue it to fire before any other input."""
         if host.life != life or timer.token not in host.timers:
             return
-        if host.stands_still:
+        if host.is_paused:
             self._counters["inputs_waited"] += 1
             host.overdue.append(partial(self._time_out, host, life, timer))
         else:
@@ -281,7 +281,7 @@ class Driver:
         self._clock.after(effect.delay_s / host.clock_rate, self._fire_alarm, host, life, effect.alarm)
 
     def _fire_alarm(self, host: Host, life: int, alarm: Alarm) -> None:
-        if host.stands_still:
+        if host.is_paused:
             self._counters["inputs_waited"] += 1
             host.overdue.append(partial(self._deliver, host, life, _alarm, alarm))
         else:
@@ -345,12 +345,12 @@ class Driver:
     def _run_container_request(
         self, host: Host, request: StartRequest, make: Callable[[StartRequest, float], Container]
     ) -> Container:
-        image = self.couriers.image_for(host, request.service)
+        image = self.transfer_service.image_for(host, request.service)
         container = make(request, self._clock.now)
         if request.service.mounts:
             host.files.mounted.setdefault(container.id, request.service.mounts)
         if image:
-            host.holdings.runs.setdefault(container.id, image)
+            host.content_store.runs.setdefault(container.id, image)
         return container
 
     def _start(self, host: Host, request: StartRequest) -> Container:
@@ -403,11 +403,11 @@ class Driver:
     def _hang(self, host: Host, limit_s: float, go_on: Callable[[bool], None], give_up: Callable[[], None]) -> None:
         """Leave a request to a hung engine unanswered, and call ``give_up`` after the client's timeout ``limit_s``."""
         self._counters["engine_hung"] += 1
-        request = Request(go_on)
+        request = HungRequest(go_on)
         host.hanging.append(request)
         self._clock.after(limit_s, self._give_up, host, request, give_up)
 
-    def _give_up(self, host: Host, request: Request, on_timeout: Callable[[], None]) -> None:
+    def _give_up(self, host: Host, request: HungRequest, on_timeout: Callable[[], None]) -> None:
         if request in host.hanging:
             self._counters["engine_given_up"] += 1
             request.is_awaited = False
@@ -415,7 +415,7 @@ class Driver:
 
     def _lies(self, host: Host) -> bool:
         """Decide at random whether the container engine's next response is false."""
-        lies = bool(host.engine_lies) and self._rng.random() < host.engine_lies
+        lies = bool(host.engine_error_chance) and self._rng.random() < host.engine_error_chance
         self._counters["engine_lied"] += lies
         return lies
 
@@ -437,8 +437,8 @@ class Driver:
 
     def _ask(self, host: Host, life: int, effect: RequestIo) -> None:
         number, question = effect.number, effect.question
-        if self.couriers.answers(question):
-            self.couriers.ask(host, question, partial(self._answer, host, life, 0.0, number))
+        if self.transfer_service.answers(question):
+            self.transfer_service.ask(host, question, partial(self._answer, host, life, 0.0, number))
             return
         match question:
             case SendJoinRequest():
@@ -542,7 +542,7 @@ class Driver:
             self._counters["engine_refused"] += 1
             self._listing_failed(host, life, str(error))
             return
-        host.unseen_since = None
+        host.engine_down_since = None
         if found and self._lies(host):
             found.pop(self._rng.randrange(len(found)))
         self._later(host, life, LOOK_S, lambda a, at: a.observed("docker", found, capacity, at))
@@ -556,13 +556,13 @@ class Driver:
             host.look_at = None
             self._later(host, life, LOOK_S, lambda a, at: a.observed("docker", None, None, at, reason))
             self._schedule_listing(host, life, ENGINE_RETRY_S)
-            if host.unseen_since is None and host.sees_programs:
-                host.unseen_since = self._clock.now
-                self._report_processes(host, life, host.unseen_since)
+            if host.engine_down_since is None and host.sees_processes:
+                host.engine_down_since = self._clock.now
+                self._report_processes(host, life, host.engine_down_since)
 
     def _report_processes(self, host: Host, life: int, since: float) -> None:
         """Periodically report to the agent which containers' processes are alive, while the engine is unavailable."""
-        if host.life == life and host.unseen_since == since:
+        if host.life == life and host.engine_down_since == since:
             living = host.engine.living(self._clock.now)
             self.input(host, life, partial(_see_programs, living))
             self._clock.after(PROGRAMS_PAUSE_S, self._report_processes, host, life, since)

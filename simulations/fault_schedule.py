@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
-from simulations.faults.base import Fault, Mend, World
+from simulations.faults.base import Fault, FaultContext, Undo
 from simulations.faults.catalogue import KINDS, name_of
 from simulations.host import Host
-from simulations.result import Happening
-from simulations.scenarios.model import Chance, Planned, Where
+from simulations.result import TimelineEvent
+from simulations.scenarios.model import HostSelector, PlannedFault, RandomFaults
 
 LIVE_MIN = 2
 """Random faults leave at least this many agents running."""
@@ -21,7 +21,7 @@ class _ActiveFault:
 
     fault: Fault
     index: int
-    mend: Mend
+    undo: Undo
     counted: int
     is_planned: bool
 
@@ -29,13 +29,13 @@ class _ActiveFault:
 class Schedule:
     """Starts and ends all faults of one simulation run.
 
-    ``happenings`` lists the injected faults. ``unproven`` lists planned faults that had no measurable effect, and
+    ``happenings`` lists the injected faults. ``ineffective`` lists planned faults that had no measurable effect, and
     ``missed`` those that found nothing to affect.
     """
 
-    def __init__(self, world: World) -> None:
-        self.happenings: list[Happening] = []
-        self.unproven: list[str] = []
+    def __init__(self, world: FaultContext) -> None:
+        self.happenings: list[TimelineEvent] = []
+        self.ineffective: list[str] = []
         self.missed: list[str] = []
         self._world = world
         self._began_s = 0.0
@@ -43,11 +43,11 @@ class Schedule:
         self._stopped = False
 
     @property
-    def at_work(self) -> int:
+    def active_count(self) -> int:
         """Return the number of active faults."""
         return len(self._active)
 
-    def begin(self, planned: Sequence[Planned], chance: Chance) -> None:
+    def begin(self, planned: Sequence[PlannedFault], chance: RandomFaults) -> None:
         """Schedule the planned and the random faults, with times relative to now."""
         after = self._world.cluster.clock.after
         self._began_s = self._world.now
@@ -66,21 +66,21 @@ class Schedule:
 
     # Helpers
 
-    def _inject_planned(self, plan: Planned) -> None:
+    def _inject_planned(self, plan: PlannedFault) -> None:
         if self._stopped:
             return
         if not self._inject(plan.fault, _chosen(plan.where, self._world), plan.lasts_s, is_planned=True):
             self.missed.append(f"planned fault {name_of(plan.fault)} at {plan.at_s:g} s found nothing to affect")
 
-    def _inject_random(self, chance: Chance, until_s: float) -> None:
+    def _inject_random(self, chance: RandomFaults, until_s: float) -> None:
         world = self._world
         if self._stopped or world.now >= until_s:
             return
-        usual = {name: kind.weight for name, kind in KINDS.items() if world.workshop.latest or not kind.needs_images}
+        usual = {name: kind.weight for name, kind in KINDS.items() if world.builder.latest or not kind.needs_images}
         weights = chance.kinds or usual
         kind = KINDS[world.rng.choices(list(weights), list(weights.values()))[0]]
         live = world.cluster.live()
-        spare = len(live) - LIVE_MIN if kind.takes_away else len(live)
+        spare = len(live) - LIVE_MIN if kind.stops_agents else len(live)
         if spare > 0:
             most = min(kind.hosts_max, spare)
             hosts = world.rng.sample(live, world.rng.randint(1, most))
@@ -90,13 +90,13 @@ class Schedule:
     def _inject(self, fault: Fault, hosts: Sequence[Host], lasts_s: float | None, *, is_planned: bool) -> bool:
         world = self._world
         counted, given = self._evidence(fault), len(world.given)
-        mend = fault.strike(world, hosts)
-        if mend is None:
+        undo = fault.inject(world, hosts)
+        if undo is None:
             return False
         apps = [order.app for order in world.given[given:] if order.app]
         about = f"{fault.about}: {', '.join(apps) or _describe_hosts(hosts, world)}"
-        self.happenings.append(Happening(world.now - self._began_s, name_of(fault), about))
-        active = _ActiveFault(fault, len(self.happenings) - 1, mend, counted, is_planned)
+        self.happenings.append(TimelineEvent(world.now - self._began_s, name_of(fault), about))
+        active = _ActiveFault(fault, len(self.happenings) - 1, undo, counted, is_planned)
         self._active.append(active)
         if lasts_s is not None:
             world.cluster.clock.after(lasts_s, self._end_fault, active)
@@ -106,20 +106,20 @@ class Schedule:
         if active not in self._active:
             return
         self._active.remove(active)
-        active.mend()
+        active.undo()
         until_s = self._world.now - self._began_s
         happening = replace(self.happenings[active.index], until_s=until_s)
         if active.fault.evidence and self._evidence(active.fault) <= active.counted:
             happening = replace(happening, about=f"{happening.about} (no effect)")
             if active.is_planned:
-                self.unproven.append(f"{happening.kind} at {happening.at_s:.1f} s: {happening.about}")
+                self.ineffective.append(f"{happening.kind} at {happening.at_s:.1f} s: {happening.about}")
         self.happenings[active.index] = happening
 
     def _evidence(self, fault: Fault) -> int:
         return sum(self._world.cluster.counters.get(name, 0) for name in fault.evidence)
 
 
-def _chosen(where: Where, world: World) -> list[Host]:
+def _chosen(where: HostSelector, world: FaultContext) -> list[Host]:
     """Return the running hosts that the selector ``where`` currently matches."""
     conditions: list[Callable[[Host], bool]] = []
     if where.zone:
@@ -138,7 +138,7 @@ def _chosen(where: Where, world: World) -> list[Host]:
     return hosts if count >= len(hosts) else world.rng.sample(hosts, count)
 
 
-def _describe_hosts(hosts: Sequence[Host], world: World) -> str:
+def _describe_hosts(hosts: Sequence[Host], world: FaultContext) -> str:
     if len(hosts) == len(world.cluster.hosts):
         return "all hosts"
     names = ", ".join(host.name for host in hosts[:4])

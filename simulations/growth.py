@@ -41,7 +41,7 @@ _PINGS_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
-class Spread:
+class PropagationTimes:
     """Seconds from an event until it is known to the first agent, to 99.9% of the agents, and to all of them."""
 
     first_s: float
@@ -62,13 +62,13 @@ class Growth:
     agents: int
     idle_bytes: float
     idle_frames: float
-    killed: Spread
-    silent: Spread
-    news: Spread
+    killed: PropagationTimes
+    silent: PropagationTimes
+    news: PropagationTimes
     member_bytes: float
 
 
-class Witnesses:
+class MembershipLog:
     """Records when each agent learns that a member has joined or died."""
 
     def __init__(self) -> None:
@@ -83,16 +83,16 @@ class Witnesses:
             self.dead_at[change.member.node].setdefault(agent.index, now)
 
 
-def spread(times: Sequence[float], since: float) -> Spread:
+def spread(times: Sequence[float], since: float) -> PropagationTimes:
     """Return how long after ``since`` the first, 99.9% and all of the notification ``times`` lie."""
     ordered = sorted(times)
     most = ordered[min(len(ordered) - 1, int(len(ordered) * 0.999))]
-    return Spread(ordered[0] - since, most - since, ordered[-1] - since)
+    return PropagationTimes(ordered[0] - since, most - since, ordered[-1] - since)
 
 
-def mean_of(spreads: Sequence[Spread]) -> Spread:
+def mean_of(spreads: Sequence[PropagationTimes]) -> PropagationTimes:
     """Return the field-by-field mean of several propagation times."""
-    return Spread(
+    return PropagationTimes(
         mean(each.first_s for each in spreads),
         mean(each.most_s for each in spreads),
         mean(each.all_s for each in spreads),
@@ -103,7 +103,7 @@ def grow(agents: int, seed: int, config: SwimConfig | None = None) -> Growth:
     """Measure a cluster of ``agents``. Equal seeds give equal results, except for memory use."""
     config = config or SwimConfig()
     member_bytes = bytes_per_member(agents, config)
-    witnesses = Witnesses()
+    witnesses = MembershipLog()
     swarm = Swarm(config, seed, told=witnesses.told)
     swarm.form(agents)
     gc.collect()
@@ -120,7 +120,7 @@ def grow(agents: int, seed: int, config: SwimConfig | None = None) -> Growth:
     return Growth(agents, idle_bytes, idle_frames, killed, silent, news, member_bytes)
 
 
-def _newcomer(swarm: Swarm, witnesses: Witnesses) -> Spread:
+def _newcomer(swarm: Swarm, witnesses: MembershipLog) -> PropagationTimes:
     """Add one member, and measure how long it takes until all agents know it."""
     count = len(swarm.agents)
     newcomer = swarm.add(seeds=swarm.agents[count // 2 : count // 2 + 1])
@@ -132,7 +132,7 @@ def _newcomer(swarm: Swarm, witnesses: Witnesses) -> Spread:
     return spread(list(told.values()), min(told.values()))
 
 
-def _deaths(swarm: Swarm, witnesses: Witnesses, rng: random.Random) -> tuple[Spread, Spread]:
+def _deaths(swarm: Swarm, witnesses: MembershipLog, rng: random.Random) -> tuple[PropagationTimes, PropagationTimes]:
     """Kill some members and silence others, one at a time. Return the mean detection times for both groups."""
     victims = rng.sample(swarm.agents, 2 * VICTIMS)
     died_at: dict[str, float] = {}

@@ -23,13 +23,13 @@ from simulations.timing import Timing
 
 WALL_S = 1_700_000_000.0
 """The Unix time at which virtual time starts."""
-NOTHING = Credentials("", "", ())
+NO_CREDENTIALS = Credentials("", "", ())
 
 AnyAgent = Agent | ReleasedAgent
 
 
 @dataclass(eq=False)
-class Request:
+class HungRequest:
     """An unanswered request to a hung container engine. ``go_on(is_awaited)`` runs it when the engine recovers."""
 
     go_on: Callable[[bool], None]
@@ -51,21 +51,21 @@ class Host:
 
     - ``storage.failing`` makes writes fail, and ``backup`` is an old copy of the disk.
     - ``unwritten``: pending writes, which complete by ``written_at``.
-    - ``holdings``: images and blobs. ``files``: files that containers mount.
+    - ``content_store``: images and blobs. ``files``: files that containers mount.
 
     Container engine:
 
     - ``engine.go_down`` stops it. While ``engine_hangs``, requests wait in ``hanging``.
-    - ``engine_lies``: the probability of a false response.
-    - ``unseen_since``: when the engine stopped responding, or None.
-    - ``sees_programs``: whether the agent can still see the containers' processes meanwhile.
+    - ``engine_error_chance``: the probability of a false response.
+    - ``engine_down_since``: when the engine stopped responding, or None.
+    - ``sees_processes``: whether the agent can still see the containers' processes meanwhile.
 
     Time:
 
     - ``wall_skew_s``: the error of the wall clock. ``drift`` makes the clock run fast or slow.
-    - ``stands_still``: the agent is paused.
+    - ``is_paused``: the agent is paused.
     - ``late_s``: the maximum delay of each input. ``late_at``: when all inputs so far will have been handled.
-    - ``timers``: the tokens of the active gossip timers. ``far_timers``: the due times of the very long ones.
+    - ``timers``: the tokens of the active gossip timers. ``long_timers``: the due times of the very long ones.
 
     Network:
 
@@ -81,7 +81,7 @@ class Host:
     # Fields that every input reads are adjacent, because CPU cache use matters with thousands of hosts.
     agent: AnyAgent | None = None
     life: int = 0
-    stands_still: bool = False
+    is_paused: bool = False
     late_s: float = 0.0
     late_at: float = 0.0
     wall_skew_s: float = 0.0
@@ -98,23 +98,23 @@ class Host:
     policy: Policy = field(default_factory=Policy)
     machine: int = 0
     boots: int = 0
-    credentials: Credentials = NOTHING
+    credentials: Credentials = NO_CREDENTIALS
     backup: MemoryStorage | None = None
     engine_hangs: bool = False
-    engine_lies: float = 0.0
+    engine_error_chance: float = 0.0
     overdue: list[Callable[[], None]] = field(default_factory=list)
-    far_timers: list[tuple[float, Timer]] = field(default_factory=list)
+    long_timers: list[tuple[float, Timer]] = field(default_factory=list)
     waiting: list[Callable[[], None]] = field(default_factory=list)
     look_at: float | None = None
-    unseen_since: float | None = None
-    sees_programs: bool = True
+    engine_down_since: float | None = None
+    sees_processes: bool = True
     written_at: float = 0.0
     unwritten: list[Sequence[Write]] = field(default_factory=list)
-    hanging: list[Request] = field(default_factory=list)
+    hanging: list[HungRequest] = field(default_factory=list)
     replies: dict[int, list[Reply]] = field(default_factory=dict)
     private_network: MemoryNetwork | None = None
     lacks_network: bool = False
-    holdings: HostContent = field(default_factory=HostContent)
+    content_store: HostContent = field(default_factory=HostContent)
     files: Files = field(default_factory=Files)
 
     def __post_init__(self) -> None:

@@ -24,7 +24,7 @@ def overview(cluster: Cluster) -> Table:
         gauges = host.agent.gauges()
         table.add_row(
             host.name,
-            "paused" if host.stands_still else host.agent.node[:8],
+            "paused" if host.is_paused else host.agent.node[:8],
             f"{gauges['alive_members']:.0f}",
             f"{gauges['deployments']:.0f}",
             f"{gauges['promises']:.0f}",
@@ -34,7 +34,7 @@ def overview(cluster: Cluster) -> Table:
     return table
 
 
-def whole_state(cluster: Cluster, host: Host) -> dict[str, Any]:
+def full_state(cluster: Cluster, host: Host) -> dict[str, Any]:
     """Return the full state of a host, including its disk, containers and agent, as JSON-serializable data."""
     now = cluster.clock.now
     stored = host.storage.load()
@@ -45,7 +45,7 @@ def whole_state(cluster: Cluster, host: Host) -> dict[str, Any]:
         "version": host.release or host.version,
         "starts": host.life,
         "clock": {"now_s": host.local_s(now), "rate": host.clock_rate, "wall_skew_s": host.wall_skew_s},
-        "stands_still": host.stands_still,
+        "stands_still": host.is_paused,
         "inputs_waiting": len(host.overdue) + len(host.waiting),
         "disk": {
             "records": {table.value: len(stored.records[table]) for table in Records},

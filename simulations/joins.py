@@ -51,9 +51,9 @@ class Joins:
             self._cluster.counters["starts_failed"] += 1
             self._cluster.clock.after(AGAIN_S, self.start, host)
         else:
-            self.see_to(host)
+            self.join_if_needed(host)
 
-    def see_to(self, host: Host) -> None:
+    def join_if_needed(self, host: Host) -> None:
         """Start joining ``host`` if it is alone in its cluster, has no peers on disk, or has lost the CA key."""
         if host.agent is None:
             return
@@ -114,4 +114,4 @@ def _lacks_ca_key(host: Host) -> bool:
 def _can_invite(host: Host) -> bool:
     """Whether the host can issue invitations: its agent is running, is not paused, and holds the CA key."""
     agent = host.agent
-    return agent is not None and agent.standing.vouches and not host.stands_still
+    return agent is not None and agent.standing.vouches and not host.is_paused

@@ -85,9 +85,9 @@ class Endpoint:
 
 @dataclass(frozen=True, slots=True)
 class Impairment:
-    """A network fault. ``strikes(source, target)`` selects links by address, and ``worsen`` degrades them."""
+    """A network fault. ``affects(source, target)`` selects links by address, and ``worsen`` degrades them."""
 
-    strikes: Callable[[str, str], bool]
+    affects: Callable[[str, str], bool]
     worsen: Callable[[Link], Link] | None
     """None blocks all traffic on the selected links."""
 
@@ -244,7 +244,7 @@ class Network:
         self._sides = dict(sides)
         self.changed()
 
-    def deafen(self, source: str, target: str) -> None:
+    def block_one_way(self, source: str, target: str) -> None:
         """Block traffic from ``source`` to ``target``, but not in the other direction."""
         self._blocked_directions.add((source, target))
         self.changed()
@@ -412,14 +412,14 @@ class Network:
     def link_between(self, source: str, to: str) -> Link:
         link = self._link if self._between is None else self._between(source, to)
         for impairment in self._impairments.values():
-            if impairment.worsen is not None and impairment.strikes(source, to):
+            if impairment.worsen is not None and impairment.affects(source, to):
                 link = impairment.worsen(link)
         return link
 
     def _is_cut(self, source: str, to: str) -> bool:
         if self._sides.get(source, 0) != self._sides.get(to, 0) or (source, to) in self._blocked_directions:
             return True
-        return any(i.worsen is None and i.strikes(source, to) for i in self._impairments.values())
+        return any(i.worsen is None and i.affects(source, to) for i in self._impairments.values())
 
     def _refusal(self, source: str, origin: Endpoint | None, to: str, sender: str) -> str | None:
         """Return the reason why the connection is refused, or None if it is accepted."""

@@ -10,11 +10,11 @@ from gary.identity import DeploymentId, NodeId, Slot
 from gary.runtime.base import ContainerState
 from gary.storage.base import Table
 from simulations.checkers.expected import expected_slots
-from simulations.checkers.membership import staying
+from simulations.checkers.membership import active_hosts
 from simulations.cluster import Cluster
 from simulations.host import Host
 from simulations.result import Promise, Recovery, Sample
-from simulations.visibility import Sight
+from simulations.visibility import ViewChecker
 
 RATE_S = 1.0
 """The minimum interval over which traffic is measured, because agents send most messages once per second."""
@@ -29,7 +29,7 @@ class Observer:
         self._cluster = cluster
         self._began_s = began_s
         self._engines = _Engines(cluster)
-        self._view_checker = Sight()
+        self._view_checker = ViewChecker()
         self._hosts: dict[NodeId, str] = {}
         self._promises = _Promises()
         self._wanted: dict[DeploymentId, Sequence[Slot]] = {}
@@ -54,7 +54,7 @@ class Observer:
         """Return the periods for which each host promised to run a slot, sorted by deployment, slot and time."""
         return self._promises.spans()
 
-    def glance(self) -> None:
+    def update_outages(self) -> None:
         """Record the slots that have stopped or resumed running since the last call."""
         if self._engines.look():
             self._compare()
@@ -75,7 +75,7 @@ class Observer:
         states = self._states()
         live = self._cluster.live()
         self._hosts.update({host.node: host.name for host in live})
-        members = staying(self._cluster)
+        members = active_hosts(self._cluster)
         for id, state in states.items():
             assert state.spec is not None
             self._wanted[id], self._names[id] = expected_slots(state.spec, members), state.name
@@ -134,7 +134,7 @@ class Observer:
 
     def _converged(self, members: Sequence[Host]) -> float:
         """Return the share of ``members`` whose list of live nodes is correct. Expelled nodes are not among them."""
-        return (len(members) - len(self._view_checker.mistaken(members))) / len(members) if members else 1.0
+        return (len(members) - len(self._view_checker.with_wrong_view(members))) / len(members) if members else 1.0
 
     def _measure(self, live: Sequence[Host]) -> None:
         """Update each agent's send rate, if at least ``RATE_S`` has passed since the last measurement."""

@@ -15,7 +15,7 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
 from gary.spec import Origin, Pin, from_json
 from gary.transfer.base import Content, Ticket
-from simulations.cluster import Cluster, said_in
+from simulations.cluster import Cluster, reply_items
 from simulations.content.image_builder import ImageBuilder
 from simulations.content.images import LOGIN
 from simulations.content.placeholders import blobs_of
@@ -29,13 +29,13 @@ Items = Sequence[Mapping[str, Any]]
 
 
 @dataclass(slots=True, eq=False)
-class Order:
+class IssuedCommand:
     """The record of one operator command.
 
-    - ``told_s``: when its last reply arrived. If None, the command may or may not have taken effect.
-    - ``was_needless``: the receiving node already saw the requested state, so it sent no change to its peers.
-    - ``clocks_s``: the largest clock skew between two hosts at the time of this or any earlier command. Earlier ones
-      count because a generation dated in the future also moves all later generations of its deployment.
+    - ``answered_s``: when its last reply arrived. If None, the command may or may not have taken effect.
+    - ``was_no_op``: the receiving node already saw the requested state, so it sent no change to its peers.
+    - ``clock_skew_s``: the largest clock skew between two hosts at the time of this or any earlier command. Earlier
+      ones count because a generation dated in the future also moves all later generations of its deployment.
     """
 
     operation: str
@@ -43,22 +43,22 @@ class Order:
     arguments: Mapping[str, Any]
     host: str
     at_s: float
-    told_s: float | None = None
+    answered_s: float | None = None
     error: CommandError | None = None
-    was_needless: bool = False
-    clocks_s: float = 0.0
+    was_no_op: bool = False
+    clock_skew_s: float = 0.0
 
     @property
     def is_acknowledged(self) -> bool:
-        return self.told_s is not None and self.error is None
+        return self.answered_s is not None and self.error is None
 
     @property
     def is_over(self) -> bool:
         """Whether the command's outcome is final. One that timed out or failed in transit may still take effect."""
-        return self.told_s is not None and (self.error is None or self.error.code not in _MAYBE_DONE)
+        return self.answered_s is not None and (self.error is None or self.error.code not in _MAYBE_DONE)
 
 
-class Errand:
+class CommandExecution:
     """Executes one operator command against the agent on ``host``, as the CLI would.
 
     A command sends several requests in sequence, and ``Operator`` blocks on each. Blocking is impossible inside a
@@ -126,7 +126,7 @@ class Errand:
         if replies is None:
             self.asked = self._cluster.post_upload(self.host, ticket, content, self._uploaded)
             raise _NotAnsweredYet
-        list(said_in(replies))
+        list(reply_items(replies))
 
     def _ask(
         self, recorded: Iterator[Sequence[Reply]], operation: str, arguments: Mapping[str, Any]
@@ -135,55 +135,59 @@ class Errand:
         if replies is None:
             self.asked = self._cluster.post(self.host, operation, arguments)
             raise _NotAnsweredYet
-        yield from said_in(replies)
+        yield from reply_items(replies)
 
 
 class _NotAnsweredYet(Exception):
     """Interrupts a command that has just sent a request and must wait for the reply."""
 
 
-class Witness(Protocol):
+class CommandObserver(Protocol):
     """An observer that is called when an operator command is issued and when its last reply arrives."""
 
-    def given(self, order: Order) -> None: ...
+    def given(self, order: IssuedCommand) -> None: ...
 
-    def told(self, order: Order) -> None: ...
+    def told(self, order: IssuedCommand) -> None: ...
 
 
 @dataclass
-class Orders:
+class CommandLog:
     """Issues the operator commands of a simulation run, and records them in order."""
 
     cluster: Cluster
-    witness: Witness | None = None
-    workshop: ImageBuilder | None = None
-    given: list[Order] = field(default_factory=list)
+    witness: CommandObserver | None = None
+    builder: ImageBuilder | None = None
+    given: list[IssuedCommand] = field(default_factory=list)
     _clock_skew_s: float = 0.0
-    _waiting: dict[int, tuple[Errand, Order]] = field(default_factory=dict)
+    _waiting: dict[int, tuple[CommandExecution, IssuedCommand]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.cluster.driver.watch(Reply, self._on_reply)
 
-    def give(self, host: Host, operation: str, app: str, arguments: Mapping[str, Any]) -> Order:
+    def give(self, host: Host, operation: str, app: str, arguments: Mapping[str, Any]) -> IssuedCommand:
         """Issue an operator command on ``host``, whose agent must be running, and return its record."""
         clocks = [other.wall_skew_s for other in self.cluster.live()]
         self._clock_skew_s = max(self._clock_skew_s, max(clocks, default=0.0) - min(clocks, default=0.0))
-        order = Order(operation, app, arguments, host.name, self.cluster.clock.now, clocks_s=self._clock_skew_s)
+        order = IssuedCommand(
+            operation, app, arguments, host.name, self.cluster.clock.now, clock_skew_s=self._clock_skew_s
+        )
         entropy = f"order {self.cluster.seed} {len(self.given)}"
-        execution = Errand(self.cluster, host, operation, arguments, entropy, self._images(order), self._answered)
+        execution = CommandExecution(
+            self.cluster, host, operation, arguments, entropy, self._images(order), self._answered
+        )
         self.given.append(order)
         if self.witness is not None:
             self.witness.given(order)
         self._proceed(execution, order, execution.go_on())
         return order
 
-    def of(self, app: str) -> Sequence[Order]:
+    def of(self, app: str) -> Sequence[IssuedCommand]:
         return [order for order in self.given if order.app == app]
 
-    def _images(self, order: Order) -> Mapping[str, Pin]:
-        if self.workshop is None or order.operation != "deploy":
+    def _images(self, order: IssuedCommand) -> Mapping[str, Pin]:
+        if self.builder is None or order.operation != "deploy":
             return {}
-        return self.workshop.images_of(from_json(order.arguments["spec"]))
+        return self.builder.images_of(from_json(order.arguments["spec"]))
 
     def _on_reply(self, host: Host, effect: Effect) -> None:
         if isinstance(effect, Reply) and effect.last:
@@ -194,15 +198,15 @@ class Orders:
             execution, order = self._waiting.pop(number)
             self._proceed(execution, order, execution.answered())
 
-    def _proceed(self, execution: Errand, order: Order, outcome: Items | CommandError | None) -> None:
+    def _proceed(self, execution: CommandExecution, order: IssuedCommand, outcome: Items | CommandError | None) -> None:
         if outcome is None:
             self._waiting[execution.asked] = (execution, order)
             return
-        order.told_s = self.cluster.clock.now
+        order.answered_s = self.cluster.clock.now
         if isinstance(outcome, CommandError):
             order.error = outcome
         elif outcome:
-            order.was_needless = _reports_no_change(outcome[-1])
+            order.was_no_op = _reports_no_change(outcome[-1])
         if self.witness is not None:
             self.witness.told(order)
 

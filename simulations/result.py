@@ -52,7 +52,7 @@ class Recovery:
 
 
 @dataclass(frozen=True, slots=True)
-class Happening:
+class TimelineEvent:
     """A fault or operator command in the timeline of a run. ``until_s`` is None if it did not end."""
 
     at_s: float
@@ -112,7 +112,7 @@ class Result:
     is_whole: bool = True
     samples: list[Sample] = field(default_factory=list)
     recoveries: list[Recovery] = field(default_factory=list)
-    happenings: list[Happening] = field(default_factory=list)
+    happenings: list[TimelineEvent] = field(default_factory=list)
     promises: list[Promise] = field(default_factory=list)
     checks: list[Check] = field(default_factory=list)
     findings: list[Finding] = field(default_factory=list)
@@ -120,7 +120,7 @@ class Result:
     trace: str = ""
 
     @property
-    def is_good(self) -> bool:
+    def passed(self) -> bool:
         """Whether the run completed and no check found a violation."""
         return self.is_whole and not self.findings
 
@@ -137,7 +137,7 @@ def from_json(text: str) -> Result:
     lists: Mapping[str, type[Any]] = {
         "samples": Sample,
         "recoveries": Recovery,
-        "happenings": Happening,
+        "happenings": TimelineEvent,
         "promises": Promise,
         "checks": Check,
         "findings": Finding,

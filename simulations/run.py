@@ -17,24 +17,24 @@ from simulations.build import build
 from simulations.checkers import Checkers, healed, safety
 from simulations.checkers.acknowledged import Acknowledged
 from simulations.checkers.base import Checker
-from simulations.checkers.crashes import Answering
-from simulations.checkers.data_loss import Histories
+from simulations.checkers.crashes import Crashes
+from simulations.checkers.data_loss import DataLoss
 from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.durable_copies import DurableCopies
-from simulations.checkers.idle import Steadiness
+from simulations.checkers.idle import IdleActivity
 from simulations.checkers.images import ContentScope, without_images
-from simulations.checkers.membership import expelled, staying
+from simulations.checkers.membership import active_hosts, expelled
 from simulations.checkers.mounts import Mounts
 from simulations.content.image_builder import ImageBuilder, as_written
 from simulations.content.images import LOGIN
 from simulations.content.placeholders import FORMS, external, filled, with_files
 from simulations.fault_schedule import Schedule
-from simulations.faults.base import World
-from simulations.faults.operators import desks
+from simulations.faults.base import FaultContext
+from simulations.faults.operators import command_hosts
 from simulations.host import Host
 from simulations.joins import Joins
 from simulations.observer import Observer
-from simulations.operator_commands import Orders
+from simulations.operator_commands import CommandLog
 from simulations.releases.agent import FirstAgent
 from simulations.result import Check, Finding, Result
 from simulations.scenarios.model import Deployments, Scenario
@@ -64,17 +64,21 @@ class Run:
         self._rng = random.Random(f"happenings {scenario.seed}")
         self._joins = Joins(self.cluster, self._rng)
         self._specs = [spec for group in scenario.deployments for spec in _specs(group)]
-        books = DiskRecords()
-        bearers = DurableCopies(self.cluster, books)
-        workshop = ImageBuilder(self.cluster, scenario.images)
-        self.orders = Orders(self.cluster, bearers, workshop)
-        watching = (*safety(books, _canaries(self._specs)), Histories(self.cluster, self.orders), Mounts(self.cluster))
-        judging = (*healed(Acknowledged(self.orders, bearers), books), ContentScope(self.cluster, books))
-        self.checkers = Checkers(watching, judging, Steadiness(), Answering())
-        self.cluster.watch(books, *self.checkers.safety)
+        disk_log = DiskRecords()
+        copy_tracker = DurableCopies(self.cluster, disk_log)
+        builder = ImageBuilder(self.cluster, scenario.images)
+        self.orders = CommandLog(self.cluster, copy_tracker, builder)
+        watching = (
+            *safety(disk_log, _canaries(self._specs)),
+            DataLoss(self.cluster, self.orders),
+            Mounts(self.cluster),
+        )
+        judging = (*healed(Acknowledged(self.orders, copy_tracker), disk_log), ContentScope(self.cluster, disk_log))
+        self.checkers = Checkers(watching, judging, IdleActivity(), Crashes())
+        self.cluster.watch(disk_log, *self.checkers.safety)
         self.cluster.driver.ended = lambda host, error: self.checkers.answering.ended(self.cluster, host, error)
         self._schedule = Schedule(
-            World(
+            FaultContext(
                 self.cluster,
                 self._rng,
                 self._joins.start,
@@ -82,7 +86,7 @@ class Run:
                 self._order,
                 self._apps,
                 self.orders.given,
-                workshop,
+                builder,
             )
         )
         self._observer: Observer | None = None
@@ -110,15 +114,15 @@ class Run:
         self._schedule.end()
         self._start_all()
         yield from self._recover()
-        self.checkers.steadiness.begin(self.cluster)
+        self.checkers.idle_activity.begin(self.cluster)
         yield from self._advance(REST_S)
         if self._is_stopped():
             return
-        self.checkers.steadiness.end(self.cluster)
+        self.checkers.idle_activity.end(self.cluster)
         self._check_expectations(observer)
         self.result.is_whole = True
 
-    def to_the_end(self) -> Result:
+    def run_to_completion(self) -> Result:
         """Run the scenario to completion. A simulator exception becomes a finding, so that other runs continue."""
         try:
             for _ in self.steps():
@@ -193,11 +197,11 @@ class Run:
         sampled = self.cluster.clock.now
         while self.cluster.clock.now < until:
             self.cluster.run(min(GLANCE_S, until - self.cluster.clock.now))
-            observer.glance()
+            observer.update_outages()
             self._joins.look()
             if self.cluster.clock.now - sampled >= sample_s - GLANCE_S / 2:
                 sampled = self.cluster.clock.now
-                observer.sample(self._schedule.at_work)
+                observer.sample(self._schedule.active_count)
                 for checker in self.checkers.safety:
                     checker.look(self.cluster)
                 yield observer.now
@@ -237,7 +241,7 @@ class Run:
                 self._deploy(as_written(spec))
 
     def _stranded(self) -> dict[tuple[str, Slot], None]:
-        hosts = staying(self.cluster)
+        hosts = active_hosts(self.cluster)
         there = {host.node for host in hosts}
         return {
             (deployment.name, slot): None
@@ -258,7 +262,7 @@ class Run:
 
     def _check_expectations(self, observer: Observer) -> None:
         expect = self.scenario.expect
-        for message in (*self._schedule.unproven, *self._schedule.missed):
+        for message in (*self._schedule.ineffective, *self._schedule.missed):
             self._add_finding("faults", message)
         if self._specs and not any(sample.kept for sample in observer.samples):
             self._add_finding("kept", "no deployed container ever ran")
@@ -306,12 +310,12 @@ class Run:
             if host.agent is None:
                 self._joins.start(host)
             else:
-                self._joins.see_to(host)
+                self._joins.join_if_needed(host)
 
     def _holders(self, app: str) -> list[Host]:
         return [
             host
-            for host in staying(self.cluster)
+            for host in active_hosts(self.cluster)
             if host.agent is not None
             and any(not app or deployment.state.name == app for deployment in host.agent.deployments.values())
         ]
@@ -325,7 +329,7 @@ class Run:
 
     def _deploy(self, spec: Spec) -> None:
         out = expelled(self.cluster)
-        able = [host for host in desks(self.cluster) if host.node not in out]
+        able = [host for host in command_hosts(self.cluster) if host.node not in out]
         if able:
             self.orders.give(self._rng.choice(able), "deploy", spec.name, {"spec": to_json(spec)})
 

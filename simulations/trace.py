@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
-from simulations.scenarios.library import Changes, Source
+from simulations.scenarios.library import Overrides, Source
 from simulations.scenarios.model import Scenario
 
 FORMAT: Final = 1
@@ -23,12 +23,12 @@ class TraceError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Head:
+class TraceHeader:
     """The first line of a trace file: the Gary version, the scenario source and the command-line overrides."""
 
     version: str
     source: Source
-    changes: Changes
+    changes: Overrides
 
     def scenario(self) -> Scenario:
         """Return the recorded scenario with its overrides applied. Raises ``ScenarioError``."""
@@ -39,7 +39,7 @@ class Head:
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class Checkpoint:
     """A checkpoint in a trace: the hash of all events until ``at_s`` seconds after the cluster was formed."""
 
     at_s: float
@@ -49,7 +49,7 @@ class Mark:
         return json.dumps(asdict(self))
 
 
-def decode(text: str, version: str) -> tuple[Head, list[Mark]]:
+def decode(text: str, version: str) -> tuple[TraceHeader, list[Checkpoint]]:
     """Parse a trace file recorded by Gary ``version`` into its header and checkpoints. Raises ``TraceError``."""
     first, *rest = text.splitlines() or [""]
     try:
@@ -64,11 +64,11 @@ def decode(text: str, version: str) -> tuple[Head, list[Mark]]:
             "replay it with that version, or run its scenario again"
         )
     with _line(1):
-        decoded = Head(version, Source(**head["source"]), _changes(head["changes"]))
+        decoded = TraceHeader(version, Source(**head["source"]), _changes(head["changes"]))
     marks = []
     for number, line in enumerate(rest, 2):
         with _line(number):
-            marks.append(Mark(**json.loads(line)))
+            marks.append(Checkpoint(**json.loads(line)))
     return decoded, marks
 
 
@@ -81,8 +81,8 @@ def _line(number: int) -> Iterator[None]:
         raise TraceError(f"line {number} of the trace is invalid; record the run again") from error
 
 
-def _changes(fields: dict[str, Any]) -> Changes:
-    changes = Changes(**{**fields, "sets": tuple((key, value) for key, value in fields["sets"])})
+def _changes(fields: dict[str, Any]) -> Overrides:
+    changes = Overrides(**{**fields, "sets": tuple((key, value) for key, value in fields["sets"])})
     numbers = (changes.nodes, changes.deployments, changes.for_s, changes.seed)
     if not all(number is None or isinstance(number, int | float) for number in numbers):
         raise TypeError("nodes, deployments, for_s and seed must be numbers")

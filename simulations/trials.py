@@ -20,7 +20,7 @@ OBJECTS_PER_COLLECTION: Final = 1_000_000
 """The garbage collection threshold. Agents live for the whole run, and frequent scans would take 20% of its time."""
 
 
-def collect_seldom() -> None:
+def reduce_garbage_collection() -> None:
     """Make Python's garbage collector run rarely, and almost never on long-lived objects."""
     gc.set_threshold(OBJECTS_PER_COLLECTION, 10, 1000)
 
@@ -83,7 +83,7 @@ def _cluster(workers: int, scheduler: str) -> AbstractContextManager[Any]:
 
 
 def _numbered(run: Callable[[T], R], number: int, trial: T) -> tuple[int, R]:
-    collect_seldom()
+    reduce_garbage_collection()
     result = run(trial)
     # Agents form reference cycles, so without a collection they would stay in memory during later runs.
     gc.collect()

@@ -53,7 +53,7 @@ def share(given: object) -> float:
     return value
 
 
-def whole(given: object) -> int:
+def non_negative_integer(given: object) -> int:
     """Validate and return a non-negative integer."""
     if not isinstance(given, int) or isinstance(given, bool) or given < 0:
         raise ValueError(f"{given!r} is not a non-negative integer")
@@ -67,7 +67,7 @@ def number(given: object) -> float:
     return float(given)
 
 
-def word(given: object) -> str:
+def string(given: object) -> str:
     if not isinstance(given, str):
         raise ValueError(f"{given!r} is not a string")
     return given
@@ -100,7 +100,7 @@ Share: TypeAlias = Annotated[float, share]
 """A fraction from 0 to 1."""
 
 
-def in_words(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format seconds as a duration such as ``250ms`` or ``1m30s``, rounded to about three digits."""
     if seconds < 1.0:
         return f"{seconds * 1000:.3g}ms"
@@ -121,9 +121,9 @@ def size(count: float) -> str:
     return f"{count:.3g} GB"
 
 
-def exactly(seconds: float) -> str:
+def format_exact_duration(seconds: float) -> str:
     """Format seconds as a command-line duration without rounding, so that ``duration_s`` returns the same value."""
-    return in_words(seconds) if seconds.is_integer() else f"{Decimal(repr(seconds)):f}s"
+    return format_duration(seconds) if seconds.is_integer() else f"{Decimal(repr(seconds)):f}s"
 
 
 def _quantity(text: object, units: dict[str, float] | dict[str, int], what: str) -> float:

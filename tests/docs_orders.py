@@ -22,7 +22,7 @@ def scenes() -> Iterator[str]:
         yield f"# {home}, which has the database, loses its power"
         yield _gary(orders, "status", "orders")
         yield _curl(orders, "GET", "/visits", "visit")
-        yield _curl(orders, "GET", "/orders", "the database is away")
+        yield _curl(orders, "GET", "/orders", "the database is unreachable")
         orders.bring_back(home)
         yield f"# {home} is back"
         yield _curl(orders, "GET", "/orders", "tea")

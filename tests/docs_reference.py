@@ -32,7 +32,7 @@ from simulations.report.text import summary
 from simulations.run import Run
 from simulations.scenarios.library import find, names
 from simulations.scenarios.reader import key_of
-from simulations.units import in_words
+from simulations.units import format_duration
 from tests.docs_tour import with_block
 
 REPOSITORY = Path(__file__).parents[1]
@@ -115,7 +115,7 @@ def scenarios() -> str:
     rows = ["| scenario | hosts | time | what happens |", "| --- | ---: | --- | --- |"]
     for name in names():
         scenario = find(name).read()
-        rows.append(f"| `{name}` | {scenario.nodes} | {in_words(scenario.for_s)} | {scenario.about} |")
+        rows.append(f"| `{name}` | {scenario.nodes} | {format_duration(scenario.for_s)} | {scenario.about} |")
     return "\n".join(rows) + "\n"
 
 

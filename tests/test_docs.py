@@ -28,9 +28,9 @@ from gary.cli.demo.cluster import free_ports
 from gary.compose import load
 from gary.config import resolve
 from gary.core.advertisements import PROTOCOL
-from gary.core.deployments.failover_delay import patience_s
+from gary.core.deployments.failover_delay import failover_delay_s
 from gary.core.trust import join_request
-from gary.runtime import records
+from gary.runtime import process_records
 from gossip import VERSIONS, framing
 from simulations import result, trace
 from tests.docs_reference import BLOCKS, DOCS, REFERENCE, written
@@ -106,7 +106,7 @@ def test_the_versions_of_formats_are_those_of_the_code() -> None:
         "gary/core/deployments/document.py": formats.READS,
         "gary/spec/codec.py": formats.READS,
         "gary/storage/": formats.READS,
-        "gary/runtime/records.py": records.FORMAT,
+        "gary/runtime/process_records.py": process_records.FORMAT,
         "gary/core/advertisements.py": PROTOCOL,
         "gossip/messages.py": VERSIONS.highest,
         "gossip/framing.py": framing.VERSION,
@@ -256,7 +256,7 @@ def test_the_failover_delays_on_the_timing_page_match_the_code() -> None:
     assert len(rows) == 4
     for vanished, others, share, patience in rows:
         assert int(share) == 100 * int(vanished) // int(others)
-        assert f"{patience_s(int(vanished), int(others)):.1f}" == patience
+        assert f"{failover_delay_s(int(vanished), int(others)):.1f}" == patience
 
 
 def _metrics_in_the_reference() -> set[str]:

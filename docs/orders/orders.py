@@ -35,9 +35,9 @@ def application(request, respond):
     try:
         status, text = answer(request["REQUEST_METHOD"], request["PATH_INFO"])
     except psycopg2.OperationalError:
-        status, text = "503 Service Unavailable", "the database is away"
+        status, text = "503 Service Unavailable", "the database is unreachable"
     except redis.RedisError:
-        status, text = "503 Service Unavailable", "the cache is away"
+        status, text = "503 Service Unavailable", "the cache is unreachable"
     respond(status, [("Content-Type", "text/plain")])
     return [f"{text}\n".encode()]
 

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterator
 
 from gary.cli.client import Answer, Client, brief_status
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 from gary.core.commands.node_names import listed
 from gary.errors import CommandError, ErrorCode
 

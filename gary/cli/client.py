@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import quote, urlencode
 
 from gary.api.routes import ROUTES
-from gary.cli.exits import AgentUnreachable
+from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.key_file import load_key
 from gary.config import SHARED_SOCKET, SOCKET_NAME
 from gary.core.client.operator import Operator

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from gary.cli.application_names import applications
 from gary.cli.client import Client
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 from gary.cli.mounts.deploy_bundle import with_host_paths
 from gary.cli.output.deploy_plan import change_lines
 from gary.cli.terminal import print_stderr

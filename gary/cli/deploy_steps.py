@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from gary.cli.client import Client
-from gary.cli.exits import AgentUnreachable
+from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.terminal import print_json, print_stderr, wrap_line
 from gary.errors import CommandError
 
@@ -79,11 +79,11 @@ def wait_for_replication(client: Client, answer: Answer, timeout_s: float) -> No
 
 
 def wait_and_report(client: Client, answer: Answer, timeout_s: float, as_json: bool, rollback_plan: str) -> None:
-    from gary.cli.progress import wait_until_whole
+    from gary.cli.deploy_wait import wait_until_converged
 
     started, name = time.monotonic(), str(answer.get("name"))
     with explain_ctrl_c("interrupted; the deploy continues in the cluster", name):
-        status = wait_until_whole(
+        status = wait_until_converged(
             client, name, answer.get("generation"), timeout_s, stamp=answer.get("stamp"), rollback_plan=rollback_plan
         )
     wait_for_replication(client, answer, timeout_s - (time.monotonic() - started))

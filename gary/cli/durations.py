@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 

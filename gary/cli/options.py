@@ -8,10 +8,10 @@ from typing import Annotated
 import typer
 
 from gary.cli.client import Client
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 from gary.cli.key_file import default_key_file
 from gary.config import default_socket
-from gary.identity import plain_name
+from gary.identity import normalized_name
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
 App = Annotated[str, typer.Argument(metavar="APP", help="Name of the deployed application.")]
@@ -39,7 +39,7 @@ def split_slot(text: str) -> tuple[str, str]:
     app, slash, slot = text.partition("/")
     if not app or not slash or slot.count("/") != 1 or slot.startswith("/") or slot.endswith("/"):
         raise BadInput(f"invalid replica {text!r}: expected APP/SERVICE/INDEX, such as shop/web/1")
-    return app, plain_name(slot)
+    return app, normalized_name(slot)
 
 
 def split_source(text: str) -> tuple[str, str | None, str | None]:
@@ -49,7 +49,7 @@ def split_source(text: str) -> tuple[str, str | None, str | None]:
         raise BadInput(f"invalid name {text!r}: expected APP, APP/SERVICE or APP/SERVICE/INDEX")
     app, service, index = (*parts, None, None)[:3]
     assert app is not None
-    return app, service and plain_name(service), index
+    return app, service and normalized_name(service), index
 
 
 def split_replicas(texts: list[str]) -> dict[str, int]:
@@ -59,7 +59,7 @@ def split_replicas(texts: list[str]) -> dict[str, int]:
         service, equals, count = text.partition("=")
         if not service or not equals or not (count.isascii() and count.isdigit() and len(count) < 7):
             raise BadInput(f"invalid replica count {text!r}: expected SERVICE=N, such as web=3")
-        service = plain_name(service)
+        service = normalized_name(service)
         if service in replicas:
             raise BadInput(f"service {service!r} is specified more than once")
         replicas[service] = int(count)

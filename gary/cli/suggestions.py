@@ -9,7 +9,7 @@ from typing import Any
 
 from typer.core import TyperGroup
 
-from gary.cli.exits import BAD_INPUT, fail
+from gary.cli.exit_codes import BAD_INPUT, fail
 
 _TOKEN = re.compile(r"gary1\.[\w-]{64}")
 """Matches a join token. A host name cannot match, because its labels have at most 63 characters."""

@@ -10,22 +10,28 @@ from pathlib import Path, PurePath
 
 from gary.compose import keys, values
 from gary.compose.assembly import Assembly
-from gary.compose.builds import Build, in_order, read_build
+from gary.compose.builds import Build, in_build_order, read_build
 from gary.compose.dependencies import with_dependencies
-from gary.compose.errors import ComposeError, ComposeErrors, Place, Problems, Tell, Wrong, problem
-from gary.compose.files import Declarations, read_declarations
+from gary.compose.errors import ComposeError, ComposeErrors, InvalidValue, Place, Problems, WarnAt, problem
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_volumes, short_syntax_paths, table_of
-from gary.compose.names import WRITTEN_NAME_RULE, also_called, with_plain_names
-from gary.compose.networks import Names, check_together, is_special, read_networks, with_ingress_networks
-from gary.compose.readers import host_path, is_null, parsed, table, texts
+from gary.compose.names import WRITTEN_NAME_RULE, with_normalized_names, with_original_name_alias
+from gary.compose.networks import (
+    Names,
+    check_network_conflicts,
+    has_custom_settings,
+    read_networks,
+    with_ingress_networks,
+)
+from gary.compose.readers import host_path, is_null, parsed, read_list, table
 from gary.compose.readers import text as text_of
-from gary.compose.service import Surroundings, read_service
+from gary.compose.secrets_and_configs import Declarations, read_declarations
+from gary.compose.service import ServiceContext, read_service
 from gary.compose.sources import Source, default_env_files, variables
-from gary.compose.syntax_hints import explained
+from gary.compose.syntax_hints import with_syntax_hints
 from gary.compose.tree import Entry, Node, Table, entries_under, under
 from gary.spec import Service, Spec, SpecError, from_json, to_json
-from gary.spec.data import source_of
+from gary.spec.host_data import source_of
 from gary.spec.limits import (
     NAME,
     NAME_RULE,
@@ -107,15 +113,15 @@ def read(
         def lookup(variable: str) -> str | None:
             return (given(variable) or chosen) if variable == _NAME_VARIABLE else given(variable)
 
-        tree, renamed = with_plain_names(assembly.tree(sources, lookup), problems, assembly.warn)
+        tree, renamed = with_normalized_names(assembly.tree(sources, lookup), problems, assembly.warn)
         active_profiles = profiles or [profile.strip() for profile in (lookup("COMPOSE_PROFILES") or "").split(",")]
         left_out = _inactive_services(tree.entries, set(active_profiles), problems, warn)
         spec, builds, declarations = _application(chosen, tree, assembly, lookup, left_out, renamed)
-    except Wrong as wrong:
+    except InvalidValue as wrong:
         problems.add(wrong.place, wrong.reason, wrong.hint, kind=wrong.kind)
-        raise ComposeErrors(explained(problems.errors, assembly.texts)) from wrong
+        raise ComposeErrors(with_syntax_hints(problems.errors, assembly.texts)) from wrong
     if problems.errors or problems.conflicts:
-        raise ComposeErrors(explained(problems.errors or problems.conflicts, assembly.texts))
+        raise ComposeErrors(with_syntax_hints(problems.errors or problems.conflicts, assembly.texts))
     written = entries_under(tree, "services")
     with_partition = frozenset(key for key in written if under(written[key].value, "x-gary", "partition"))
     creatable_paths = short_syntax_paths(written, spec)
@@ -131,7 +137,7 @@ def _normalised(name: str) -> str:
     return re.sub(r"[^a-z0-9_-]", "", name.lower()).lstrip("_-")
 
 
-def _warn_once(warn: Warn) -> Tell:
+def _warn_once(warn: Warn) -> WarnAt:
     """Wrap ``warn`` so that each distinct warning is reported only at its first occurrence."""
     reported: set[str] = set()
 
@@ -147,7 +153,7 @@ def _application(
     name: str, tree: Table, assembly: Assembly, lookup: Lookup, left_out: frozenset[str], renamed: Mapping[str, str]
 ) -> tuple[Spec, tuple[Build, ...], Declarations]:
     directory, problems, warn = assembly.directory, assembly.problems, assembly.warn
-    entries = keys.honoured(tree, keys.TOP, problems)
+    entries = keys.supported_entries(tree, keys.TOP, problems)
     if "version" in entries:
         warn(entries["version"].place, "this key is obsolete and ignored, as in Compose")
     # Stop if one of these sections is not a mapping. Otherwise every reference to its entries would be an error too.
@@ -164,7 +170,7 @@ def _application(
     everywhere = _read_same_everywhere(gary, directory, volumes, problems)
     names = Names((), networks)
     declarations = read_declarations(entries, directory, assembly.variables, problems)
-    context = Surroundings(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {}, declarations)
+    context = ServiceContext(directory, lookup, volumes, tuple(everywhere), names, problems, warn, {}, declarations)
     services, builds = _services(name, entries, left_out, tree, context, renamed, assembly.lookups)
     used = {source for service in services for source in service.same_everywhere}
     for source, place in everywhere.items():
@@ -176,10 +182,10 @@ def _application(
             )
     services, networks = with_ingress_networks(services, networks, tree, warn)
     joined = {network for service in services for network in service.networks}
-    special = tuple(networks[key] for key in sorted(joined & networks.keys()) if is_special(networks[key]))
+    special = tuple(networks[key] for key in sorted(joined & networks.keys()) if has_custom_settings(networks[key]))
     spec = Spec(name, services, resilience, special)
-    check_together(spec, tree, problems)
-    return spec, in_order(builds, services, problems), declarations
+    check_network_conflicts(spec, tree, problems)
+    return spec, in_build_order(builds, services, problems), declarations
 
 
 def _read_same_everywhere(
@@ -192,12 +198,12 @@ def _read_same_everywhere(
     def source(node: Node) -> tuple[str, Place]:
         written = text_of(node)
         if not written:
-            raise Wrong(node.place, "must not be empty")
+            raise InvalidValue(node.place, "must not be empty")
         if written.startswith((".", "/", "~")):
             return host_path(written, directory, node.place), node.place
         return source_of(volumes[written]) if written in volumes else written, node.place
 
-    return dict(problems.read(lambda node: texts(node, problems, source), gary["same_everywhere"].value, ()))
+    return dict(problems.read(lambda node: read_list(node, problems, source), gary["same_everywhere"].value, ()))
 
 
 def _inactive_services(
@@ -210,7 +216,7 @@ def _inactive_services(
         profiles = entry.value.entries.get("profiles") if isinstance(entry.value, Table) else None
         if profiles is None or name.startswith("x-"):
             continue
-        service_profiles = problems.read(lambda node: texts(node, problems, text_of), profiles.value, ())
+        service_profiles = problems.read(lambda node: read_list(node, problems, text_of), profiles.value, ())
         if service_profiles and "*" not in active_profiles and not active_profiles.intersection(service_profiles):
             found.add(name)
             warn(problem(entry.place, f"service skipped: enable it with --profile {' or '.join(service_profiles)}"))
@@ -222,17 +228,19 @@ def _services(
     entries: Mapping[str, Entry],
     left_out: frozenset[str],
     tree: Table,
-    context: Surroundings,
+    context: ServiceContext,
     renamed: Mapping[str, str],
     lookups: Mapping[str, Lookup],
 ) -> tuple[tuple[Service, ...], list[Build]]:
     if "services" not in entries:
-        raise Wrong(tree.place, "the file defines no services", "Add a services section with at least one service")
+        raise InvalidValue(
+            tree.place, "the file defines no services", "Add a services section with at least one service"
+        )
     found, builds = [], []
     written = {name: entry for name, entry in table(entries["services"].value).entries.items() if name not in left_out}
     count = sum(not name.startswith("x-") for name in written)
     if count > SERVICES_MAX:
-        raise Wrong(entries["services"].place, f"too many services: {count}, the limit is {SERVICES_MAX}")
+        raise InvalidValue(entries["services"].place, f"too many services: {count}, the limit is {SERVICES_MAX}")
     context = replace(context, names=replace(context.names, services=written.keys()), services=written)
     for name, entry in written.items():
         if name.startswith("x-"):
@@ -248,10 +256,10 @@ def _services(
         if build := read_build(service, entry, f"{app}-{written_name}", service_context):
             builds.append(build)
             service = replace(service, image=build.image)
-        found.append(also_called(service, written_name))
+        found.append(with_original_name_alias(service, written_name))
     if not found:
         hint = "Enable one of their profiles with --profile" if left_out else "Add at least one service"
-        raise Wrong(entries["services"].place, "no service to deploy", hint)
+        raise InvalidValue(entries["services"].place, "no service to deploy", hint)
     _check_ingress(found, written, context.problems)
     return with_dependencies(found, written, left_out, context.problems), builds
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from gary.compose import keys
-from gary.compose.errors import ErrorKind, Place, Problems, Tell, Wrong
+from gary.compose.errors import ErrorKind, InvalidValue, Place, Problems, WarnAt
 from gary.compose.interpolation import Lookup
 from gary.compose.merge import cleared, merged_tables
 from gary.compose.readers import host_path, is_null, items, table, text
@@ -32,12 +32,12 @@ _PATH_KEYS: Final = ("file", "env_file", "label_file", "path", "build", "context
 class Assembly:
     """Loader that reads and merges the Compose files of one application.
 
-    Its methods raise ``Wrong`` for fatal errors.
+    Its methods raise ``InvalidValue`` for fatal errors.
     """
 
     directory: Path
     problems: Problems
-    warn: Tell
+    warn: WarnAt
     texts: dict[str, str] = field(default_factory=dict)
     """The contents of each file read so far, by the file name shown in errors."""
     lookups: dict[str, Lookup] = field(default_factory=dict)
@@ -61,7 +61,7 @@ class Assembly:
         """Return the merged YAML tree of the Compose files ``sources``. Later files override earlier ones."""
         documents = [document for source in sources for document in self._documents(source, lookup)]
         if not documents:
-            raise Wrong(Place(sources[0].shown, 1, 1, ""), "the Compose file is empty")
+            raise InvalidValue(Place(sources[0].shown, 1, 1, ""), "the Compose file is empty")
         return self._merge_documents(documents, lookup, ())
 
     def _documents(
@@ -70,7 +70,7 @@ class Assembly:
         top = Place(source.shown, 0, 0, "", directory)
         self._files += 1
         if self._files > _FILES_MAX:
-            raise Wrong(named_at or top, f"too many Compose files: the limit is {_FILES_MAX}")
+            raise InvalidValue(named_at or top, f"too many Compose files: the limit is {_FILES_MAX}")
         if source.shown not in self.texts:
             self.texts[source.shown] = source.text(named_at)
         self.problems.count(named_at or top, characters=len(self.texts[source.shown]))
@@ -80,7 +80,7 @@ class Assembly:
             if isinstance(node, Table):
                 found.append(node)
             elif not is_null(node):
-                raise Wrong(node.place, "not a Compose file: expected a mapping with a services key")
+                raise InvalidValue(node.place, "not a Compose file: expected a mapping with a services key")
         return found
 
     def _merge_documents(self, documents: Sequence[Table], lookup: Lookup, includers: tuple[Place, ...]) -> Table:
@@ -93,7 +93,7 @@ class Assembly:
     def _path(self, node: Node) -> Path:
         written = text(node)
         if _REMOTE.match(written):
-            raise Wrong(
+            raise InvalidValue(
                 node.place,
                 "remote Compose files are not supported",
                 "Download the file and use the local path",
@@ -125,7 +125,7 @@ class Assembly:
         base = under(document, "services", name)
         if base is None:
             reason = f"cannot extend service {name[:64]!r}: {document.place.file} does not define it"
-            raise Wrong(
+            raise InvalidValue(
                 options["service"].place, reason, "Name a service of that file, or set extends.file to another file"
             )
         own = _without(service, "extends")
@@ -150,9 +150,9 @@ class Assembly:
         """Return the options of a key in long syntax. A value in short syntax becomes the option ``main``."""
         if not isinstance(node, Table):
             return {main: node}
-        found = keys.honoured(node, scope, self.problems)
+        found = keys.supported_entries(node, scope, self.problems)
         if main not in found:
-            raise Wrong(node.place, f"missing required key {main}", f"Add the key {main}")
+            raise InvalidValue(node.place, f"missing required key {main}", f"Add the key {main}")
         return {key: entry.value for key, entry in found.items()}
 
     # include
@@ -161,7 +161,9 @@ class Assembly:
         node, tree = under(document, "include"), _without(document, "include")
         for item in () if node is None or is_null(node) else items(node):
             _check_chain(item.place, includers)
-            included = keys.honoured(self._included(item, lookup, (*includers, item.place)), keys.TOP, self.problems)
+            included = keys.supported_entries(
+                self._included(item, lookup, (*includers, item.place)), keys.TOP, self.problems
+            )
             taken = {kind: self._new_resources(kind, included[kind], tree) for kind in _RESOURCES if kind in included}
             if "x-gary" in included:
                 taken["x-gary"] = included["x-gary"]
@@ -172,7 +174,7 @@ class Assembly:
         options = self._options(item, keys.INCLUDE, "path")
         paths = [self._path(node) for node in _each(options["path"])]
         if not paths:
-            raise Wrong(options["path"].place, "the list of files to include is empty", "Add a file")
+            raise InvalidValue(options["path"].place, "the list of files to include is empty", "Add a file")
         directory = self._path(options["project_directory"]) if "project_directory" in options else paths[0].parent
         env_files = [self._path(node) for node in _each(options["env_file"])] if "env_file" in options else []
         lookup = variables(outer, env_files or default_env_files(directory), self.problems, item.place)
@@ -217,9 +219,9 @@ class Assembly:
 def _check_chain(place: Place, before: Sequence[Place]) -> None:
     if place in before:
         cycle = " -> ".join(f"{step.file}:{step.line}" for step in (*before[before.index(place) :], place))
-        raise Wrong(place, f"circular include or extends: {cycle}", "Remove one of these references")
+        raise InvalidValue(place, f"circular include or extends: {cycle}", "Remove one of these references")
     if len(before) >= _DEPTH_MAX:
-        raise Wrong(place, f"include or extends is nested more than {_DEPTH_MAX} levels deep")
+        raise InvalidValue(place, f"include or extends is nested more than {_DEPTH_MAX} levels deep")
 
 
 def _each(node: Node) -> Iterable[Node]:

@@ -10,17 +10,17 @@ from typing import Final, TypeVar
 
 from gary.compose import keys, values
 from gary.compose.engine_keys import ulimits
-from gary.compose.errors import Place, Problems, Wrong
-from gary.compose.files import Declared, reference
+from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.networks import extra_hosts
-from gary.compose.readers import host_path, is_null, named_texts, pairs, parsed, table, text, texts
-from gary.compose.service import Surroundings
+from gary.compose.readers import host_path, is_null, pairs, parsed, read_list, sorted_pairs, table, text
+from gary.compose.secrets_and_configs import Declared, reference
+from gary.compose.service import ServiceContext
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
-from gary.identity import plain_name
+from gary.identity import normalized_name
 from gary.spec import FileKind, RuntimeName, Service
 from gary.spec.platforms import platform
 
-OF_SERVICE: Final = "service:"
+SERVICE_CONTEXT_PREFIX: Final = "service:"
 """The prefix of an additional build context that refers to another service's image."""
 
 _NON_LOCAL_CONTEXT: Final = re.compile(r"[a-z][a-z-]*://|git@|github\.com/|service:")
@@ -67,12 +67,16 @@ class Build:
     @property
     def bases(self) -> list[str]:
         """Return the services whose images this build uses as additional contexts."""
-        return [source.removeprefix(OF_SERVICE) for _, source in self.contexts if source.startswith(OF_SERVICE)]
+        return [
+            source.removeprefix(SERVICE_CONTEXT_PREFIX)
+            for _, source in self.contexts
+            if source.startswith(SERVICE_CONTEXT_PREFIX)
+        ]
 
 
-def read_build(service: Service, entry: Entry, default_image: str, around: Surroundings) -> Build | None:
+def read_build(service: Service, entry: Entry, default_image: str, service_context: ServiceContext) -> Build | None:
     """Parse the ``build`` section of the service at ``entry``. Return None if it has none."""
-    node, policy, problems = under(entry.value, "build"), under(entry.value, "pull_policy"), around.problems
+    node, policy, problems = under(entry.value, "build"), under(entry.value, "pull_policy"), service_context.problems
     if node is None:
         return None
     assert isinstance(entry.value, Table)
@@ -83,30 +87,32 @@ def read_build(service: Service, entry: Entry, default_image: str, around: Surro
         )
     entries = {"context": Entry(place, node)}
     if not isinstance(node, Text):
-        entries = keys.honoured(problems.read(table, node, Table(place, {})), keys.BUILD, problems)
+        entries = keys.supported_entries(problems.read(table, node, Table(place, {})), keys.BUILD, problems)
 
     def read(key: str, reader: Callable[[Node], T], default: T) -> T:
         return problems.read(reader, entries[key].value, default) if key in entries else default
 
     no_values: Sequence[str | None] = ()
-    here = host_path(".", around.directory, place)
+    here = host_path(".", service_context.directory, place)
     build = Build(
         service.name,
         service.image or _default_image(default_image, place, problems),
         place,
-        context=read("context", lambda value: _context(text(value), value.place, around), here),
+        context=read("context", lambda value: _context(text(value), value.place, service_context), here),
         dockerfile=read("dockerfile", text, ""),
         inline=read("dockerfile_inline", text, ""),
-        contexts=read("additional_contexts", lambda value: _contexts(value, around), ()),
-        platforms=read("platforms", lambda value: texts(value, problems, parsed(platform)), ()),
+        contexts=read("additional_contexts", lambda value: _contexts(value, service_context), ()),
+        platforms=read("platforms", lambda value: read_list(value, problems, parsed(platform)), ()),
         options=tuple(
             Option(key, flag, value)
-            for key, (flag, reader) in _options(around).items()
+            for key, (flag, reader) in _options(service_context).items()
             for value in read(key, reader, no_values)
         ),
         is_named=bool(service.image),
         is_forced=isinstance(policy, Text) and policy.text == "build",
-        secrets=read("secrets", lambda value: texts(value, problems, lambda item: _secret(item, around)), ()),
+        secrets=read(
+            "secrets", lambda value: read_list(value, problems, lambda item: _secret(item, service_context)), ()
+        ),
     )
     if build.dockerfile and build.inline:
         problems.add(
@@ -123,7 +129,7 @@ def read_build(service: Service, entry: Entry, default_image: str, around: Surro
     return replace(build, platforms=(service.platform,)) if service.platform else build
 
 
-def in_order(builds: Sequence[Build], services: Sequence[Service], problems: Problems) -> tuple[Build, ...]:
+def in_build_order(builds: Sequence[Build], services: Sequence[Service], problems: Problems) -> tuple[Build, ...]:
     """Sort the builds so that each image is built after the images that it uses as contexts.
 
     Where possible, a build also follows those of its ``depends_on`` services, because its ``FROM`` may name them.
@@ -159,56 +165,60 @@ def _default_image(name: str, place: Place, problems: Problems) -> str:
     return name.lower()
 
 
-def _secret(node: Node, around: Surroundings) -> tuple[str, Declared]:
-    name, target = reference(FileKind.SECRET, around.declarations, around.problems, node)
-    declared = around.declarations[FileKind.SECRET, name]
+def _secret(node: Node, service_context: ServiceContext) -> tuple[str, Declared]:
+    name, target = reference(FileKind.SECRET, service_context.declarations, service_context.problems, node)
+    declared = service_context.declarations[FileKind.SECRET, name]
     if declared.external:
-        raise Wrong(
+        raise InvalidValue(
             node.place, "external secrets cannot be used in a build", "Declare the secret with file or environment"
         )
     if any(under(node, key) for key in ("uid", "gid", "mode")):
-        around.warn(node.place, "uid, gid and mode are ignored for build secrets; set them in RUN --mount=type=secret")
+        service_context.warn(
+            node.place, "uid, gid and mode are ignored for build secrets; set them in RUN --mount=type=secret"
+        )
     return target, declared
 
 
-def _context(written: str, place: Place, around: Surroundings) -> str:
-    if written.startswith(OF_SERVICE):
-        return OF_SERVICE + plain_name(written.removeprefix(OF_SERVICE))
-    return written if _NON_LOCAL_CONTEXT.match(written) else host_path(written, around.directory, place)
+def _context(written: str, place: Place, service_context: ServiceContext) -> str:
+    if written.startswith(SERVICE_CONTEXT_PREFIX):
+        return SERVICE_CONTEXT_PREFIX + normalized_name(written.removeprefix(SERVICE_CONTEXT_PREFIX))
+    return written if _NON_LOCAL_CONTEXT.match(written) else host_path(written, service_context.directory, place)
 
 
-def _contexts(node: Node, around: Surroundings) -> tuple[tuple[str, str], ...]:
+def _contexts(node: Node, service_context: ServiceContext) -> tuple[tuple[str, str], ...]:
     found = {}
-    for name, source, place in pairs(node, around.problems):
+    for name, source, place in pairs(node, service_context.problems):
         if name and source:
-            found[name] = _context(source, place, around)
+            found[name] = _context(source, place, service_context)
         else:
-            around.problems.add_conflict(place, "invalid additional context: expected NAME=CONTEXT")
+            service_context.problems.add_conflict(place, "invalid additional context: expected NAME=CONTEXT")
     return tuple(found.items())
 
 
-def _options(around: Surroundings) -> Mapping[str, tuple[str, Callable[[Node], Sequence[str | None]]]]:
+def _options(service_context: ServiceContext) -> Mapping[str, tuple[str, Callable[[Node], Sequence[str | None]]]]:
     """Return the build keys that are only passed on to the image builder, each with its flag and its value parser."""
-    problems = around.problems
+    problems = service_context.problems
 
     def single(node: Node) -> list[str]:
         return [text(node)] if text(node) else []
 
     def each(node: Node) -> Sequence[str]:
-        return texts(node, problems, text)
+        return read_list(node, problems, text)
 
     def switch(value: str | None) -> Callable[[Node], list[str | None]]:
         return lambda node: [value] if parsed(values.flag)(node) else []
 
     def arguments(node: Node) -> list[str]:
         written = () if is_null(node) else pairs(node, problems)
-        found = {name: around.lookup(name) if value is None else value for name, value, _ in written}
+        found = {name: service_context.lookup(name) if value is None else value for name, value, _ in written}
         problems.count(node.place, characters=sum(len(value or "") for value in found.values()))
         return [f"{name}={value}" for name, value in found.items() if value is not None]
 
     def ssh(node: Node) -> list[str]:
         written = pairs(Items(node.place, (node,)) if isinstance(node, Text) else node, problems)
-        return [f"{name}={host_path(path, around.directory, at)}" if path else name for name, path, at in written]
+        return [
+            f"{name}={host_path(path, service_context.directory, at)}" if path else name for name, path, at in written
+        ]
 
     return {
         "args": ("--build-arg", arguments),
@@ -216,7 +226,7 @@ def _options(around: Surroundings) -> Mapping[str, tuple[str, Callable[[Node], S
         "cache_to": ("--cache-to", each),
         "entitlements": ("--allow", each),
         "extra_hosts": ("--add-host", lambda node: extra_hosts(node, problems)),
-        "labels": ("--label", lambda node: ["=".join(pair) for pair in named_texts(node, problems)]),
+        "labels": ("--label", lambda node: ["=".join(pair) for pair in sorted_pairs(node, problems)]),
         "network": ("--network", single),
         "no_cache": ("--no-cache", switch(None)),
         "privileged": ("--allow", switch("security.insecure")),
@@ -225,7 +235,7 @@ def _options(around: Surroundings) -> Mapping[str, tuple[str, Callable[[Node], S
         "sbom": ("--sbom", single),
         "shm_size": ("--shm-size", lambda node: [str(parsed(values.shm_size_bytes)(node))]),
         "ssh": ("--ssh", ssh),
-        "tags": ("--tag", lambda node: texts(node, problems, parsed(values.image))),
+        "tags": ("--tag", lambda node: read_list(node, problems, parsed(values.image))),
         "target": ("--target", single),
         "ulimits": (
             "--ulimit",

@@ -8,7 +8,7 @@ from graphlib import CycleError, TopologicalSorter
 from itertools import pairwise
 
 from gary.compose import keys
-from gary.compose.errors import Place, Problems, Wrong
+from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.mounts import table_of
 from gary.compose.readers import is_null, items, one_of, parsed, text
 from gary.compose.tree import Entry, Node, Table
@@ -134,4 +134,4 @@ def _fingerprint(service: Service, entry: Entry) -> str:
     try:
         return fingerprint(service)
     except SpecError as error:
-        raise Wrong(entry.place, str(error)) from error
+        raise InvalidValue(entry.place, str(error)) from error

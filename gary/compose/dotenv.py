@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from gary.compose.errors import Place, Problems, Wrong
+from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.interpolation import InterpolationError, Lookup, interpolate
 from gary.compose.readers import file_text
 
@@ -31,7 +31,7 @@ def read_dotenv(
     """Return the variables in the env file at ``path``. A read error is reported at ``place``, which names the file."""
     try:
         text = file_text(path, place, problems)
-    except Wrong as wrong:
+    except InvalidValue as wrong:
         problems.note(wrong)
         return {}
     return parse_dotenv(text, str(path), lookup, problems, earlier)

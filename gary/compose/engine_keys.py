@@ -10,20 +10,20 @@ from pathlib import Path
 from typing import Any, Final
 
 from gary.compose import keys, values
-from gary.compose.errors import Problems, Wrong
+from gary.compose.errors import InvalidValue, Problems
 from gary.compose.mounts import table_of
 from gary.compose.readers import (
     file_text,
     host_path,
     is_null,
     items,
-    named_texts,
     one_of,
     one_or_more,
     parsed,
+    read_list,
+    sorted_pairs,
     table,
     text,
-    texts,
 )
 from gary.compose.tree import Entry, Node, Table, Text
 from gary.spec.limits import BYTES_MAX, COUNT_MAX
@@ -45,20 +45,20 @@ def engine_fields(entries: Entries, deploy: Entries, directory: Path, problems: 
         if key in entries:
             try:
                 found[field] = read(entries[key].value, problems)
-            except Wrong as wrong:
+            except InvalidValue as wrong:
                 problems.note(wrong)
     if "logging" in entries:
         logging = table_of(entries["logging"].value, keys.LOGGING, problems)
         if "driver" in logging:
             found["log_driver"] = problems.read(text, logging["driver"].value, "")
         if "options" in logging:
-            found["log_options"] = named_texts(logging["options"].value, problems)
+            found["log_options"] = sorted_pairs(logging["options"].value, problems)
     if "labels" in deploy:
-        found["service_labels"] = named_texts(deploy["labels"].value, problems)
+        found["service_labels"] = sorted_pairs(deploy["labels"].value, problems)
     if "security_opt" in entries:
         option = partial(_security_option, directory=directory, problems=problems)
         found["security_opt"] = problems.read(
-            lambda node: texts(node, problems, option), entries["security_opt"].value, ()
+            lambda node: read_list(node, problems, option), entries["security_opt"].value, ()
         )
     for key, check in (("attach", parsed(values.flag)), ("develop", table), ("pull_refresh_after", text)):
         if key in entries and not is_null(entries[key].value):
@@ -88,7 +88,7 @@ def _string(node: Node, problems: Problems) -> str:
 
 
 def _strings(node: Node, problems: Problems) -> tuple[str, ...]:
-    return texts(node, problems, text)
+    return read_list(node, problems, text)
 
 
 def _security_option(node: Node, directory: Path, problems: Problems) -> str:
@@ -100,7 +100,7 @@ def _security_option(node: Node, directory: Path, problems: Problems) -> str:
     try:
         profile = json.loads(file_text(path, node.place, problems))
     except (ValueError, RecursionError) as error:
-        raise Wrong(node.place, f"the seccomp profile {path} is not valid JSON: {error}") from error
+        raise InvalidValue(node.place, f"the seccomp profile {path} is not valid JSON: {error}") from error
     return f"seccomp={json.dumps(profile, separators=(',', ':'))}"
 
 
@@ -121,10 +121,10 @@ def _ulimit_single(node: Node) -> tuple[int, int]:
 def _ulimit_pair(node: Node) -> tuple[int, int]:
     entries = table(node).entries
     if entries.keys() != {"soft", "hard"}:
-        raise Wrong(node.place, "invalid ulimit: expected exactly the keys soft and hard")
+        raise InvalidValue(node.place, "invalid ulimit: expected exactly the keys soft and hard")
     (soft, _), (hard, _) = (_ulimit_single(entries[key].value) for key in ("soft", "hard"))
     if hard != -1 and not 0 <= soft <= hard:
-        raise Wrong(node.place, "invalid ulimit: the soft limit is above the hard limit")
+        raise InvalidValue(node.place, "invalid ulimit: the soft limit is above the hard limit")
     return soft, hard
 
 
@@ -141,7 +141,9 @@ def _device(node: Node) -> Device:
     if isinstance(node, Table):
         parts = {key: text(entry.value) for key, entry in node.entries.items()}
         if not {"source"} <= parts.keys() <= {"source", "target", "permissions"}:
-            raise Wrong(node.place, "invalid device: expected the key source, and optionally target and permissions")
+            raise InvalidValue(
+                node.place, "invalid device: expected the key source, and optionally target and permissions"
+            )
         device = Device(parts["source"], parts.get("target", parts["source"]), parts.get("permissions", "rwm"))
     else:
         source, *further = text(node).split(":")
@@ -149,9 +151,11 @@ def _device(node: Node) -> Device:
         device = Device(source, ":".join(further) or source, permissions)
     for path in (device.source, device.target):
         if not path.startswith("/") or ":" in path:
-            raise Wrong(node.place, f"invalid device path {path[:64]!r}: expected an absolute path such as /dev/fuse")
+            raise InvalidValue(
+                node.place, f"invalid device path {path[:64]!r}: expected an absolute path such as /dev/fuse"
+            )
     if not _PERMISSIONS.fullmatch(device.permissions):
-        raise Wrong(
+        raise InvalidValue(
             node.place, f"invalid device permissions {device.permissions[:64]!r}: expected a combination of r, w and m"
         )
     return device
@@ -177,12 +181,14 @@ def device_requests(entries: Entries, reservations: Entries, problems: Problems)
 
 
 def _device_request(node: Node, implied: tuple[str, ...], problems: Problems) -> DeviceRequest:
-    own = {key: entry.value for key, entry in keys.honoured(table(node), keys.DEVICE_REQUEST, problems).items()}
+    own = {
+        key: entry.value for key, entry in keys.supported_entries(table(node), keys.DEVICE_REQUEST, problems).items()
+    }
     ids, capabilities = (_strings(own[key], problems) if key in own else () for key in ("device_ids", "capabilities"))
     if ids and "count" in own:
-        raise Wrong(node.place, "count cannot be combined with device_ids", "Remove one of the two")
+        raise InvalidValue(node.place, "count cannot be combined with device_ids", "Remove one of the two")
     if not capabilities and not implied:
-        raise Wrong(node.place, "the device request has no capabilities", "Add capabilities: [gpu]")
+        raise InvalidValue(node.place, "the device request has no capabilities", "Add capabilities: [gpu]")
     count = 0 if ids else -1
     if "count" in own and text(own["count"]) != "all":
         count = parsed(lambda written: values.integer(written, -1, COUNT_MAX))(own["count"])
@@ -191,7 +197,7 @@ def _device_request(node: Node, implied: tuple[str, ...], problems: Problems) ->
         count=count,
         ids=ids,
         capabilities=tuple(sorted({*capabilities, *implied})),
-        options=named_texts(own["options"], problems) if "options" in own else (),
+        options=sorted_pairs(own["options"], problems) if "options" in own else (),
     )
 
 
@@ -206,7 +212,7 @@ def _namespace(*words: str) -> Callable[[Node, Problems], str]:
                 "cannot share a namespace with another container, which may run on another node; expected one of "
                 f"{', '.join(words)}"
             )
-            raise Wrong(node.place, reason, "Run both programs in one container")
+            raise InvalidValue(node.place, reason, "Run both programs in one container")
         return text(node) and one_of(*words)(node)
 
     return read
@@ -216,7 +222,7 @@ _READERS: Final[Mapping[str, tuple[str, Callable[[Node, Problems], Any]]]] = {
     "ulimits": ("ulimits", ulimits),
     "pull_policy": ("pull_policy", _single(values.pull_policy)),
     "mac_address": ("mac_address", _single(values.mac_address)),
-    "sysctls": ("sysctls", named_texts),
+    "sysctls": ("sysctls", sorted_pairs),
     "devices": ("devices", _devices),
     "group_add": ("group_add", _strings),
     "privileged": ("privileged", _flag),

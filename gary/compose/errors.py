@@ -64,7 +64,7 @@ class ComposeError:
         return f"{where}: {what}. {self.hint}".rstrip() if self.hint else f"{where}: {what}"
 
 
-Tell = Callable[[Place, str], None]
+WarnAt = Callable[[Place, str], None]
 """A callback that receives a warning and its position."""
 
 
@@ -108,7 +108,7 @@ def _by_importance(errors: Sequence[ComposeError]) -> tuple[ComposeError, ...]:
     return tuple(sorted(errors, key=rank))
 
 
-class Wrong(Exception):
+class InvalidValue(Exception):
     """Raised by a parser for one invalid value. ``Problems`` records it, and parsing continues with the next value."""
 
     def __init__(self, place: Place, reason: str, hint: str = "", *, kind: ErrorKind = ErrorKind.OTHER) -> None:
@@ -119,7 +119,7 @@ class Wrong(Exception):
         self.kind = kind
 
 
-class Conflict(Wrong):
+class Conflict(InvalidValue):
     """Raised for values that contradict each other.
 
     It is reported only if there are no other errors, because an invalid value may have caused it.
@@ -146,16 +146,22 @@ class Problems:
     _characters: int = 0
 
     def add(
-        self, place: Place, reason: str, hint: str = "", *, kind: ErrorKind = ErrorKind.OTHER, spoils: bool = False
+        self,
+        place: Place,
+        reason: str,
+        hint: str = "",
+        *,
+        kind: ErrorKind = ErrorKind.OTHER,
+        suppress_follow_ups: bool = False,
     ) -> None:
         """Record an error at ``place``.
 
-        If ``spoils`` is true, suppress later errors at the same key, or at the list item that contains the key, because
-        they would only be consequences of this error.
+        If ``suppress_follow_ups`` is true, suppress later errors at the same key, or at the list item that contains the
+        key, because they would only be consequences of this error.
         """
-        if (place.file, place.key) not in self._suppressed or spoils:
+        if (place.file, place.key) not in self._suppressed or suppress_follow_ups:
             self.errors.append(problem(place, reason, hint, kind))
-        if spoils:
+        if suppress_follow_ups:
             parent = place.key.rpartition(".")[0]
             self._suppressed |= {(place.file, place.key), (place.file, parent if parent.endswith("]") else place.key)}
         if len(self.errors) >= _ERRORS_MAX:
@@ -167,7 +173,7 @@ class Problems:
         if len(self.conflicts) < _ERRORS_MAX:
             self.conflicts.append(problem(place, reason, hint))
 
-    def note(self, wrong: Wrong) -> None:
+    def note(self, wrong: InvalidValue) -> None:
         """Record the error or conflict that a value parser raised."""
         if isinstance(wrong, Conflict):
             self.add_conflict(wrong.place, wrong.reason, wrong.hint)
@@ -187,10 +193,10 @@ class Problems:
             raise ComposeErrors([problem(place, reason, "Look for a large value that is used many times")])
 
     def read(self, reader: Callable[[In], Out], value: In, default: Default) -> Out | Default:
-        """Return ``reader(value)``. If it raises ``Wrong``, record the error and return ``default``."""
+        """Return ``reader(value)``. If it raises ``InvalidValue``, record the error and return ``default``."""
         try:
             return reader(value)
-        except Wrong as wrong:
+        except InvalidValue as wrong:
             self.note(wrong)
             return default
 

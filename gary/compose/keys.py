@@ -17,7 +17,7 @@ from gary.spec.settings import SETTINGS
 
 
 @dataclass(frozen=True, slots=True)
-class Honoured:
+class Supported:
     """A Compose key that Gary supports.
 
     ``meaning`` documents whatever the Compose specification does not make obvious.
@@ -27,7 +27,7 @@ class Honoured:
 
 
 @dataclass(frozen=True, slots=True)
-class Refused:
+class Rejected:
     """A Compose key that Gary rejects. ``reason`` is the error message, without a final period. ``hint`` suggests a
     fix.
     """
@@ -37,39 +37,39 @@ class Refused:
     kind: ErrorKind = ErrorKind.UNSUPPORTED
 
 
-Rule = Honoured | Refused
+Rule = Supported | Rejected
 
 _VALUE: Final[Mapping[str, Rule]] = {
-    "file": Honoured("The file that contains the value. `gary deploy` reads it, relative to the Compose file."),
-    "environment": Honoured(
+    "file": Supported("The file that contains the value. `gary deploy` reads it, relative to the Compose file."),
+    "environment": Supported(
         "The variable that contains the value, from the environment of `gary deploy` or from `.env`."
     ),
-    "content": Honoured("The value itself, with variables interpolated. Compose accepts this key only for configs."),
-    "external": Honoured(
+    "content": Supported("The value itself, with variables interpolated. Compose accepts this key only for configs."),
+    "external": Supported(
         "The value is stored in the cluster, under `name` or else the key, and is shared by all applications "
         "that use it."
     ),
-    "name": Honoured(
+    "name": Supported(
         "The name of an external value. Ignored otherwise, because the value belongs to this application."
     ),
-    "labels": Honoured("Ignored: the value is not stored in a container engine."),
-    "template_driver": Refused("templates in secrets and configs are not supported", "Use content with variables"),
+    "labels": Supported("Ignored: the value is not stored in a container engine."),
+    "template_driver": Rejected("templates in secrets and configs are not supported", "Use content with variables"),
 }
-_SECRET_DRIVER = Refused(
+_SECRET_DRIVER = Rejected(
     "secret drivers are not supported: they are plugins for Swarm managers",
     "Use external, and store the value with gary secret set",
 )
-_ADDRESS = Refused(
+_ADDRESS = Rejected(
     "this address setting is not supported: Gary assigns container addresses",
     "Use the service name, or add a name under aliases",
 )
-_IGNORED_IPAM = Honoured("Ignored, with a warning: each node gets a part of the subnet and its own gateway.")
+_IGNORED_IPAM = Supported("Ignored, with a warning: each node gets a part of the subnet and its own gateway.")
 
 
 def _passed_on(section: str) -> dict[str, Rule]:
     """Return the rules for the engine pass-through keys under ``section`` of a service; "" means the service itself."""
     rows = ((*key.rpartition("."), setting) for key, setting in SETTINGS.items())
-    return {name: Honoured(setting.note) for under, _, name, setting in rows if under == section}
+    return {name: Supported(setting.note) for under, _, name, setting in rows if under == section}
 
 
 TOP: Final = ""
@@ -111,109 +111,109 @@ SERVICE_X_GARY: Final = "services.*.x-gary"
 
 KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
     TOP: {
-        "name": Honoured(
+        "name": Supported(
             "The application's name, unless `--name` or `COMPOSE_PROJECT_NAME` overrides it. Default: derived from "
             "the name of the file's directory, as in Compose."
         ),
-        "services": Honoured(
+        "services": Supported(
             "At least one service is required. Names may contain letters, digits, `_`, `-` and `.`. Gary's commands "
             "use them in lower case, with `-` in place of `.`. The name `witness` is reserved."
         ),
-        "version": Honoured("Obsolete and ignored, with a warning, as in Compose."),
-        "volumes": Honoured("Named volumes. Each is stored on the node that runs the container, and never moves."),
-        "x-gary": Honoured("Gary-specific settings for the application."),
-        "networks": Honoured(
+        "version": Supported("Obsolete and ignored, with a warning, as in Compose."),
+        "volumes": Supported("Named volumes. Each is stored on the node that runs the container, and never moves."),
+        "x-gary": Supported("Gary-specific settings for the application."),
+        "networks": Supported(
             "Private networks, which span all nodes. A service that lists no networks joins `default`, which does "
             "not have to be declared."
         ),
-        "secrets": Honoured(
+        "secrets": Supported(
             "Values that are sent to the nodes that run the services that use them. They are mounted from memory."
         ),
-        "configs": Honoured("Like `secrets`, but mounted from disk."),
-        "include": Honoured(
+        "configs": Supported("Like `secrets`, but mounted from disk."),
+        "include": Supported(
             "Other Compose files, whose services, volumes and networks become part of this application."
         ),
-        "models": Refused("models are not supported: Gary only runs containers", "Run the model as a service"),
+        "models": Rejected("models are not supported: Gary only runs containers", "Run the model as a service"),
     },
     INCLUDE: {
-        "path": Honoured("A file, or a list of files that are merged."),
-        "project_directory": Honoured("Default: the directory of the first file."),
-        "env_file": Honoured("Default: `.env` in the project directory."),
+        "path": Supported("A file, or a list of files that are merged."),
+        "project_directory": Supported("Default: the directory of the first file."),
+        "env_file": Supported("Default: `.env` in the project directory."),
     },
     X_GARY: {
-        "resilience": Honoured(
+        "resilience": Supported(
             "How many live nodes store a copy of the application's spec and state: 1 to 128, default 3."
         ),
-        "same_everywhere": Honoured(
+        "same_everywhere": Supported(
             "Volumes and directories, including their subdirectories, that have the same contents on every node, "
             "such as network storage. Writing to them does not tie a service to one node."
         ),
-        "runtime": Refused(
+        "runtime": Rejected(
             "this key belongs to a service, not to the top-level x-gary",
             "Put it under x-gary of each service",
             ErrorKind.OTHER,
         ),
-        "partition": Refused(
+        "partition": Rejected(
             "this key belongs to a service, not to the top-level x-gary",
             "Put it under x-gary of each service",
             ErrorKind.OTHER,
         ),
     },
     VOLUME: {
-        "name": Honoured("The volume's name in the engine. Default: a name that begins with the application's name."),
-        "external": Honoured(
+        "name": Supported("The volume's name in the engine. Default: a name that begins with the application's name."),
+        "external": Supported(
             "The volume must already exist on the node; Gary does not create it. Its name in the engine is `name`, "
             "or else the key."
         ),
-        "driver": Honoured(
+        "driver": Supported(
             "Default: `local`. The driver must be installed on the node. If it gives all nodes the same data, list "
             "the volume in `x-gary.same_everywhere`."
         ),
-        "driver_opts": Honoured(
+        "driver_opts": Supported(
             "A volume with `type` `nfs`, `nfs4`, `cifs` or `smb3` is the same on every node, so it does not tie a "
             "service to one node. Gary does not use an existing volume that has different options."
         ),
-        "labels": Honoured("Set when the volume is created."),
+        "labels": Supported("Set when the volume is created."),
     },
     SECRET: {**_VALUE, "driver": _SECRET_DRIVER, "driver_opts": _SECRET_DRIVER},
     CONFIG: _VALUE,
     FILE: {
-        "source": Honoured(""),
-        "target": Honoured(
+        "source": Supported(""),
+        "target": Supported(
             "An absolute path, or a path relative to `/run/secrets` (to `/` for a config). Default: the name."
         ),
-        "uid": Honoured("A number; default 0."),
-        "gid": Honoured("A number; default 0."),
-        "mode": Honoured(
+        "uid": Supported("A number; default 0."),
+        "gid": Supported("A number; default 0."),
+        "mode": Supported(
             "Default: `0444`, which becomes `0555` if the source file is executable. The mount is read-only."
         ),
     },
     NETWORK: {
-        "name": Honoured(
+        "name": Supported(
             "Shares the network with all applications that use the same name. Gary creates it if it does not exist."
         ),
-        "external": Honoured("Like `name`. Without `name`, the key is used as the name."),
-        "internal": Honoured("Blocks all traffic from the network to the outside."),
-        "driver": Honoured(
+        "external": Supported("Like `name`. Without `name`, the key is used as the name."),
+        "internal": Supported("Blocks all traffic from the network to the outside."),
+        "driver": Supported(
             "`bridge` and `overlay` are equivalent. A plugin's name is treated the same, with a warning. `macvlan`, "
             "`ipvlan`, `host` and `none` are rejected."
         ),
-        "driver_opts": Honoured(
+        "driver_opts": Supported(
             "Ignored. Gary warns about unknown options, and rejects options that would restrict access."
         ),
-        "attachable": Honoured("Ignored: only the services of Gary applications can join a private network."),
-        "labels": Honoured("Ignored: Gary sets its own labels on the networks that it creates in engines."),
-        "enable_ipv4": Honoured("Only `true` is supported."),
-        "enable_ipv6": Honoured("`true` is ignored, with a warning: private networks are IPv4 only."),
-        "ipam": Honoured(""),
+        "attachable": Supported("Ignored: only the services of Gary applications can join a private network."),
+        "labels": Supported("Ignored: Gary sets its own labels on the networks that it creates in engines."),
+        "enable_ipv4": Supported("Only `true` is supported."),
+        "enable_ipv6": Supported("`true` is ignored, with a warning: private networks are IPv4 only."),
+        "ipam": Supported(""),
     },
     NETWORK_IPAM: {
-        "driver": Honoured("Only `default` is supported."),
-        "config": Honoured("One IPv4 range. IPv6 ranges are ignored, with a warning. Default: Gary chooses a range."),
+        "driver": Supported("Only `default` is supported."),
+        "config": Supported("One IPv4 range. IPv6 ranges are ignored, with a warning. Default: Gary chooses a range."),
         "options": _IGNORED_IPAM,
     },
     IPAM_CONFIG: {
-        "subnet": Honoured(
+        "subnet": Supported(
             "A private IPv4 range from /12 to /25. A /24 is enough for 13 nodes. A node that already uses these "
             "addresses for something else does not run the network's services."
         ),
@@ -222,415 +222,415 @@ KEYS: Final[Mapping[str, Mapping[str, Rule]]] = {
         "aux_addresses": _IGNORED_IPAM,
     },
     SERVICE: {
-        "image": Honoured(
+        "image": Supported(
             "Resolved to a fixed image once per deploy. Default with `build`: `APP-SERVICE`. Not needed for the "
             "`process` runtime."
         ),
-        "command": Honoured(
+        "command": Supported(
             "A string is split as in a shell. An empty value keeps the image's command unless `entrypoint` is set, "
             "as in Docker Compose."
         ),
-        "entrypoint": Honoured("A string is split as in a shell. An empty value clears the image's entrypoint."),
-        "environment": Honoured(
+        "entrypoint": Supported("A string is split as in a shell. An empty value clears the image's entrypoint."),
+        "environment": Supported(
             "A map or list. A name without a value takes its value from the environment of `gary deploy`."
         ),
-        "env_file": Honoured("Read by `gary deploy`, relative to the Compose file. `environment` takes precedence."),
-        "labels": Honoured("Container labels. Labels that begin with `gary.` are reserved."),
-        "ports": Honoured(
+        "env_file": Supported("Read by `gary deploy`, relative to the Compose file. `environment` takes precedence."),
+        "labels": Supported("Container labels. Labels that begin with `gary.` are reserved."),
+        "ports": Supported(
             "Without a host port, the engine chooses one. With a host port, each node runs at most one replica."
         ),
-        "expose": Honoured("As in Compose: it documents ports and does not publish them."),
-        "volumes": Honoured(
+        "expose": Supported("As in Compose: it documents ports and does not publish them."),
+        "volumes": Supported(
             "Bind mounts, named volumes and tmpfs, in short or long syntax. Named volumes must be declared. An "
             "absolute path must exist on the node, and `gary deploy` uploads the files at a relative path. Modes: "
             "`ro`, `rw`, `z`, `Z`, `nocopy` and the propagation modes. `cached`, `delegated` and `consistent` have "
             "no effect on Linux."
         ),
-        "network_mode": Honoured(
+        "network_mode": Supported(
             "`bridge` (default), `host`, `none` or `service:NAME`. `default` means `bridge`. With `service:NAME`, "
             "each container runs on the same node as a container of that service, shares its network, and restarts "
             "when that container restarts. `container:NAME` refers to the service in this file with that "
             "`container_name`."
         ),
-        "networks": Honoured(
+        "networks": Supported(
             "A list or map. The containers join these private networks and can resolve the services in them by name. "
             "Only nodes with private networking enabled run the service."
         ),
-        "links": Honoured(
+        "links": Supported(
             "`SERVICE` or `SERVICE:NAME`. This service can also resolve the other service by that name. A link does "
             "not imply `depends_on`. Only nodes with private networking enabled run the service."
         ),
-        "container_name": Honoured(
+        "container_name": Supported(
             "An additional DNS name for the service in its private networks, covering all replicas. Gary chooses the "
             "actual container names in the engine."
         ),
-        "hostname": Honoured(
+        "hostname": Supported(
             "The host name of each container, and an additional DNS name for the service in its private networks. "
             "With a template, the name belongs to that container only. Templates: `{{.Node.Hostname}}`, `.Node.ID`, "
             "`.Service.Name`, `.Service.ID`, `.Task.Slot` (starting at 1), `.Task.Name`, `.Task.ID`."
         ),
-        "domainname": Honoured("`HOSTNAME.DOMAINNAME` resolves in the application's private networks."),
-        "extra_hosts": Honoured(
+        "domainname": Supported("`HOSTNAME.DOMAINNAME` resolves in the application's private networks."),
+        "extra_hosts": Supported(
             "A map or list, with `=` or `:` as the separator. `host-gateway` is the node that runs the container."
         ),
-        "dns": Honoured("DNS servers for names outside the private networks."),
-        "dns_search": Honoured(""),
-        "dns_opt": Honoured(""),
-        "user": Honoured(""),
-        "working_dir": Honoured("An absolute path."),
-        "healthcheck": Honoured(
+        "dns": Supported("DNS servers for names outside the private networks."),
+        "dns_search": Supported(""),
+        "dns_opt": Supported(""),
+        "user": Supported(""),
+        "working_dir": Supported("An absolute path."),
+        "healthcheck": Supported(
             "Decides when a replica is healthy. Without a health check, a replica is healthy once it has run for "
             "a short time."
         ),
-        "restart": Honoured(
+        "restart": Supported(
             "`no`, `always`, `on-failure[:n]` or `unless-stopped` (same as `always`). Default: `always`."
         ),
-        "stop_grace_period": Honoured("Default 10s."),
-        "stop_signal": Honoured(""),
-        "init": Honoured("`false` is the same as omitting the key: the engine's default applies."),
-        "read_only": Honoured(""),
-        "cap_add": Honoured(""),
-        "cap_drop": Honoured(""),
-        "cpus": Honoured("Same as `deploy.resources.limits.cpus`. If both are set, they must agree."),
-        "mem_limit": Honoured("Same as `deploy.resources.limits.memory`. If both are set, they must agree."),
-        "shm_size": Honoured(
+        "stop_grace_period": Supported("Default 10s."),
+        "stop_signal": Supported(""),
+        "init": Supported("`false` is the same as omitting the key: the engine's default applies."),
+        "read_only": Supported(""),
+        "cap_add": Supported(""),
+        "cap_drop": Supported(""),
+        "cpus": Supported("Same as `deploy.resources.limits.cpus`. If both are set, they must agree."),
+        "mem_limit": Supported("Same as `deploy.resources.limits.memory`. If both are set, they must agree."),
+        "shm_size": Supported(
             "The size of `/dev/shm`, such as `128m`. Default: the engine's default, which is 64m for Docker. All "
             "nodes of the application must run Gary 0.2 or later."
         ),
-        "mem_reservation": Honoured(
+        "mem_reservation": Supported(
             "Same as `deploy.resources.reservations.memory`. If both are set, they must agree."
         ),
-        "pids_limit": Honoured("Same as `deploy.resources.limits.pids`. If both are set, they must agree."),
-        "scale": Honoured("Same as `deploy.replicas`. If both are set, they must agree."),
-        "profiles": Honoured(
+        "pids_limit": Supported("Same as `deploy.resources.limits.pids`. If both are set, they must agree."),
+        "scale": Supported("Same as `deploy.replicas`. If both are set, they must agree."),
+        "profiles": Supported(
             "A service with profiles is skipped, with a warning, unless one of them is active. `--profile`, or else "
             "`COMPOSE_PROFILES`, activates profiles, and `*` activates all."
         ),
-        "pull_policy": Honoured(
+        "pull_policy": Supported(
             "`missing`, `never`, `always` or `build`. `daily`, `weekly`, `every_…` and `refresh` are treated as "
             "`always`. By default, each deploy resolves the tag again or builds the image."
         ),
-        "tmpfs": Honoured("A string or a list of `TARGET[:OPTIONS]`. The engine validates the options."),
-        "logging": Honoured(""),
-        "ulimits": Honoured(""),
-        "security_opt": Honoured("`gary deploy` reads a seccomp profile, relative to the Compose file."),
-        "sysctls": Honoured(""),
-        "devices": Honoured("The devices must exist on the node. Use placement constraints to select such a node."),
-        "group_add": Honoured(""),
-        "privileged": Honoured(""),
-        "tty": Honoured("Allocates a terminal. No client is attached to it; `gary logs` shows its output."),
-        "stdin_open": Honoured("Keeps standard input open. No client is attached to it."),
-        "runtime": Honoured(
+        "tmpfs": Supported("A string or a list of `TARGET[:OPTIONS]`. The engine validates the options."),
+        "logging": Supported(""),
+        "ulimits": Supported(""),
+        "security_opt": Supported("`gary deploy` reads a seccomp profile, relative to the Compose file."),
+        "sysctls": Supported(""),
+        "devices": Supported("The devices must exist on the node. Use placement constraints to select such a node."),
+        "group_add": Supported(""),
+        "privileged": Supported(""),
+        "tty": Supported("Allocates a terminal. No client is attached to it; `gary logs` shows its output."),
+        "stdin_open": Supported("Keeps standard input open. No client is attached to it."),
+        "runtime": Supported(
             "An OCI runtime that the node's engine has, such as `runsc`. This is unrelated to `x-gary.runtime`."
         ),
-        "pid": Honoured("Only `host` is supported."),
-        "ipc": Honoured("`host`, `private`, `shareable` or `none`."),
-        "deploy": Honoured(""),
-        "x-gary": Honoured("Gary-specific settings for the service."),
-        "attach": Honoured("Ignored: `gary deploy` does not show logs."),
-        "blkio_config": Honoured(""),
-        "build": Honoured(
+        "pid": Supported("Only `host` is supported."),
+        "ipc": Supported("`host`, `private`, `shareable` or `none`."),
+        "deploy": Supported(""),
+        "x-gary": Supported("Gary-specific settings for the service."),
+        "attach": Supported("Ignored: `gary deploy` does not show logs."),
+        "blkio_config": Supported(""),
+        "build": Supported(
             "A build context or a mapping. `gary deploy` builds the image where you run it, and the image is "
             "copied to the nodes."
         ),
-        "cgroup": Honoured("`host` or `private`."),
-        "configs": Honoured("Like `secrets`, with the same keys. Default target: `/NAME`."),
-        "credential_spec": Refused("this key is for Windows containers, and Gary runs on Linux", kind=ErrorKind.OTHER),
-        "depends_on": Honoured(
+        "cgroup": Supported("`host` or `private`."),
+        "configs": Supported("Like `secrets`, with the same keys. Default target: `/NAME`."),
+        "credential_spec": Rejected("this key is for Windows containers, and Gary runs on Linux", kind=ErrorKind.OTHER),
+        "depends_on": Supported(
             "A list or map. A replica waits for these services, on any node, before its first start and before an "
             "update. A replica that replaces one on a failed host does not wait."
         ),
-        "develop": Honoured("Ignored: it configures `docker compose watch`."),
-        "device_cgroup_rules": Honoured(""),
-        "extends": Honoured("Copies the settings of another service, from this file or from another one."),
-        "external_links": Refused(
+        "develop": Supported("Ignored: it configures `docker compose watch`."),
+        "device_cgroup_rules": Supported(""),
+        "extends": Supported("Copies the settings of another service, from this file or from another one."),
+        "external_links": Rejected(
             "cannot link to containers of other applications, which may run on any node",
             "Put both services in a network with the same name, and use the service name",
             ErrorKind.OTHER,
         ),
-        "gpus": Honoured("`all`, or a list like `deploy.resources.reservations.devices`."),
-        "label_file": Honoured("Read by `gary deploy`, relative to the Compose file. `labels` takes precedence."),
-        "mac_address": Honoured(
+        "gpus": Supported("`all`, or a list like `deploy.resources.reservations.devices`."),
+        "label_file": Supported("Read by `gary deploy`, relative to the Compose file. `labels` takes precedence."),
+        "mac_address": Supported(
             "The container's MAC address in its first network, in name order. The address is visible only on the "
             "container's node and must be unique there."
         ),
-        "models": Refused("models are not supported: Gary only runs containers", "Run the model as a service"),
-        "platform": Honoured("Uses the image for this platform, and runs the service on nodes of this platform."),
-        "post_start": Honoured(
+        "models": Rejected("models are not supported: Gary only runs containers", "Run the model as a service"),
+        "platform": Supported("Uses the image for this platform, and runs the service on nodes of this platform."),
+        "post_start": Supported(
             "Commands that run after each start, with a timeout of two minutes. If one fails, the start fails."
         ),
-        "pre_stop": Honoured(
+        "pre_stop": Supported(
             "Commands that run before Gary stops a container, within `stop_grace_period`. The container is stopped "
             "even if one fails."
         ),
-        "provider": Refused(
+        "provider": Rejected(
             "cannot use a provider, which is a Compose plugin that runs on a single machine",
             "Run the provider yourself, and pass its results in environment",
             ErrorKind.OTHER,
         ),
-        "pull_refresh_after": Honoured("Ignored: `pull_policy: refresh` is treated as `always`."),
-        "secrets": Honoured("Short or long syntax. A changed value replaces the containers, like any other update."),
-        "use_api_socket": Refused(
+        "pull_refresh_after": Supported("Ignored: `pull_policy: refresh` is treated as `always`."),
+        "secrets": Supported("Short or long syntax. A changed value replaces the containers, like any other update."),
+        "use_api_socket": Rejected(
             "cannot share the API socket: that would copy one machine's credentials to the containers",
             "Mount /var/run/docker.sock with volumes; that gives the container root access to its host",
             ErrorKind.OTHER,
         ),
-        "userns_mode": Honoured(""),
-        "uts": Honoured("Only `host` is supported."),
-        "volumes_from": Honoured(
+        "userns_mode": Supported(""),
+        "uts": Supported("Only `host` is supported."),
+        "volumes_from": Supported(
             "Mounts the named volumes and bind mounts of another service in this file. Volumes that only its image "
             "declares are not included."
         ),
         **_passed_on(""),
     },
     BUILD: {
-        "context": Honoured("A directory or the URL of a Git repository. Default: the Compose file's directory."),
-        "dockerfile": Honoured("Relative to the context."),
-        "dockerfile_inline": Honoured(""),
-        "args": Honoured("A name without a value takes its value from the environment of `gary deploy`."),
-        "platforms": Honoured(
+        "context": Supported("A directory or the URL of a Git repository. Default: the Compose file's directory."),
+        "dockerfile": Supported("Relative to the context."),
+        "dockerfile_inline": Supported(""),
+        "args": Supported("A name without a value takes its value from the environment of `gary deploy`."),
+        "platforms": Supported(
             "Only the listed platforms that some node can run are built. Default: the platforms of the nodes."
         ),
-        "additional_contexts": Honoured("Needs buildx and an engine newer than Docker 20.10."),
-        **dict.fromkeys(("cache_to", "entitlements", "privileged", "ssh"), Honoured("Needs buildx.")),
+        "additional_contexts": Supported("Needs buildx and an engine newer than Docker 20.10."),
+        **dict.fromkeys(("cache_to", "entitlements", "privileged", "ssh"), Supported("Needs buildx.")),
         **dict.fromkeys(
-            ("provenance", "sbom"), Honoured("Needs buildx. Attestations stay in the engine that built the image.")
+            ("provenance", "sbom"), Supported("Needs buildx. Attestations stay in the engine that built the image.")
         ),
-        **dict.fromkeys(("cache_from", "extra_hosts", "labels", "network", "no_cache", "pull"), Honoured("")),
-        **dict.fromkeys(("shm_size", "target", "ulimits"), Honoured("")),
-        "tags": Honoured("Additional tags in the engine that builds the image."),
-        "isolation": Honoured("No effect on Linux."),
-        "secrets": Honoured(
+        **dict.fromkeys(("cache_from", "extra_hosts", "labels", "network", "no_cache", "pull"), Supported("")),
+        **dict.fromkeys(("shm_size", "target", "ulimits"), Supported("")),
+        "tags": Supported("Additional tags in the engine that builds the image."),
+        "isolation": Supported("No effect on Linux."),
+        "secrets": Supported(
             "Needs buildx. `target` is the secret's id in the Dockerfile. Build secrets stay on the machine that "
             "builds."
         ),
     },
     EXTENDS: {
-        "service": Honoured(""),
-        "file": Honoured("Default: the current file."),
+        "service": Supported(""),
+        "file": Supported("Default: the current file."),
     },
     HOOK: {
-        "command": Honoured(""),
-        "user": Honoured(""),
-        "privileged": Honoured(""),
-        "working_dir": Honoured(""),
-        "environment": Honoured(""),
+        "command": Supported(""),
+        "user": Supported(""),
+        "privileged": Supported(""),
+        "working_dir": Supported(""),
+        "environment": Supported(""),
     },
     BLKIO: _passed_on("blkio_config"),
     LOGGING: {
-        "driver": Honoured(
+        "driver": Supported(
             "Default: the engine's default driver. `gary logs` shows the logs that the engine can read back from "
             "the driver."
         ),
-        "options": Honoured(""),
+        "options": Supported(""),
     },
     DEPENDENCY: {
-        "condition": Honoured(
+        "condition": Supported(
             "`service_started` (default), `service_healthy` or `service_completed_successfully`. "
             'The last one makes the awaited service default to `restart: "no"`.'
         ),
-        "required": Honoured(
+        "required": Supported(
             "`false`: do not wait if the service is skipped by its profiles, fails, or is held for an unreachable node."
         ),
-        "restart": Honoured(
+        "restart": Supported(
             "`true`: when a deploy or `gary restart` replaces that service's containers, it replaces this service's "
             "too."
         ),
     },
     SERVICE_NETWORK: {
-        "aliases": Honoured("Additional DNS names for the service in this network."),
-        "priority": Honoured("Ignored: a container is attached to all of its networks when it starts."),
-        "gw_priority": Honoured(
+        "aliases": Supported("Additional DNS names for the service in this network."),
+        "priority": Supported("Ignored: a container is attached to all of its networks when it starts."),
+        "gw_priority": Supported(
             "Ignored: every network that is not internal routes outbound traffic through the node."
         ),
-        "ipv4_address": Honoured(
+        "ipv4_address": Supported(
             "The address at which other containers reach the service. It must be in the network's `subnet`. The "
             "service's containers have their own addresses, and send traffic from those."
         ),
         "ipv6_address": _ADDRESS,
         "link_local_ips": _ADDRESS,
-        "mac_address": Refused("a MAC address per network is not supported", "Set mac_address on the service"),
-        "driver_opts": Refused(
+        "mac_address": Rejected("a MAC address per network is not supported", "Set mac_address on the service"),
+        "driver_opts": Rejected(
             "driver options per service are not supported: Gary attaches containers to networks itself"
         ),
-        "interface_name": Refused("interface names are not supported: the engine names the interfaces"),
+        "interface_name": Rejected("interface names are not supported: the engine names the interfaces"),
     },
     SERVICE_X_GARY: {
-        "runtime": Honoured(
+        "runtime": Supported(
             "The runtime that a node needs to run the service: `docker` (default), `process` or `any`."
         ),
-        "partition": Honoured(
+        "partition": Supported(
             "What happens to the replicas on a node that fails or is unreachable. `heal` replaces them on other "
             "nodes, and `hold` waits for the node to return. Default: `hold` if the service writes to named volumes "
             "or bind mounts, otherwise `heal`."
         ),
-        "entries": Honoured(
+        "entries": Supported(
             "Constraints, written as in `placement`, that select the nodes that listen on the ports with `mode: "
             "ingress`. These nodes become members of the deployment. Default: all members listen."
         ),
-        "share_data": Honoured(
+        "share_data": Supported(
             "`true`: all replicas use the same volumes and directories, so they run on one node. By default, each "
             "replica has its own."
         ),
-        "resilience": Refused(
+        "resilience": Rejected(
             "this key belongs to the application, not to a service",
             "Move it to the top-level x-gary section",
             ErrorKind.OTHER,
         ),
-        "same_everywhere": Refused(
+        "same_everywhere": Rejected(
             "this key belongs to the application, not to a service",
             "Move it to the top-level x-gary section",
             ErrorKind.OTHER,
         ),
     },
     ENV_FILE: {
-        "path": Honoured(""),
-        "required": Honoured("`false`: the file may be missing."),
-        "format": Honoured("`raw`: values are used literally, including quotes and `$`."),
+        "path": Supported(""),
+        "required": Supported("`false`: the file may be missing."),
+        "format": Supported("`raw`: values are used literally, including quotes and `$`."),
     },
     PORT: {
-        "target": Honoured("A port or a range."),
-        "published": Honoured(
+        "target": Supported("A port or a range."),
+        "published": Supported(
             "A port or a range. A range must be as long as the `target` range; for a single `target`, the engine "
             "picks one port from it. Default: any free port."
         ),
-        "host_ip": Honoured(""),
-        "protocol": Honoured("`tcp` (default), `udp` or `sctp`."),
-        "mode": Honoured(
+        "host_ip": Supported(""),
+        "protocol": Supported("`tcp` (default), `udp` or `sctp`."),
+        "mode": Supported(
             "`host` (the default in Gary): the port is open on each replica's node. `ingress`: every member of the "
             "deployment listens on the port and forwards to the replicas. `ingress` needs nodes with private "
             "networking enabled."
         ),
-        "name": Honoured("Ignored, as in Compose."),
-        "app_protocol": Honoured("Ignored, as in Compose."),
+        "name": Supported("Ignored, as in Compose."),
+        "app_protocol": Supported("Ignored, as in Compose."),
     },
     MOUNT: {
-        "type": Honoured("`bind`, `volume` or `tmpfs`."),
-        "source": Honoured("Relative paths and `~` are resolved by `gary deploy`."),
-        "target": Honoured("An absolute path."),
-        "read_only": Honoured(""),
-        "bind": Honoured(""),
-        "tmpfs": Honoured(""),
-        "volume": Honoured(""),
-        "consistency": Honoured("No effect on Linux."),
-        "image": Refused("image mounts are not supported", "Use a job to copy the files into a volume"),
+        "type": Supported("`bind`, `volume` or `tmpfs`."),
+        "source": Supported("Relative paths and `~` are resolved by `gary deploy`."),
+        "target": Supported("An absolute path."),
+        "read_only": Supported(""),
+        "bind": Supported(""),
+        "tmpfs": Supported(""),
+        "volume": Supported(""),
+        "consistency": Supported("No effect on Linux."),
+        "image": Rejected("image mounts are not supported", "Use a job to copy the files into a volume"),
     },
     MOUNT_BIND: {
-        "create_host_path": Honoured(
+        "create_host_path": Supported(
             "`true`: a missing directory is created at each start. By default, only the source of a writable "
             "relative bind mount is created. The short syntax creates an absolute path "
             "[once](../operating/data.md#absolute-paths)."
         ),
-        "selinux": Honoured(""),
-        "propagation": Honoured(""),
-        "recursive": Honoured("`readonly` needs Docker 25 or later."),
+        "selinux": Supported(""),
+        "propagation": Supported(""),
+        "recursive": Supported("`readonly` needs Docker 25 or later."),
     },
     MOUNT_VOLUME: {
-        "nocopy": Honoured(""),
-        "subpath": Honoured("Needs Docker 26 or later."),
-        "labels": Honoured("Set when the volume is created."),
+        "nocopy": Supported(""),
+        "subpath": Supported("Needs Docker 26 or later."),
+        "labels": Supported("Set when the volume is created."),
     },
     MOUNT_TMPFS: {
-        "size": Honoured("Default: no limit."),
-        "mode": Honoured("Octal if it begins with 0, such as `01777`."),
+        "size": Supported("Default: no limit."),
+        "mode": Supported("Octal if it begins with 0, such as `01777`."),
     },
     HEALTHCHECK: {
-        "test": Honoured("A string runs in a shell. A list must begin with `CMD`, `CMD-SHELL` or `NONE`."),
-        "interval": Honoured("Default 30s. Without `test`, the default is the image's value."),
-        "timeout": Honoured("Default 30s. Without `test`, the default is the image's value."),
-        "retries": Honoured(
+        "test": Supported("A string runs in a shell. A list must begin with `CMD`, `CMD-SHELL` or `NONE`."),
+        "interval": Supported("Default 30s. Without `test`, the default is the image's value."),
+        "timeout": Supported("Default 30s. Without `test`, the default is the image's value."),
+        "retries": Supported(
             "Default 3. Without `test`, the default is the image's value. 0 also uses the image's value."
         ),
-        "start_period": Honoured("Default 0s."),
-        "start_interval": Honoured("Default: the engine's default."),
-        "disable": Honoured("Same as `test: [NONE]`. It overrides `test`."),
+        "start_period": Supported("Default 0s."),
+        "start_interval": Supported("Default: the engine's default."),
+        "disable": Supported("Same as `test: [NONE]`. It overrides `test`."),
     },
     DEPLOY: {
-        "mode": Honoured(
+        "mode": Supported(
             "`replicated` (default), or `global` for one replica on every node that satisfies the constraints. With "
             "`replicated-job` and `global-job`, a container that exits successfully is not restarted."
         ),
-        "replicas": Honoured("0 to 10000, default 1."),
-        "resources": Honoured(""),
-        "restart_policy": Honoured("A more detailed form of `restart`. If both are set, this one takes precedence."),
-        "placement": Honoured(""),
-        "update_config": Honoured(""),
-        "labels": Honoured("Service labels. They are stored with the service and are not set on its containers."),
-        "endpoint_mode": Honoured(
+        "replicas": Supported("0 to 10000, default 1."),
+        "resources": Supported(""),
+        "restart_policy": Supported("A more detailed form of `restart`. If both are set, this one takes precedence."),
+        "placement": Supported(""),
+        "update_config": Supported(""),
+        "labels": Supported("Service labels. They are stored with the service and are not set on its containers."),
+        "endpoint_mode": Supported(
             "What the service name resolves to in private networks: a fixed virtual IP address with `vip` (default), "
             "or the addresses of the healthy replicas with `dnsrr`."
         ),
-        "rollback_config": Honoured("How a failed update is rolled back."),
+        "rollback_config": Supported("How a failed update is rolled back."),
     },
     RESOURCES: {
-        "limits": Honoured("The most resources that a container may use."),
-        "reservations": Honoured("The resources that must be free on a node to run a replica."),
+        "limits": Supported("The most resources that a container may use."),
+        "reservations": Supported("The resources that must be free on a node to run a replica."),
     },
-    LIMITS: {"cpus": Honoured(""), "memory": Honoured(""), "pids": Honoured("")},
+    LIMITS: {"cpus": Supported(""), "memory": Supported(""), "pids": Supported("")},
     RESERVATIONS: {
-        "cpus": Honoured(""),
-        "memory": Honoured(""),
-        "devices": Honoured(
+        "cpus": Supported(""),
+        "memory": Supported(""),
+        "devices": Supported(
             "Devices that the node's engine selects, such as GPUs. Gary does not track how many are in use."
         ),
-        "generic_resources": Refused(
+        "generic_resources": Rejected(
             "generic resources are not supported: Gary tracks only CPUs and memory",
             "Use devices, with constraints and max_replicas_per_node",
         ),
     },
     RESTART_POLICY: {
-        "condition": Honoured("`none`, `on-failure` or `any` (default)."),
-        "delay": Honoured(
+        "condition": Supported("`none`, `on-failure` or `any` (default)."),
+        "delay": Supported(
             "The delay before the first restart; default 1s. It doubles with each consecutive failure, up to 5m. A "
             "delay above 5m stays constant."
         ),
-        "max_attempts": Honoured("The maximum number of restarts. Default 0: no limit."),
-        "window": Honoured(
+        "max_attempts": Supported("The maximum number of restarts. Default 0: no limit."),
+        "window": Supported(
             "The restart count for `max_attempts` is reset once the container has run without failure for this long. "
             "Default 0s: it is never reset."
         ),
     },
     PLACEMENT: {
-        "constraints": Honoured(
+        "constraints": Supported(
             "`node.labels.NAME`, `node.id`, `node.hostname` (the node's name), `node.platform.os`, "
             "`node.platform.arch` or `engine.labels.NAME`, with `==` or `!=`. Every node satisfies any constraint on "
             "`node.role`. Unlike in Swarm, label values, ids and host names are case-sensitive."
         ),
-        "max_replicas_per_node": Honoured("Default 0: no limit."),
-        "preferences": Honoured(""),
+        "max_replicas_per_node": Supported("Default 0: no limit."),
+        "preferences": Supported(""),
     },
     UPDATE_CONFIG: {
-        "parallelism": Honoured(
+        "parallelism": Supported(
             "How many replicas an update may take down at a time. Default 1; 0 updates all at once."
         ),
-        "delay": Honoured("The time to wait between groups of replicas; default 0s."),
-        "failure_action": Honoured("`pause` (default), `continue` or `rollback`."),
-        "max_failure_ratio": Honoured("The fraction of replicas that may fail before the update fails; default 0."),
-        "monitor": Honoured("How long each new container is monitored for failure; default 0s."),
-        "order": Honoured("`stop-first` (default) or `start-first`."),
+        "delay": Supported("The time to wait between groups of replicas; default 0s."),
+        "failure_action": Supported("`pause` (default), `continue` or `rollback`."),
+        "max_failure_ratio": Supported("The fraction of replicas that may fail before the update fails; default 0."),
+        "monitor": Supported("How long each new container is monitored for failure; default 0s."),
+        "order": Supported("`stop-first` (default) or `start-first`."),
     },
     ROLLBACK_CONFIG: {
-        "parallelism": Honoured("Same as in `update_config`."),
-        "delay": Honoured("Same as in `update_config`."),
-        "max_failure_ratio": Honoured("Same as in `update_config`."),
-        "monitor": Honoured("Same as in `update_config`."),
-        "order": Honoured("Same as in `update_config`."),
-        "failure_action": Honoured("`pause` (default) or `continue`. `rollback` means `pause`, as in Swarm."),
+        "parallelism": Supported("Same as in `update_config`."),
+        "delay": Supported("Same as in `update_config`."),
+        "max_failure_ratio": Supported("Same as in `update_config`."),
+        "monitor": Supported("Same as in `update_config`."),
+        "order": Supported("Same as in `update_config`."),
+        "failure_action": Supported("`pause` (default) or `continue`. `rollback` means `pause`, as in Swarm."),
     },
     PREFERENCE: {
-        "spread": Honoured("A label such as `node.labels.rack`. Replicas are spread over its values."),
+        "spread": Supported("A label such as `node.labels.rack`. Replicas are spread over its values."),
     },
     DEVICE_REQUEST: {
-        "driver": Honoured(""),
-        "count": Honoured("A number, or `all` (default)."),
-        "device_ids": Honoured("An alternative to `count`."),
-        "capabilities": Honoured("For example, `[gpu]`."),
-        "options": Honoured(""),
+        "driver": Supported(""),
+        "count": Supported("A number, or `all` (default)."),
+        "device_ids": Supported("An alternative to `count`."),
+        "capabilities": Supported("For example, `[gpu]`."),
+        "options": Supported(""),
     },
 }
 
 
-def honoured(table: Table, scope: str, problems: Problems) -> dict[str, Entry]:
+def supported_entries(table: Table, scope: str, problems: Problems) -> dict[str, Entry]:
     """Return the entries of ``table`` that Gary supports in ``scope``.
 
     Rejected and unknown keys are recorded as errors. Extension keys (``x-``) are skipped.
@@ -639,7 +639,7 @@ def honoured(table: Table, scope: str, problems: Problems) -> dict[str, Entry]:
     kept = {}
     for key, entry in table.entries.items():
         rule = rules.get(key)
-        if isinstance(rule, Honoured):
+        if isinstance(rule, Supported):
             kept[key] = entry
         elif rule is not None:
             problems.add(entry.place, rule.reason, rule.hint, kind=rule.kind)

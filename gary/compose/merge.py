@@ -12,7 +12,7 @@ from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from gary.compose.errors import Tell
+from gary.compose.errors import WarnAt
 from gary.compose.readers import is_null, items
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
 
@@ -54,7 +54,7 @@ def merged_tables(base: Table, over: Table, scope: str = "") -> Table:
     return Table(base.place, entries)
 
 
-def cleared(base: Table, over: Table, warn: Tell, scope: str = "") -> Table:
+def cleared(base: Table, over: Table, warn: WarnAt, scope: str = "") -> Table:
     """Return ``base`` without the keys that the override file ``over`` tags with ``!reset`` or ``!override``."""
     entries = {key: entry for key, entry in base.entries.items() if key not in over.clears}
     for key, entry in over.entries.items():

@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import Final
 
 from gary.compose import keys
-from gary.compose.errors import Place, Problems, Wrong
-from gary.compose.readers import absolute_path, host_path, is_null, named_texts, one_of, parsed, table, text
+from gary.compose.errors import InvalidValue, Place, Problems
+from gary.compose.readers import absolute_path, host_path, is_null, one_of, parsed, sorted_pairs, table, text
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.compose.values import file_mode, flag, size_bytes
-from gary.spec.data import host_sources, lies_in
+from gary.spec.host_data import host_sources, is_within
 from gary.spec.limits import CREATE_HOST_PATH, MOUNT_FLAG, PROPAGATIONS, SELINUX_MODES
 from gary.spec.model import Mount, MountType, Spec
 
@@ -43,7 +43,7 @@ def read_volumes(node: Node, directory: Path, problems: Problems) -> dict[str, M
 def table_of(node: Node, scope: str, problems: Problems) -> dict[str, Entry]:
     """Return the supported entries of a YAML mapping. Null counts as empty; any other type is recorded as an error."""
     if isinstance(node, Table):
-        return keys.honoured(node, scope, problems)
+        return keys.supported_entries(node, scope, problems)
     if not is_null(node):
         problems.read(table, node, None)
     return {}
@@ -65,7 +65,7 @@ def _declared(name: str, entries: Mapping[str, Entry], directory: Path, problems
             return replace(_ANONYMOUS, external_name=engine_name or name)
     driver = problems.read(text, entries["driver"].value, "") if "driver" in entries else ""
     options, labels = (
-        named_texts(entries[key].value, problems) if key in entries else () for key in ("driver_opts", "labels")
+        sorted_pairs(entries[key].value, problems) if key in entries else () for key in ("driver_opts", "labels")
     )
     if any(label.startswith("gary.") for label, _ in labels):
         problems.add(entries["labels"].place, "labels that begin with gary. are reserved", "Rename the label")
@@ -88,7 +88,7 @@ def _volume_name(name: str) -> str:
 
 
 def read_mount(node: Node, directory: Path, volumes: Mapping[str, Mount], problems: Problems) -> Mount:
-    """Parse one item of a service's ``volumes`` list, in short or long syntax. Raises ``Wrong``."""
+    """Parse one item of a service's ``volumes`` list, in short or long syntax. Raises ``InvalidValue``."""
     if isinstance(node, Table):
         return _long(node, directory, volumes, problems)
     return _short(node, directory, volumes)
@@ -116,31 +116,31 @@ def _short(node: Node, directory: Path, volumes: Mapping[str, Mount]) -> Mount:
     written, place = text(node), node.place
     parts = written.split(":")
     if len(parts) > 3:
-        raise Wrong(place, f"invalid mount {written[:64]!r}: expected [SOURCE:]TARGET[:ro|rw]")
+        raise InvalidValue(place, f"invalid mount {written[:64]!r}: expected [SOURCE:]TARGET[:ro|rw]")
     if len(parts) == 1:
         parts = ["", written]
     source, target, *modes = parts
     if not target.startswith("/"):
-        raise Wrong(place, f"invalid mount target {target[:64]!r}: expected an absolute path")
+        raise InvalidValue(place, f"invalid mount target {target[:64]!r}: expected an absolute path")
     modes = [mode for mode in "".join(modes).split(",") if mode]
     for mode in modes:
         if mode not in _MODES:
-            raise Wrong(place, f"invalid mount mode {mode[:64]!r}: expected one of {', '.join(_MODES)}")
+            raise InvalidValue(place, f"invalid mount mode {mode[:64]!r}: expected one of {', '.join(_MODES)}")
     if source.startswith((".", "/", "~")):
         flags = tuple(sorted(set(modes).intersection(_BIND_MODES)))
         return replace(_bind(source, target, directory, node), read_only="ro" in modes, flags=flags)
     if written.startswith(":"):
-        raise Wrong(place, "invalid mount: the source before the colon is empty")
+        raise InvalidValue(place, "invalid mount: the source before the colon is empty")
     flags = ("nocopy",) if "nocopy" in modes else ()  # Engines set the SELinux labels of volumes themselves.
     return replace(_volume(source, volumes, place), target=target, read_only="ro" in modes, flags=flags)
 
 
 def read_tmpfs(node: Node) -> Mount:
-    """Parse one item of a service's ``tmpfs`` list: ``TARGET[:OPTION,…]``. Raises ``Wrong``."""
+    """Parse one item of a service's ``tmpfs`` list: ``TARGET[:OPTION,…]``. Raises ``InvalidValue``."""
     target, _, options = text(node).partition(":")
     assert isinstance(node, Text)
     if not target.startswith("/"):
-        raise Wrong(node.place, f"invalid tmpfs target {target[:64]!r}: expected an absolute path")
+        raise InvalidValue(node.place, f"invalid tmpfs target {target[:64]!r}: expected an absolute path")
     size, read_only, flags = 0, False, []
     for option in options.split(",") if options else ():
         name, _, value = option.partition("=")
@@ -151,7 +151,7 @@ def read_tmpfs(node: Node) -> Mount:
         elif MOUNT_FLAG.fullmatch(option):
             flags.append(option)
         else:
-            raise Wrong(
+            raise InvalidValue(
                 node.place, f"invalid tmpfs option {option[:64]!r}: expected NAME or NAME=VALUE, such as mode=1777"
             )
     custom_flags = () if _TMPFS_OPTIONS.issuperset(flags) else tuple(flags)
@@ -159,10 +159,10 @@ def read_tmpfs(node: Node) -> Mount:
 
 
 def _long(node: Table, directory: Path, volumes: Mapping[str, Mount], problems: Problems) -> Mount:
-    entries = keys.honoured(node, keys.MOUNT, problems)
+    entries = keys.supported_entries(node, keys.MOUNT, problems)
     for key in ("type", "target"):
         if key not in entries:
-            raise Wrong(node.place, f"missing required key {key}")
+            raise InvalidValue(node.place, f"missing required key {key}")
     type_ = MountType(one_of(*MountType)(entries["type"].value))
     target = absolute_path(entries["target"].value)
     read_only = parsed(flag)(entries["read_only"].value) if "read_only" in entries else False
@@ -176,7 +176,7 @@ def _long(node: Table, directory: Path, volumes: Mapping[str, Mount], problems: 
     source = text(entries["source"].value) if "source" in entries else ""
     if type_ is MountType.TMPFS:
         if source:
-            raise Wrong(entries["source"].place, "a mount of type tmpfs cannot have a source")
+            raise InvalidValue(entries["source"].place, "a mount of type tmpfs cannot have a source")
         size = parsed(size_bytes)(options["size"]) if "size" in options else 0
         mode = (f"mode={parsed(file_mode)(options['mode']):o}",) if "mode" in options else ()
         return Mount(type_, "", target, read_only, size_bytes=size, flags=mode)
@@ -184,7 +184,7 @@ def _long(node: Table, directory: Path, volumes: Mapping[str, Mount], problems: 
         volume = _volume(source, volumes, entries.get("source", entries["target"]).place)
         return _with_options(replace(volume, target=target, read_only=read_only), options, problems)
     if not source:
-        raise Wrong(node.place, "a mount of type bind needs a source")
+        raise InvalidValue(node.place, "a mount of type bind needs a source")
     bind = _bind(source, target, directory, entries["source"].value)
     if not read_only and CREATE_HOST_PATH in options and not parsed(flag)(options[CREATE_HOST_PATH]):
         bind = bind.of_the_host()  # Uploading initial contents would create the path, which the file forbids.
@@ -193,13 +193,13 @@ def _long(node: Table, directory: Path, volumes: Mapping[str, Mount], problems: 
 
 def _bind(source: str, target: str, directory: Path, node: Node) -> Mount:
     path = host_path(source, directory, node.place)
-    is_here = isinstance(node, Text) and node.is_from_pwd and lies_in(path, os.path.normpath(directory))
+    is_here = isinstance(node, Text) and node.is_from_pwd and is_within(path, os.path.normpath(directory))
     beside = os.path.relpath(path, directory) if is_here or not source.startswith(("/", "~")) else ""
     return Mount(MountType.BIND, path, target, beside=beside)
 
 
 def _with_options(volume: Mount, options: Mapping[str, Node], problems: Problems) -> Mount:
-    labels = named_texts(options["labels"], problems) if "labels" in options else ()
+    labels = sorted_pairs(options["labels"], problems) if "labels" in options else ()
     return replace(
         volume,
         flags=("nocopy",) if "nocopy" in options and parsed(flag)(options["nocopy"]) else (),
@@ -214,7 +214,7 @@ def _bind_flags(options: Mapping[str, Node]) -> tuple[str, ...]:
         flags.append(CREATE_HOST_PATH)
     if "recursive" in options and text(node := options["recursive"]) != "enabled":
         if flags:
-            raise Wrong(
+            raise InvalidValue(
                 node.place,
                 "recursive cannot be combined with selinux or create_host_path",
                 "Create and label the path on the hosts instead",
@@ -228,5 +228,5 @@ def _bind_flags(options: Mapping[str, Node]) -> tuple[str, ...]:
 def _volume(source: str, volumes: Mapping[str, Mount], place: Place) -> Mount:
     if source and source not in volumes:
         hint = f"Declare {source[:64]!r} in the top-level volumes section, or begin a host path with ./ or /"
-        raise Wrong(place, f"refers to undeclared volume {source[:64]!r}", hint)
+        raise InvalidValue(place, f"refers to undeclared volume {source[:64]!r}", hint)
     return volumes.get(source, _ANONYMOUS)

@@ -10,16 +10,16 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from gary.compose.errors import Problems, Tell
+from gary.compose.errors import Problems, WarnAt
 from gary.compose.tree import Entry, Items, Node, Table, Text, entries_under, under, with_value
-from gary.identity import plain_name
+from gary.identity import normalized_name
 from gary.spec.limits import HOST_NAME, NAME
 from gary.spec.model import Alias, RuntimeName, Service
 
 WRITTEN_NAME_RULE: Final = "1 to 63 characters of a-z, A-Z, 0-9, _, - and ., including a letter or a digit"
 
 
-def with_plain_names(tree: Table, problems: Problems, warn: Tell) -> tuple[Table, dict[str, str]]:
+def with_normalized_names(tree: Table, problems: Problems, warn: WarnAt) -> tuple[Table, dict[str, str]]:
     """Normalize the service and network names in ``tree``.
 
     Return the new tree, and a map from the new name of each renamed service to its original name.
@@ -54,7 +54,7 @@ def with_plain_names(tree: Table, problems: Problems, warn: Tell) -> tuple[Table
     return tree, {plain: written for written, plain in services.items()}
 
 
-def also_called(service: Service, written: str) -> Service:
+def with_original_name_alias(service: Service, written: str) -> Service:
     """Add the service's original name ``written`` as a DNS alias, if normalizing changed more than its letter case."""
     is_in_network = service.runtime is RuntimeName.DOCKER and service.network_mode == "bridge"
     if written.lower() == service.name or not is_in_network or not HOST_NAME.fullmatch(written):
@@ -62,10 +62,10 @@ def also_called(service: Service, written: str) -> Service:
     return replace(service, aliases=tuple(sorted({*service.aliases, Alias(written)}, key=repr)))
 
 
-def _renamings(entries: Mapping[str, Entry], problems: Problems, warn: Tell) -> dict[str, str]:
+def _renamings(entries: Mapping[str, Entry], problems: Problems, warn: WarnAt) -> dict[str, str]:
     found, owners = {}, {name: name for name in entries}
     for name, entry in entries.items():
-        plain = plain_name(name)
+        plain = normalized_name(name)
         # A name that begins with x- would be mistaken for an extension key.
         if plain == name or not NAME.fullmatch(plain) or plain.startswith("x-"):
             continue
@@ -77,7 +77,7 @@ def _renamings(entries: Mapping[str, Entry], problems: Problems, warn: Tell) -> 
                 entry.place,
                 f"this name and {owners[plain]} both normalize to {plain}",
                 "Rename one of the two",
-                spoils=True,
+                suppress_follow_ups=True,
             )
     return found
 

@@ -10,13 +10,13 @@ from itertools import chain, count
 from typing import Any, Final
 
 from gary.compose import keys
-from gary.compose.errors import Conflict, Place, Problems, Tell, Wrong
+from gary.compose.errors import Conflict, InvalidValue, Place, Problems, WarnAt
 from gary.compose.mounts import table_of
 from gary.compose.names import WRITTEN_NAME_RULE
-from gary.compose.readers import is_null, items, pairs, parsed, table, text, texts
+from gary.compose.readers import is_null, items, pairs, parsed, read_list, table, text
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.compose.values import flag, integer
-from gary.identity import plain_name
+from gary.identity import normalized_name
 from gary.spec.limits import COUNT_MAX, DEFAULT_NETWORK, HOST_NAME, HOST_NAME_RULE, NAME, NETWORK_MODES
 from gary.spec.model import Alias, EndpointMode, Network, RuntimeName, Service, Spec
 from gary.spec.networks import network_faults, parse_subnet
@@ -85,7 +85,7 @@ _HOST_NAME_CHARACTERS_MAX: Final = 64
 """The Linux limit for a host name or domain name."""
 
 
-def read_networks(node: Node, problems: Problems, warn: Tell) -> dict[str, Network]:
+def read_networks(node: Node, problems: Problems, warn: WarnAt) -> dict[str, Network]:
     """Parse the top-level ``networks`` section, and return the networks by name."""
     found = {}
     for name, entry in table(node).entries.items():
@@ -95,7 +95,7 @@ def read_networks(node: Node, problems: Problems, warn: Tell) -> dict[str, Netwo
     return found
 
 
-def _network(name: str, node: Node, problems: Problems, warn: Tell) -> Network:
+def _network(name: str, node: Node, problems: Problems, warn: WarnAt) -> Network:
     entries = {} if is_null(node) else table_of(node, keys.NETWORK, problems)
     shared_name, external = _external(entries, problems)
     if "name" in entries:
@@ -108,8 +108,8 @@ def _network(name: str, node: Node, problems: Problems, warn: Tell) -> Network:
                 "the engine's built-in networks cannot be used as external networks",
                 _BUILT_IN_NETWORKS[name],
             )
-    if shared_name != plain_name(shared_name):
-        shared_name = plain_name(shared_name)
+    if shared_name != normalized_name(shared_name):
+        shared_name = normalized_name(shared_name)
         warn(node.place, f"Gary normalizes the name of this shared network to {shared_name}")
     _check_driver(entries, problems, warn)
     if "enable_ipv4" in entries and not problems.read(parsed(flag), entries["enable_ipv4"].value, True):
@@ -126,7 +126,7 @@ def _network(name: str, node: Node, problems: Problems, warn: Tell) -> Network:
     return Network(name, internal, shared_name, subnet=subnet)
 
 
-def _subnet(node: Node, problems: Problems, warn: Tell) -> str:
+def _subnet(node: Node, problems: Problems, warn: WarnAt) -> str:
     """Return the IPv4 subnet that a network's ``ipam`` section requests, or "" to let Gary choose."""
     ipam = table_of(node, keys.NETWORK_IPAM, problems)
     if "driver" in ipam:
@@ -167,13 +167,13 @@ def _external(entries: Entries, problems: Problems) -> tuple[str, bool]:
 def _shared_name(node: Node) -> str:
     name = text(node)
     if name in _BUILT_IN_NETWORKS:
-        raise Wrong(node.place, f"cannot use the engine's built-in network {name}", _BUILT_IN_NETWORKS[name])
-    if not NAME.fullmatch(plain_name(name)):
-        raise Wrong(node.place, f"invalid network name {name[:64]!r}: expected {WRITTEN_NAME_RULE}")
+        raise InvalidValue(node.place, f"cannot use the engine's built-in network {name}", _BUILT_IN_NETWORKS[name])
+    if not NAME.fullmatch(normalized_name(name)):
+        raise InvalidValue(node.place, f"invalid network name {name[:64]!r}: expected {WRITTEN_NAME_RULE}")
     return name
 
 
-def _check_driver(entries: Entries, problems: Problems, warn: Tell) -> None:
+def _check_driver(entries: Entries, problems: Problems, warn: WarnAt) -> None:
     driver = problems.read(_driver, entries["driver"].value, "") if "driver" in entries else ""
     if driver and driver not in _DRIVERS:
         warn(
@@ -198,7 +198,7 @@ def _driver(node: Node) -> str:
     written = text(node)
     if written in _REFUSED_DRIVERS:
         reason, hint = _REFUSED_DRIVERS[written]
-        raise Wrong(node.place, f"cannot use network driver {written}: {reason}", hint)
+        raise InvalidValue(node.place, f"cannot use network driver {written}: {reason}", hint)
     return written
 
 
@@ -219,7 +219,7 @@ class Names:
     networks: Mapping[str, Network]
 
 
-def connections(name: str, entries: Entries, file: Names, problems: Problems) -> dict[str, Any]:
+def network_fields(name: str, entries: Entries, file: Names, problems: Problems) -> dict[str, Any]:
     """Parse the networks, aliases, links and DNS settings of a service into keyword arguments for ``Service``."""
     joined, has_mode = _joined(entries, file.networks, problems), "network_mode" in entries
     if joined and has_mode:
@@ -232,7 +232,7 @@ def connections(name: str, entries: Entries, file: Names, problems: Problems) ->
     aliases |= {Alias(alias) for alias in everywhere}
     networks = tuple(sorted(joined or {DEFAULT_NETWORK}))
     # Leave the default network implicit, unless it has special settings that the container needs.
-    is_plain = networks == (DEFAULT_NETWORK,) and not is_special(file.networks.get(DEFAULT_NETWORK))
+    is_plain = networks == (DEFAULT_NETWORK,) and not has_custom_settings(file.networks.get(DEFAULT_NETWORK))
     return {
         "networks": () if is_plain or has_mode else networks,
         "aliases": tuple(sorted((alias for alias in aliases if alias.name != name), key=repr)),
@@ -252,7 +252,7 @@ def _network_mode(node: Node) -> dict[str, str]:
         reason = f"cannot use the network of {written[:64]!r}: that container may run on another node"
         raise Conflict(node.place, reason, "Use service:NAME with a service of this file")
     if written not in (*NETWORK_MODES, "default"):
-        raise Wrong(
+        raise InvalidValue(
             node.place,
             f"invalid network mode {written[:64]!r}: expected one of {', '.join(NETWORK_MODES)}, service:NAME",
         )
@@ -271,7 +271,7 @@ def _ipv4(written: str) -> str:
     return written
 
 
-def is_special(network: Network | None) -> bool:
+def has_custom_settings(network: Network | None) -> bool:
     """Whether the network has non-default settings: it is internal, shared with other applications, or has a subnet."""
     return network is not None and network != Network(network.name)
 
@@ -310,7 +310,7 @@ def _options(node: Node, problems: Problems) -> Entries:
 def _aliases(options: Entries, problems: Problems) -> tuple[str, ...]:
     if "aliases" not in options:
         return ()
-    return problems.read(lambda node: texts(node, problems, parsed(_alias)), options["aliases"].value, ())
+    return problems.read(lambda node: read_list(node, problems, parsed(_alias)), options["aliases"].value, ())
 
 
 def _priority(written: str) -> int:
@@ -336,7 +336,7 @@ def _links(entries: Entries, services: Collection[str], problems: Problems) -> t
             raise ValueError(f"links to undefined service {service[:64]!r}")
         return _alias(alias or service), service
 
-    return problems.read(lambda node: texts(node, problems, parsed(link)), entries["links"].value, ())
+    return problems.read(lambda node: read_list(node, problems, parsed(link)), entries["links"].value, ())
 
 
 def _dns_fields(entries: Entries, problems: Problems) -> dict[str, Any]:
@@ -357,7 +357,7 @@ def _dns_fields(entries: Entries, problems: Problems) -> dict[str, Any]:
 
 
 def _read_list(node: Node, read: Callable[[Node], str], problems: Problems) -> tuple[str, ...]:
-    return problems.read(lambda value: texts(value, problems, read), node, ())
+    return problems.read(lambda value: read_list(value, problems, read), node, ())
 
 
 def _listed(key: str, node: Node) -> Node:
@@ -452,7 +452,7 @@ def check_network(service: Service, entries: Entries, deploy: Entries, problems:
 
 
 def with_ingress_networks(
-    services: Sequence[Service], declared: Mapping[str, Network], tree: Table, warn: Tell
+    services: Sequence[Service], declared: Mapping[str, Network], tree: Table, warn: WarnAt
 ) -> tuple[tuple[Service, ...], dict[str, Network]]:
     """Add a dedicated network to each service that has ingress ports but is only in shared networks.
 
@@ -481,7 +481,7 @@ def with_ingress_networks(
     return tuple(found), networks
 
 
-def check_together(spec: Spec, tree: Table, problems: Problems) -> None:
+def check_network_conflicts(spec: Spec, tree: Table, problems: Problems) -> None:
     """Record the conflicts between the spec's networks and services, each at the position of its Compose key."""
     for fault in network_faults(spec):
         node: Node = tree

@@ -1,4 +1,4 @@
-"""Read YAML nodes as strings, lists, mappings and paths. Each reader returns the value or raises ``Wrong``."""
+"""Read YAML nodes as strings, lists, mappings and paths. Each reader returns the value or raises ``InvalidValue``."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from gary.compose import values
-from gary.compose.errors import ErrorKind, Place, Problems, Wrong
+from gary.compose.errors import ErrorKind, InvalidValue, Place, Problems
 from gary.compose.tree import Items, Node, Table, Text
 from gary.spec.limits import SIZE_BYTES_MAX
 from gary.text_files import TextFileError, read_text
@@ -17,13 +17,13 @@ T = TypeVar("T")
 
 
 def text(node: Node) -> str:
-    """Return a YAML scalar as a string, exactly as written. Raises ``Wrong`` for null, a list or a mapping."""
+    """Return a YAML scalar as a string, exactly as written. Raises ``InvalidValue`` for null, a list or a mapping."""
     if not isinstance(node, Text):
-        raise Wrong(node.place, f"expected a single value, got {_shape(node)}")
+        raise InvalidValue(node.place, f"expected a single value, got {_shape(node)}")
     if node.null:
-        raise Wrong(node.place, "the value is missing")
+        raise InvalidValue(node.place, "the value is missing")
     if "\0" in node.text:
-        raise Wrong(node.place, "the value contains a NUL character")
+        raise InvalidValue(node.place, "the value contains a NUL character")
     return node.text
 
 
@@ -35,7 +35,7 @@ def parsed(parse: Callable[[str], T]) -> Callable[[Node], T]:
         try:
             return parse(written)
         except ValueError as error:
-            raise Wrong(node.place, str(error)) from error
+            raise InvalidValue(node.place, str(error)) from error
 
     return read
 
@@ -52,10 +52,10 @@ def one_of(*words: str) -> Callable[[Node], str]:
 
 
 def absolute_path(node: Node) -> str:
-    """Read a path inside a container. Raises ``Wrong`` unless it is absolute."""
+    """Read a path inside a container. Raises ``InvalidValue`` unless it is absolute."""
     path = text(node)
     if not path.startswith("/"):
-        raise Wrong(node.place, f"invalid path {path[:64]!r}: expected an absolute path")
+        raise InvalidValue(node.place, f"invalid path {path[:64]!r}: expected an absolute path")
     return path
 
 
@@ -65,7 +65,7 @@ def host_path(path: str, directory: Path, place: Place) -> str:
         # Only a leading ~ is expanded: "./~name" is an ordinary file name.
         expanded = os.path.expanduser(path) if path == "~" or path.startswith("~/") else path  # noqa: PTH111
         if expanded.startswith("~"):
-            raise Wrong(
+            raise InvalidValue(
                 place, f"cannot expand {path[:64]!r}: only ~/ is supported, for the current user's home directory"
             )
         path = expanded
@@ -73,26 +73,26 @@ def host_path(path: str, directory: Path, place: Place) -> str:
 
 
 def table(node: Node) -> Table:
-    """Return ``node`` if it is a YAML mapping, and raise ``Wrong`` otherwise."""
+    """Return ``node`` if it is a YAML mapping, and raise ``InvalidValue`` otherwise."""
     if isinstance(node, Table):
         return node
-    raise Wrong(node.place, f"expected a mapping, got {_shape(node)}")
+    raise InvalidValue(node.place, f"expected a mapping, got {_shape(node)}")
 
 
 def items(node: Node) -> tuple[Node, ...]:
-    """Return the items of a YAML list. Raises ``Wrong`` if ``node`` is not a list."""
+    """Return the items of a YAML list. Raises ``InvalidValue`` if ``node`` is not a list."""
     if isinstance(node, Items):
         return node.items
-    raise Wrong(node.place, f"expected a list, got {_shape(node)}")
+    raise InvalidValue(node.place, f"expected a list, got {_shape(node)}")
 
 
-def texts(node: Node, problems: Problems, read: Callable[[Node], T]) -> tuple[T, ...]:
+def read_list(node: Node, problems: Problems, read: Callable[[Node], T]) -> tuple[T, ...]:
     """Parse each item of a YAML list with ``read``. Invalid items are recorded in ``problems`` and skipped."""
     found = []
     for item in items(node):
         try:
             found.append(read(item))
-        except Wrong as wrong:
+        except InvalidValue as wrong:
             problems.note(wrong)
     return tuple(found)
 
@@ -112,7 +112,7 @@ def pairs(node: Node, problems: Problems) -> list[tuple[str, str | None, Place]]
     return pairs
 
 
-def named_texts(node: Node, problems: Problems) -> tuple[tuple[str, str], ...]:
+def sorted_pairs(node: Node, problems: Problems) -> tuple[tuple[str, str], ...]:
     """Read a mapping or a ``NAME=VALUE`` list as sorted pairs with unique names. A missing value becomes ""."""
     found = {}
     for name, value, place in pairs(node, problems):
@@ -139,7 +139,7 @@ def file_text(path: Path, place: Place, problems: Problems) -> str:
     try:
         found = read_text(path, SIZE_BYTES_MAX)
     except TextFileError as error:
-        raise Wrong(place, f"the file {path} {error}", kind=ErrorKind.UNREADABLE_FILE) from error
+        raise InvalidValue(place, f"the file {path} {error}", kind=ErrorKind.UNREADABLE_FILE) from error
     problems.count(place, values=1, characters=len(found))
     return found
 

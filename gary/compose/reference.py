@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from gary.compose import keys
-from gary.compose.keys import KEYS, Honoured, Refused
+from gary.compose.keys import KEYS, Rejected, Supported
 from gary.compose.runtimes import CONTAINER_ONLY
 
 _TITLES: Final = {
@@ -75,9 +75,11 @@ def _section(scope: str) -> str:
     where = f"Under `{scope}`.\n\n" if scope else ""
     rows = ["| key | meaning |", "| --- | --- |"]
     rows += [
-        f"| `{key}` | {rule.meaning or 'As in Compose.'} |" for key, rule in rules.items() if isinstance(rule, Honoured)
+        f"| `{key}` | {rule.meaning or 'As in Compose.'} |"
+        for key, rule in rules.items()
+        if isinstance(rule, Supported)
     ]
-    refused = {key: rule for key, rule in rules.items() if isinstance(rule, Refused)}
+    refused = {key: rule for key, rule in rules.items() if isinstance(rule, Rejected)}
     if refused:
         rows += ["", "Not supported:", "", "| key | reason | instead |", "| --- | --- | --- |"]
         rows += [f"| `{key}` | {_sentence(rule.reason)} | {rule.hint}. |" for key, rule in refused.items()]

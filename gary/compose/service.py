@@ -11,11 +11,10 @@ from typing import Any, Final
 from gary.compose import keys, values
 from gary.compose.dotenv import read_dotenv
 from gary.compose.engine_keys import device_requests, engine_fields
-from gary.compose.errors import Place, Problems, Wrong
-from gary.compose.files import Declarations, read_files
+from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.interpolation import Lookup
 from gary.compose.mounts import read_mount, read_tmpfs, table_of
-from gary.compose.networks import Names, check_network, connections
+from gary.compose.networks import Names, check_network, network_fields
 from gary.compose.readers import (
     absolute_path,
     arguments,
@@ -26,17 +25,18 @@ from gary.compose.readers import (
     one_or_more,
     pairs,
     parsed,
+    read_list,
     table,
     text,
-    texts,
 )
 from gary.compose.runtimes import check_runtime
-from gary.compose.service_references import borrowed_mounts, with_network_of_service
+from gary.compose.secrets_and_configs import Declarations, read_files
+from gary.compose.service_references import volumes_from_mounts, with_network_of_service
 from gary.compose.settings import read_settings
-from gary.compose.swarm_spellings import plain_deploy
+from gary.compose.swarm_spellings import normalized_deploy
 from gary.compose.tree import Entry, Items, Node, Table, Text
 from gary.spec import templates
-from gary.spec.data import is_on_network, source_of, sources
+from gary.spec.host_data import is_network_volume, source_of, sources
 from gary.spec.limits import COUNT_MAX, REPLICAS_MAX
 from gary.spec.model import (
     Constraint,
@@ -63,7 +63,7 @@ Reader = Callable[[Node], Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class ServiceContext:
     """The parts of a Compose file that are needed to parse one of its services.
 
     These are the file's directory, its variables, its declared volumes, networks and secrets, and the mount sources in
@@ -81,47 +81,53 @@ class Surroundings:
     declarations: Declarations
 
 
-def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
-    """Parse the YAML at ``entry`` into the service ``name``, and record any errors in ``around.problems``."""
-    problems = around.problems
+def read_service(name: str, entry: Entry, service_context: ServiceContext) -> Service:
+    """Parse the YAML at ``entry`` into the service ``name``, and record any errors in ``service_context.problems``."""
+    problems = service_context.problems
     if not isinstance(entry.value, Table):
         problems.read(table, entry.value, None)
         return Service(name)
-    entries = with_network_of_service(keys.honoured(entry.value, keys.SERVICE, problems), around.services)
+    entries = with_network_of_service(
+        keys.supported_entries(entry.value, keys.SERVICE, problems), service_context.services
+    )
     deploy = {}
     if "deploy" in entries:
-        deploy = table_of(plain_deploy(entries["deploy"].value, around.warn), keys.DEPLOY, problems)
+        deploy = table_of(normalized_deploy(entries["deploy"].value, service_context.warn), keys.DEPLOY, problems)
     gary = _section(entries, "x-gary", keys.SERVICE_X_GARY, problems)
     resources = _section(deploy, "resources", keys.RESOURCES, problems)
     reservations = _section(resources, "reservations", keys.RESERVATIONS, problems)
-    mounts = _mounts(entries, around)
+    mounts = _mounts(entries, service_context)
     service = Service(
         name=name,
         **_simple(entries, _SIMPLE, problems),
         **_simple(gary, _X_GARY_FIELDS, problems),
-        environment=_environment(entries, around),
-        labels=_labels(entries, around),
+        environment=_environment(entries, service_context),
+        labels=_labels(entries, service_context),
         settings=read_settings(entries, problems),
-        post_start=_list(entries, "post_start", partial(_hook, around=around), problems),
-        pre_stop=_list(entries, "pre_stop", partial(_hook, around=around), problems),
+        post_start=_list(entries, "post_start", partial(_hook, service_context=service_context), problems),
+        pre_stop=_list(entries, "pre_stop", partial(_hook, service_context=service_context), problems),
         **_ports(entries, problems),
-        **engine_fields(entries, deploy, around.directory, problems),
-        **_connections(name, entries, around),
+        **engine_fields(entries, deploy, service_context.directory, problems),
+        **_connections(name, entries, service_context),
         entries=_list(gary, "entries", parsed(values.constraint), problems),
         expose=_expose(entries, problems),
-        mounts=tuple(replace(mount, beside="") if _is_same_everywhere(mount, around) else mount for mount in mounts),
-        files=read_files(entries, around.declarations, mounts, problems),
+        mounts=tuple(
+            replace(mount, beside="") if _is_same_everywhere(mount, service_context) else mount for mount in mounts
+        ),
+        files=read_files(entries, service_context.declarations, mounts, problems),
         cap_add=_list(entries, "cap_add", parsed(values.capability), problems),
         cap_drop=_list(entries, "cap_drop", parsed(values.capability), problems),
         **_healthcheck(entries, problems),
-        restart=_restart(entries, deploy, around),
+        restart=_restart(entries, deploy, service_context),
         resources=_resources(entries, resources, reservations, problems),
         device_requests=device_requests(entries, reservations, problems),
-        **_placement(entries, deploy, around),
-        same_everywhere=tuple(sorted({source_of(mount) for mount in mounts if _is_same_everywhere(mount, around)})),
+        **_placement(entries, deploy, service_context),
+        same_everywhere=tuple(
+            sorted({source_of(mount) for mount in mounts if _is_same_everywhere(mount, service_context)})
+        ),
     )
     service = replace(
-        _with_ports_for_network_mode(service, entries, around), partition=_partition(gary, service, problems)
+        _with_ports_for_network_mode(service, entries, service_context), partition=_partition(gary, service, problems)
     )
     if service.is_job and service.restart.condition is RestartCondition.ANY:  # as in Swarm
         service = replace(service, restart=replace(service.restart, condition=RestartCondition.ON_FAILURE))
@@ -131,16 +137,16 @@ def read_service(name: str, entry: Entry, around: Surroundings) -> Service:
     return service
 
 
-def _connections(name: str, entries: Entries, around: Surroundings) -> dict[str, Any]:
+def _connections(name: str, entries: Entries, service_context: ServiceContext) -> dict[str, Any]:
     """Parse a service's network settings. A templated ``hostname`` differs per container, so it does not become an
     alias.
     """
     node = entries["hostname"].value if "hostname" in entries else None
     if not isinstance(node, Text) or "{{" not in node.text:
-        return connections(name, entries, around.names, around.problems)
+        return network_fields(name, entries, service_context.names, service_context.problems)
     others = {key: entry for key, entry in entries.items() if key != "hostname"}
-    hostname = around.problems.read(parsed(templates.host_name), node, "")
-    return {**_connections(name, others, around), "hostname": hostname}
+    hostname = service_context.problems.read(parsed(templates.host_name), node, "")
+    return {**_connections(name, others, service_context), "hostname": hostname}
 
 
 def _check_mac_address(service: Service, entries: Entries, problems: Problems) -> None:
@@ -161,17 +167,19 @@ def _check_mac_address(service: Service, entries: Entries, problems: Problems) -
         )
 
 
-def _hook(node: Node, around: Surroundings) -> Hook:
-    entries = keys.honoured(table(node), keys.HOOK, around.problems)
+def _hook(node: Node, service_context: ServiceContext) -> Hook:
+    entries = keys.supported_entries(table(node), keys.HOOK, service_context.problems)
     if "command" not in entries or not arguments(entries["command"].value):
-        raise Wrong(node.place, "the hook has no command")
+        raise InvalidValue(node.place, "the hook has no command")
     readers = {**_SIMPLE, "privileged": ("privileged", parsed(values.flag))}
-    return Hook(**_simple(entries, readers, around.problems), environment=_environment(entries, around))
+    return Hook(
+        **_simple(entries, readers, service_context.problems), environment=_environment(entries, service_context)
+    )
 
 
-def _is_same_everywhere(mount: Mount, around: Surroundings) -> bool:
-    return is_on_network(mount) or any(
-        PurePath(source_of(mount)).is_relative_to(source) for source in around.same_everywhere
+def _is_same_everywhere(mount: Mount, service_context: ServiceContext) -> bool:
+    return is_network_volume(mount) or any(
+        PurePath(source_of(mount)).is_relative_to(source) for source in service_context.same_everywhere
     )
 
 
@@ -207,7 +215,7 @@ def _simple(entries: Entries, readers: Mapping[str, tuple[str, Reader]], problem
         if key in entries:
             try:
                 found[field] = reader(entries[key].value)
-            except Wrong as wrong:
+            except InvalidValue as wrong:
                 problems.note(wrong)
     return found
 
@@ -219,7 +227,7 @@ def _section(entries: Entries, key: str, scope: str, problems: Problems) -> dict
 def _list(entries: Entries, key: str, reader: Reader, problems: Problems) -> tuple[Any, ...]:
     if key not in entries:
         return ()
-    return problems.read(lambda node: texts(node, problems, reader), entries[key].value, ())
+    return problems.read(lambda node: read_list(node, problems, reader), entries[key].value, ())
 
 
 def _integer(low: int, high: int) -> Reader:
@@ -229,49 +237,53 @@ def _integer(low: int, high: int) -> Reader:
 # Variables and labels
 
 
-def _environment(entries: Entries, around: Surroundings) -> tuple[tuple[str, str], ...]:
+def _environment(entries: Entries, service_context: ServiceContext) -> tuple[tuple[str, str], ...]:
     written: dict[str, str | None] = {}
-    for name, value, place in pairs(entries["environment"].value, around.problems) if "environment" in entries else ():
+    for name, value, place in (
+        pairs(entries["environment"].value, service_context.problems) if "environment" in entries else ()
+    ):
         if not name or "=" in name:
-            around.problems.add(place, "a variable has no name" if not name else "a variable name contains '='")
+            service_context.problems.add(
+                place, "a variable has no name" if not name else "a variable name contains '='"
+            )
         else:
-            written[name] = around.lookup(name) if value is None else value
-            around.problems.count(place, characters=len(written[name] or ""))
+            written[name] = service_context.lookup(name) if value is None else value
+            service_context.problems.count(place, characters=len(written[name] or ""))
         if value and templates.TEMPLATE.search(value):
-            around.warn(
+            service_context.warn(
                 place, "the Swarm template in this variable is not expanded: Gary expands templates only in hostname"
             )
     read: dict[str, str] = {}
 
     def lookup(name: str) -> str | None:
-        return next((found for found in (around.lookup(name), written.get(name)) if found is not None), None)
+        return next((found for found in (service_context.lookup(name), written.get(name)) if found is not None), None)
 
     if "env_file" in entries:
-        node, inside = entries["env_file"].value, replace(around, lookup=lookup)
+        node, inside = entries["env_file"].value, replace(service_context, lookup=lookup)
         for item in one_or_more(node):
-            read.update(around.problems.read(lambda file: _env_file(file, inside, read), item, {}))
+            read.update(service_context.problems.read(lambda file: _env_file(file, inside, read), item, {}))
     return tuple(sorted((name, value) for name, value in {**read, **written}.items() if value is not None))
 
 
-def _env_file(node: Node, around: Surroundings, earlier: Mapping[str, str]) -> dict[str, str]:
+def _env_file(node: Node, service_context: ServiceContext, earlier: Mapping[str, str]) -> dict[str, str]:
     required, is_raw = True, False
     if isinstance(node, Table):
-        entries = keys.honoured(node, keys.ENV_FILE, around.problems)
+        entries = keys.supported_entries(node, keys.ENV_FILE, service_context.problems)
         if "path" not in entries:
-            raise Wrong(node.place, "missing required key path")
+            raise InvalidValue(node.place, "missing required key path")
         if "required" in entries:
             required = parsed(values.flag)(entries["required"].value)
         is_raw = "format" in entries and one_of("raw")(entries["format"].value) == "raw"
         node = entries["path"].value
-    path = Path(host_path(text(node), around.directory, node.place))
+    path = Path(host_path(text(node), service_context.directory, node.place))
     if not required and is_missing(path):
         return {}
     if is_raw:
-        written = file_text(path, node.place, around.problems)
-        found = _raw_variables(written, around.lookup)
-        around.problems.count(node.place, values=written.count("\n"), characters=sum(map(len, found.values())))
+        written = file_text(path, node.place, service_context.problems)
+        found = _raw_variables(written, service_context.lookup)
+        service_context.problems.count(node.place, values=written.count("\n"), characters=sum(map(len, found.values())))
         return found
-    return read_dotenv(path, around.lookup, around.problems, node.place, earlier)
+    return read_dotenv(path, service_context.lookup, service_context.problems, node.place, earlier)
 
 
 def _raw_variables(written: str, lookup: Lookup) -> dict[str, str]:
@@ -281,11 +293,11 @@ def _raw_variables(written: str, lookup: Lookup) -> dict[str, str]:
     return {name: value for name, value in found.items() if value is not None}
 
 
-def _labels(entries: Entries, around: Surroundings) -> tuple[tuple[str, str], ...]:
-    problems = around.problems
+def _labels(entries: Entries, service_context: ServiceContext) -> tuple[tuple[str, str], ...]:
+    problems = service_context.problems
     written: list[tuple[str, str | None, Place]] = []
     for item in one_or_more(entries["label_file"].value) if "label_file" in entries else ():
-        read: dict[str, str] = problems.read(lambda file: _env_file(file, around, {}), item, {})
+        read: dict[str, str] = problems.read(lambda file: _env_file(file, service_context, {}), item, {})
         written += [(name, value, item.place) for name, value in read.items()]
     if "labels" in entries:
         written += pairs(entries["labels"].value, problems)
@@ -335,17 +347,17 @@ def _is_ingress(node: Node) -> bool:
 def _port(node: Node, problems: Problems) -> tuple[Port, ...]:
     if not isinstance(node, Table):
         return parsed(values.ports)(node)
-    entries = keys.honoured(node, keys.PORT, problems)
+    entries = keys.supported_entries(node, keys.PORT, problems)
     if "target" not in entries:
-        raise Wrong(node.place, "missing required key target (the container port)")
+        raise InvalidValue(node.place, "missing required key target (the container port)")
     if "mode" in entries:
         one_of("host", "ingress")(entries["mode"].value)
     if _is_ingress(node):
         if "published" not in entries:
-            raise Wrong(node.place, "a port with mode: ingress needs a published port", "Add published")
+            raise InvalidValue(node.place, "a port with mode: ingress needs a published port", "Add published")
         if "host_ip" in entries:
             hint = "Use mode: host. Without host_ip, the port is open on all addresses"
-            raise Wrong(
+            raise InvalidValue(
                 entries["host_ip"].place,
                 "host_ip cannot be combined with mode: ingress, which opens the port on every node",
                 hint,
@@ -356,9 +368,9 @@ def _port(node: Node, problems: Problems) -> tuple[Port, ...]:
             parts["target"], parts.get("published", ""), parts.get("host_ip", ""), parts.get("protocol", "tcp")
         )
     except ValueError as error:
-        raise Wrong(node.place, str(error)) from error
+        raise InvalidValue(node.place, str(error)) from error
     if _is_ingress(node) and ports[0].host is None:
-        raise Wrong(
+        raise InvalidValue(
             node.place,
             "a port with mode: ingress needs a fixed published port",
             "Set published to a single port number",
@@ -379,34 +391,36 @@ def _expose(entries: Entries, problems: Problems) -> tuple[Port, ...]:
     return tuple(port for ports in _list(entries, "expose", read, problems) for port in ports)
 
 
-def _mounts(entries: Entries, around: Surroundings) -> tuple[Mount, ...]:
-    def mounted(node: Node, problems: Problems = around.problems) -> Mount:
-        mount = read_mount(node, around.directory, around.volumes, problems)
+def _mounts(entries: Entries, service_context: ServiceContext) -> tuple[Mount, ...]:
+    def mounted(node: Node, problems: Problems = service_context.problems) -> Mount:
+        mount = read_mount(node, service_context.directory, service_context.volumes, problems)
         # Each mount copies the volume's options and labels, so they count towards the size limit again.
         copied = (*mount.options, *mount.labels, (mount.source, mount.target))
-        around.problems.count(node.place, values=len(copied), characters=sum(len(a) + len(b) for a, b in copied))
+        service_context.problems.count(
+            node.place, values=len(copied), characters=sum(len(a) + len(b) for a, b in copied)
+        )
         return mount
 
     written: list[tuple[Node, Callable[[Node], Mount]]] = []
     if "volumes" in entries:
-        written += [(item, mounted) for item in around.problems.read(items, entries["volumes"].value, ())]
+        written += [(item, mounted) for item in service_context.problems.read(items, entries["volumes"].value, ())]
     if "tmpfs" in entries:
         node = entries["tmpfs"].value
         written += [(item, read_tmpfs) for item in one_or_more(node)]
 
     def read_borrowed(node: Node) -> Mount | None:
         ignored_problems = Problems()
-        around.problems.count(node.place, values=1)
+        service_context.problems.count(node.place, values=1)
         return ignored_problems.read(lambda value: mounted(value, ignored_problems), node, None)
 
-    borrow = partial(borrowed_mounts, services=around.services, read=read_borrowed)
+    borrow = partial(volumes_from_mounts, services=service_context.services, read=read_borrowed)
     found = {
         mount.target: mount
-        for borrowed in _list(entries, "volumes_from", borrow, around.problems)
+        for borrowed in _list(entries, "volumes_from", borrow, service_context.problems)
         for mount in borrowed
     }
     for item, read in written:
-        mount = around.problems.read(read, item, None)
+        mount = service_context.problems.read(read, item, None)
         if mount is not None:
             found[mount.target] = mount  # As in Compose, the last mount for a target wins.
     return tuple(found.values())
@@ -418,18 +432,18 @@ def _partition(gary: Entries, service: Service, problems: Problems) -> Partition
     return Partition.HOLD if sources(service) else Partition.HEAL
 
 
-def _with_ports_for_network_mode(service: Service, entries: Entries, around: Surroundings) -> Service:
+def _with_ports_for_network_mode(service: Service, entries: Entries, service_context: ServiceContext) -> Service:
     """Adjust the published ports to ``network_mode``: ``host`` has no port mapping, and ``none`` allows no ports."""
     if service.network_mode == "bridge" or service.network_of or not service.ports:
         return service
     place = entries["ports"].place
     if service.network_mode == "none":
-        around.problems.add(
+        service_context.problems.add(
             place, "cannot publish ports with network_mode: none", "Remove ports, or use network_mode: bridge"
         )
         return service
     if any(port.host not in (None, port.container) or port.host_range for port in service.ports):
-        around.warn(
+        service_context.warn(
             place, "port mappings are ignored with network_mode: host; the service listens on its container ports"
         )
     if any(port.host_ip not in ("", "0.0.0.0") for port in service.ports):
@@ -438,7 +452,7 @@ def _with_ports_for_network_mode(service: Service, entries: Entries, around: Sur
             "Use network_mode: bridge. Without the address, the port is open on every address that the program "
             "listens on"
         )
-        around.problems.add(place, reason, hint)
+        service_context.problems.add(place, reason, hint)
     return replace(service, ports=tuple(Port(port.container, port.protocol, port.container) for port in service.ports))
 
 
@@ -472,11 +486,11 @@ def _test(node: Node) -> tuple[str, ...]:
         return ("CMD-SHELL", text(node))
     test = tuple(text(item) for item in node.items)
     if test and test[0] not in ("CMD", "CMD-SHELL", "NONE"):
-        raise Wrong(
+        raise InvalidValue(
             node.place, f"invalid health check type {test[0][:64]!r}: the list must begin with CMD, CMD-SHELL or NONE"
         )
     if test and test[0] != "NONE" and len(test) < 2:
-        raise Wrong(
+        raise InvalidValue(
             node.place,
             f"the health check has no command after {test[0]}",
             "CMD takes a program and its arguments, and CMD-SHELL takes one command line",
@@ -493,8 +507,8 @@ _RESTART: Final = {
 _CONDITIONS: Final = {str(condition): condition for condition in RestartCondition} | _RESTART
 
 
-def _restart(entries: Entries, deploy: Entries, around: Surroundings) -> RestartPolicy:
-    policy, problems = RestartPolicy(), around.problems
+def _restart(entries: Entries, deploy: Entries, service_context: ServiceContext) -> RestartPolicy:
+    policy, problems = RestartPolicy(), service_context.problems
     if "restart_policy" in deploy:
         readers: dict[str, tuple[str, Reader]] = {
             "condition": ("condition", lambda node: _CONDITIONS[one_of(*_CONDITIONS)(node)]),
@@ -510,7 +524,7 @@ def _restart(entries: Entries, deploy: Entries, around: Surroundings) -> Restart
     if "restart_policy" not in deploy:
         return restart
     if (restart.condition, restart.attempts_max or policy.attempts_max) != (policy.condition, policy.attempts_max):
-        around.warn(
+        service_context.warn(
             entries["restart"].place,
             "restart is ignored: it differs from deploy.restart_policy, which takes precedence",
         )
@@ -569,22 +583,24 @@ _SHORT_RESOURCES: Final[Mapping[str, tuple[str, Reader, str]]] = {
 """Service keys that are shorthands for a key under ``deploy.resources``: the field, its parser, and that key."""
 
 
-def _constraints(placement: Entries, around: Surroundings) -> tuple[Constraint, ...]:
+def _constraints(placement: Entries, service_context: ServiceContext) -> tuple[Constraint, ...]:
     def read(node: Node) -> Constraint | None:
         if values.is_about_role(text(node)):
-            around.warn(
+            service_context.warn(
                 node.place, "node.role constraints are ignored: Gary has no managers or workers, so every node matches"
             )
             return None
         return parsed(values.constraint)(node)
 
     return tuple(
-        constraint for constraint in _list(placement, "constraints", read, around.problems) if constraint is not None
+        constraint
+        for constraint in _list(placement, "constraints", read, service_context.problems)
+        if constraint is not None
     )
 
 
-def _placement(entries: Entries, deploy: Entries, around: Surroundings) -> dict[str, Any]:
-    problems = around.problems
+def _placement(entries: Entries, deploy: Entries, service_context: ServiceContext) -> dict[str, Any]:
+    problems = service_context.problems
     own = _section(deploy, "placement", keys.PLACEMENT, problems)
     count = _integer(0, REPLICAS_MAX)
     found = {
@@ -595,7 +611,7 @@ def _placement(entries: Entries, deploy: Entries, around: Surroundings) -> dict[
         **_update(deploy, "update", keys.UPDATE_CONFIG, FailureAction, problems),
         **_update(deploy, "rollback", keys.ROLLBACK_CONFIG, ("pause", "continue"), problems),
         "spread": _list(own, "preferences", lambda node: _spread(node, problems), problems),
-        "constraints": _constraints(own, around),
+        "constraints": _constraints(own, service_context),
     }
     scale = _simple(entries, {"scale": ("replicas", count)}, problems)
     if scale and found.setdefault("replicas", scale["replicas"]) != scale["replicas"]:
@@ -609,7 +625,9 @@ def _placement(entries: Entries, deploy: Entries, around: Surroundings) -> dict[
                     section[key].place, "a replica count cannot be combined with mode: global", "Remove one of the two"
                 )
         if found.pop("replicas_per_node_max", 0):
-            around.warn(own["max_replicas_per_node"].place, "max_replicas_per_node is ignored with mode: global")
+            service_context.warn(
+                own["max_replicas_per_node"].place, "max_replicas_per_node is ignored with mode: global"
+            )
     return found
 
 
@@ -625,9 +643,9 @@ def _mode(deploy: Entries, problems: Problems) -> dict[str, Any]:
 
 
 def _spread(node: Node, problems: Problems) -> str:
-    entries = keys.honoured(table(node), keys.PREFERENCE, problems)
+    entries = keys.supported_entries(table(node), keys.PREFERENCE, problems)
     if "spread" not in entries:
-        raise Wrong(node.place, "missing required key spread", "For example, spread: node.labels.zone")
+        raise InvalidValue(node.place, "missing required key spread", "For example, spread: node.labels.zone")
     return parsed(values.attribute)(entries["spread"].value)
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 
-from gary.compose.errors import Conflict, Wrong
+from gary.compose.errors import Conflict, InvalidValue
 from gary.compose.readers import text
 from gary.compose.tree import Entry, Items, Node, Table, Text
-from gary.spec.data import source_of
+from gary.spec.host_data import source_of
 from gary.spec.model import Mount, MountType
 
 Entries = Mapping[str, Entry]
@@ -27,10 +27,10 @@ def with_network_of_service(entries: Entries, services: Entries) -> Entries:
     return {**entries, "network_mode": replace(mode, value=replace(mode.value, text=f"service:{owner}"))}
 
 
-def borrowed_mounts(node: Node, services: Entries, read: Callable[[Node], Mount | None]) -> tuple[Mount, ...]:
+def volumes_from_mounts(node: Node, services: Entries, read: Callable[[Node], Mount | None]) -> tuple[Mount, ...]:
     """Return the mounts that one ``volumes_from`` item refers to.
 
-    ``read`` parses a ``volumes`` item. Raises ``Wrong``.
+    ``read`` parses a ``volumes`` item. Raises ``InvalidValue``.
     """
     found = tuple(_borrowed(node, services, read, set()))
     if not found or not all(map(source_of, found)):
@@ -48,9 +48,9 @@ def _borrowed(node: Node, services: Entries, read: Callable[[Node], Mount | None
         reason = (
             f"cannot use the volumes of {written[:64]!r}: it is not a service of this file and may run on another node"
         )
-        raise Wrong(node.place, reason, "Declare its volumes with external: true, and mount them on that node")
+        raise InvalidValue(node.place, reason, "Declare its volumes with external: true, and mount them on that node")
     if mode not in ("", "ro", "rw"):
-        raise Wrong(node.place, f"invalid volumes_from mode {mode[:64]!r}: expected ro or rw")
+        raise InvalidValue(node.place, f"invalid volumes_from mode {mode[:64]!r}: expected ro or rw")
     if name in seen:
         return
     seen.add(name)

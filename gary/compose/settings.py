@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from functools import partial
 
 from gary.compose import keys, values
-from gary.compose.errors import Problems, Wrong
+from gary.compose.errors import InvalidValue, Problems
 from gary.compose.mounts import table_of
-from gary.compose.readers import absolute_path, named_texts, parsed, table, text, texts
+from gary.compose.readers import absolute_path, parsed, read_list, sorted_pairs, table, text
 from gary.compose.tree import Entry, Node
 from gary.spec.model import SettingValue
 from gary.spec.settings import SETTINGS, Kind, Setting
@@ -32,9 +32,9 @@ def _value(setting: Setting, problems: Problems, node: Node) -> SettingValue:
         case Kind.WORD:
             return text(node)
         case Kind.MAP:
-            return named_texts(node, problems)
+            return sorted_pairs(node, problems)
         case Kind.WEIGHTS | Kind.RATES:
-            return texts(node, problems, partial(_device_entry, setting))
+            return read_list(node, problems, partial(_device_entry, setting))
     return parsed(partial(_number, setting))(node)
 
 
@@ -50,5 +50,5 @@ def _number(setting: Setting, written: str) -> int:
 def _device_entry(setting: Setting, node: Node) -> tuple[str, int]:
     key, entries = "rate" if setting.kind is Kind.RATES else "weight", table(node).entries
     if entries.keys() != {"path", key}:
-        raise Wrong(node.place, f"invalid device entry: expected exactly the keys path and {key}")
+        raise InvalidValue(node.place, f"invalid device entry: expected exactly the keys path and {key}")
     return absolute_path(entries["path"].value), parsed(partial(_number, setting))(entries[key].value)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from gary.compose.dotenv import read_dotenv
-from gary.compose.errors import ErrorKind, Place, Problems, Wrong
+from gary.compose.errors import ErrorKind, InvalidValue, Place, Problems
 from gary.compose.interpolation import Lookup
 from gary.spec.limits import SIZE_BYTES_MAX
 from gary.text_files import TextFileError, decoded, read_text
@@ -31,7 +31,7 @@ class Source:
         return "<input>" if self.path is None else str(self.path)
 
     def text(self, named_at: Place | None = None) -> str:
-        """Return the file's decoded contents. Raises ``Wrong``.
+        """Return the file's decoded contents. Raises ``InvalidValue``.
 
         If another file refers to this one at ``named_at``, a read error is reported at that position.
         """
@@ -42,11 +42,11 @@ class Source:
             return decoded(data, SIZE_BYTES_MAX)
         except TextFileError as error:
             if named_at and not error.line:
-                raise Wrong(
+                raise InvalidValue(
                     named_at, f"the file {self.shown} {error.reason}", kind=ErrorKind.UNREADABLE_FILE
                 ) from error
             place = Place(self.shown, error.line, error.column, "")
-            raise Wrong(place, f"the file {error.reason}", error.hint) from error
+            raise InvalidValue(place, f"the file {error.reason}", error.hint) from error
 
 
 def default_files(directory: Path, lookup: Lookup) -> list[Path]:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from gary.compose import values
-from gary.compose.errors import Tell
+from gary.compose.errors import WarnAt
 from gary.compose.tree import Entry, Items, Node, Table, Text, under
 from gary.spec.limits import COUNT_MAX, REPLICAS_MAX
 
@@ -20,7 +20,7 @@ Rewrite = Callable[[Node], Node | None]
 """A function that normalizes one YAML value. It returns None if the value is equivalent to omitting the key."""
 
 
-def plain_deploy(deploy: Node, warn: Tell) -> Node:
+def normalized_deploy(deploy: Node, warn: WarnAt) -> Node:
     """Return the ``deploy`` section with Swarm's spellings normalized. ``warn`` is called for values that Swarm
     ignores.
     """
@@ -78,7 +78,7 @@ def _count(*, unlimited_above: int | None = None, unlimited_below: int | None = 
     return rule
 
 
-def _preference(node: Node, warn: Tell) -> Node | None:
+def _preference(node: Node, warn: WarnAt) -> Node | None:
     if not isinstance(node, Table):
         return node
     spread = under(node, "spread")

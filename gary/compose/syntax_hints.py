@@ -27,7 +27,7 @@ _SYNTAX_MISTAKES: Final = (
 )
 
 
-def explained(errors: Sequence[ComposeError], texts: Mapping[str, str]) -> Sequence[ComposeError]:
+def with_syntax_hints(errors: Sequence[ComposeError], texts: Mapping[str, str]) -> Sequence[ComposeError]:
     """Return one clearer error if a tab, Markdown fence or invisible character caused one of ``errors``.
 
     Otherwise return ``errors`` unchanged. ``texts`` maps file names to their contents.

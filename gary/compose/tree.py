@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias
 
 import yaml
 
-from gary.compose.errors import ErrorKind, Place, Problems, Tell, Wrong
+from gary.compose.errors import ErrorKind, InvalidValue, Place, Problems, WarnAt
 from gary.compose.interpolation import InterpolationError, Lookup, interpolate
 
 NOT_YAML: Final = "invalid YAML"
@@ -127,11 +127,11 @@ class _Raw:
     tag: str | None = None
 
 
-def parse(text: str, top: Place, lookup: Lookup, problems: Problems, warn: Tell, only: str = "") -> list[Node]:
+def parse(text: str, top: Place, lookup: Lookup, problems: Problems, warn: WarnAt, only: str = "") -> list[Node]:
     """Parse the YAML ``text`` and return one tree per document.
 
-    ``top`` identifies the file. If ``only`` is set, all other top-level keys are skipped. Raises ``Wrong`` for invalid
-    YAML or an exceeded limit. Other errors are recorded in ``problems``.
+    ``top`` identifies the file. If ``only`` is set, all other top-level keys are skipped. Raises ``InvalidValue`` for
+    invalid YAML or an exceeded limit. Other errors are recorded in ``problems``.
     """
     try:
         documents = _Composer(top.file, yaml.parse(text, Loader=_LOADER)).documents()
@@ -141,15 +141,15 @@ def parse(text: str, top: Place, lookup: Lookup, problems: Problems, warn: Tell,
         last = max(1, len(text.splitlines()))
         place = replace(top, line=min(mark.line + 1, last), column=mark.column + 1) if mark else top
         cause = " ".join(part for part in (error.context, error.problem) if part)
-        raise Wrong(place, f"{NOT_YAML}: {cause}", kind=ErrorKind.SYNTAX) from error
+        raise InvalidValue(place, f"{NOT_YAML}: {cause}", kind=ErrorKind.SYNTAX) from error
     except yaml.reader.ReaderError as error:
         before = text[: error.position]
         place = replace(top, line=before.count("\n") + 1, column=len(before) - before.rfind("\n"))
-        raise Wrong(
+        raise InvalidValue(
             place, f"{NOT_YAML}: the character {error.character!r} is not allowed", kind=ErrorKind.SYNTAX
         ) from error
     except (yaml.YAMLError, ValueError) as error:
-        raise Wrong(top, f"{NOT_YAML}: {error}", kind=ErrorKind.SYNTAX) from error
+        raise InvalidValue(top, f"{NOT_YAML}: {error}", kind=ErrorKind.SYNTAX) from error
     resolver = _Resolver(top, lookup, problems, warn, only)
     return [resolver.resolve(raw, "", 0) for raw in documents]
 
@@ -214,9 +214,9 @@ class _Composer:
     def _shown(self, word: str | None) -> str | None:
         return "…" if self.is_content else word
 
-    def _wrong(self, event: Any, reason: str, hint: str = "") -> Wrong:
+    def _wrong(self, event: Any, reason: str, hint: str = "") -> InvalidValue:
         mark = event.start_mark
-        return Wrong(Place(self.file, mark.line + 1, mark.column + 1, ""), reason, hint)
+        return InvalidValue(Place(self.file, mark.line + 1, mark.column + 1, ""), reason, hint)
 
 
 @dataclass(slots=True)
@@ -228,14 +228,14 @@ class _Resolver:
     top: Place
     lookup: Lookup
     problems: Problems
-    warn: Tell
+    warn: WarnAt
     only: str
 
     def resolve(self, raw: _Raw, key: str, depth: int) -> Node:
         place = self._place(raw, key)
         self.problems.count(place, values=1)
         if depth > _DEPTH_MAX:
-            raise Wrong(place, f"YAML aliases are nested more than {_DEPTH_MAX} levels deep")
+            raise InvalidValue(place, f"YAML aliases are nested more than {_DEPTH_MAX} levels deep")
         if isinstance(raw.value, str):
             return self._text(raw, raw.value, place)
         if raw.mapping:
@@ -257,7 +257,9 @@ class _Resolver:
                 text, self.lookup, lambda name: self.warn(place, _unset_warning(name, text, is_quotable=is_quotable))
             )
         except InterpolationError as error:
-            self.problems.add(place, error.reason if is_quotable else error.without_text, kind=error.kind, spoils=True)
+            self.problems.add(
+                place, error.reason if is_quotable else error.without_text, kind=error.kind, suppress_follow_ups=True
+            )
             value = ""
         self.problems.count(place, characters=max(len(text), len(value)))
         is_from_pwd = bool(_PWD.match(text) and self.lookup("PWD"))

@@ -13,7 +13,7 @@ import msgpack
 
 from gary import formats
 from gary.core.deployments.placement import AvailableResources
-from gary.core.messages import room_fields, room_from
+from gary.core.messages import decode_resources, encode_resources
 from gary.core.trust.keys import is_key
 from gary.identity import DeploymentId
 
@@ -69,7 +69,7 @@ def encode_profile(profile: Profile) -> bytes:
             profile.protocol,
             profile.name,
             profile.key,
-            room_fields(_rounded(profile.room)),
+            encode_resources(_rounded(profile.room)),
             profile.cpus,
             profile.memory_bytes,
             _round_count(profile.containers),
@@ -98,7 +98,7 @@ def decode_profile(body: bytes) -> Profile | None:
         return Profile(
             str(name)[:64],
             key,
-            room_from(room),
+            decode_resources(room),
             float(cpus),
             int(memory),
             int(containers),

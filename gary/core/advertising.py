@@ -66,7 +66,7 @@ class Settings:
 class HeldDeployment(Protocol):
     """A deployment that may have replicas on this node."""
 
-    def services_kept(self) -> Iterable[Service]:
+    def running_services(self) -> Iterable[Service]:
         """Return the service of each replica that this node runs."""
 
 
@@ -115,7 +115,7 @@ class Advertising:
         ports: set[tuple[int, str]] = set()
         count = 0
         for deployment in self._deployments.values():
-            for service in deployment.services_kept():
+            for service in deployment.running_services():
                 needed = requirement(service)
                 cpus -= needed.cpus
                 memory -= needed.memory_bytes
@@ -147,7 +147,7 @@ class Advertising:
         return objection(needed, room) or ""
 
     def abilities(self) -> Capabilities:
-        engine = self._engines.principal()
+        engine = self._engines.main_engine()
         if engine is not self._engine:
             self._engine = engine
             self._known_capabilities = capabilities_of(engine, self._settings.emulates, self._settings.has_gpus)

@@ -151,11 +151,11 @@ class Agent:
         if self._full_disk.reason:
             self.here.counters["frames_unanswered"] += 1
         elif sender.startswith(GUEST):
-            self.here.trust.guest_frame(sender, frame, lambda answer: self._answer_guest(sender, answer))
+            self.here.trust.handle_join_frame(sender, frame, lambda answer: self._answer_guest(sender, answer))
         else:
             self._gossip.take(self.swim.receive(sender, lane, frame, now))
             if sender in self.here.enrolment.former:
-                self._gossip.distinguish(sender)
+                self._gossip.remove_previous_id(sender)
         return self._finish()
 
     def _answer_guest(self, guest: str, answer: bytes) -> None:

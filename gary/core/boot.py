@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from gary.core.records import (
     drop_peer,
-    has_standing,
+    has_trust_state,
     put_cluster,
     put_epoch,
     put_host_boot,
@@ -79,7 +79,7 @@ def boot(stored: Stored, entropy: Callable[[int], bytes], boot_id: str = "") -> 
     trust = stored.records[Table.TRUST]
     cluster, secret = node.cluster, node.secret
     is_enrolled = len(cluster) == CLUSTER_ID_SIZE_BYTES and len(secret) == SECRET_SIZE_BYTES
-    is_founded = is_known and is_enrolled and has_standing(trust)
+    is_founded = is_known and is_enrolled and has_trust_state(trust)
     if not is_founded:
         cluster, secret = entropy(CLUSTER_ID_SIZE_BYTES), entropy(SECRET_SIZE_BYTES)
     peers = tuple(

@@ -116,9 +116,9 @@ class CaRotated:
     cross_certificate: str
 
 
-NotaryRequest = CreateCa | MakeKeys | Certify | CertifyGuest | Examine | RotateCa
-NotaryAnswer = CaCreated | Keys | Certified | GuestCertified | CaRotated
-_REQUESTS: dict[str, type[NotaryRequest]] = {
+IssuerRequest = CreateCa | MakeKeys | Certify | CertifyGuest | Examine | RotateCa
+IssuerResponse = CaCreated | Keys | Certified | GuestCertified | CaRotated
+_REQUESTS: dict[str, type[IssuerRequest]] = {
     kind.__name__: kind for kind in (CreateCa, MakeKeys, Certify, CertifyGuest, Examine, RotateCa)
 }
 _ANSWERS: dict[type[IoRequest[Any]], type[Any]] = {
@@ -145,13 +145,13 @@ def decode_answer(request: IoRequest[T], answer: bytes) -> T:
     return response
 
 
-def decode_request(body: bytes) -> NotaryRequest:
+def decode_request(body: bytes) -> IssuerRequest:
     """Decode a request made by ``encode``. ``body`` excludes the length prefix."""
     name, *values = msgpack.unpackb(body)
     return _REQUESTS[name](*values)
 
 
-def encode_answer(answer: NotaryAnswer) -> bytes:
+def encode_answer(answer: IssuerResponse) -> bytes:
     """Serialize a successful response of the certificate issuer."""
     return _packed([True, *_values(answer)])
 

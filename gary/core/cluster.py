@@ -9,7 +9,7 @@ from gary import formats
 from gary.core.advertisements import Profile
 from gary.core.advertising import Advertising
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.placement import AvailableResources, suits, supports, unmet_constraint
+from gary.core.deployments.placement import AvailableResources, is_suitable, supports, unmet_constraint
 from gary.core.deployments.state import PromiseState, State
 from gary.core.engines import Engines
 from gary.identity import DeploymentId, NodeId
@@ -102,7 +102,7 @@ class Cluster:
         """
         self.alive, self._profiles, self._older = Layered(epochs), Layered(profiles), older
 
-    def live_in(self, boot_epoch: int) -> None:
+    def set_boot_epoch(self, boot_epoch: int) -> None:
         """Set this node's own boot epoch (the count of agent starts)."""
         self.alive[self._node] = boot_epoch
 
@@ -130,7 +130,7 @@ class Cluster:
             self._missing.setdefault(node, now)
         return NodeChange.WENT if was_alive else NodeChange.NONE
 
-    def introduced(self, node: NodeId, profile: Profile) -> bool:
+    def update_profile(self, node: NodeId, profile: Profile) -> bool:
         """Store a peer's profile. Return whether its resources, data format or ``host_epoch`` changed."""
         before, host_epoch = self._profiles.get(node), self.host_epoch(node)
         self._profiles[node] = profile
@@ -205,7 +205,7 @@ class Cluster:
         self._left -= {node} - self._expelled
         self._unnamed.discard(node)
 
-    def tell_of(self, node: NodeId, status: Status, before: Status | None) -> None:
+    def log_status_change(self, node: NodeId, status: Status, before: Status | None) -> None:
         """Log an event when a node joins, dies or leaves. For a new node, the event waits until its name is known."""
         is_news = before is not status and status is not Status.SUSPECT
         if not is_news or (before is Status.SUSPECT and status is Status.ALIVE):
@@ -320,12 +320,12 @@ class Cluster:
         profile = self._profiles.get(node)
         return None if profile is None else profile.room
 
-    def vouchers(self) -> list[NodeId]:
+    def ca_key_holders(self) -> list[NodeId]:
         """Return the live peers that report holding the cluster's CA key, or being entitled to a new one, sorted."""
         others = ((node, self._profiles.get(node)) for node in sorted(self.alive) if node != self._node)
         return [node for node, profile in others if profile is not None and profile.vouches]
 
-    def vouchers_away(self) -> list[NodeId]:
+    def unreachable_ca_key_holders(self) -> list[NodeId]:
         """Return the nodes that may hold the cluster's CA key but are down or have not published their profile yet.
 
         A node may hold the key if it did when last seen, or if this agent has no profile of it. Nodes that left are
@@ -390,8 +390,8 @@ class Cluster:
         if room is None or not room.accepting or self.reads(node) < state.format:
             return False
         kept = state.promise(node, f"{service.name}/{node}")
-        is_kept = kept is not None and kept.state is not PromiseState.WITHDRAWN
-        if not suits(service, room, is_kept=is_kept):
+        is_running_there = kept is not None and kept.state is not PromiseState.WITHDRAWN
+        if not is_suitable(service, room, is_running_there=is_running_there):
             return False
         has_engine = node != self._node or self._engines.runtime_for(service) is not None
-        return (is_kept and has_engine) or supports(service.runtime, room)
+        return (is_running_there and has_engine) or supports(service.runtime, room)

@@ -217,7 +217,7 @@ class Engines:
         capacity = self._engines[runtime].capacity
         return () if capacity is None else capacity.ports_in_use
 
-    def principal(self) -> Capacity | None:
+    def main_engine(self) -> Capacity | None:
         """Return the capacity last reported by the container engine, or by the host if there is no engine."""
         ranked = sorted(self._engines, key=lambda name: (name != RuntimeName.DOCKER, name == RuntimeName.PROCESS))
         return next(filter(None, (self._engines[name].capacity for name in ranked)), None)

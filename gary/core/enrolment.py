@@ -88,7 +88,7 @@ class Enrolment:
         self._names = {node: name for node, name in {**before, **heard}.items() if node in self._peers}
         return [] if self._names == before else [put_peer_names(self._names)]
 
-    def recognise(self, node: NodeId) -> list[Write]:
+    def add_previous_id(self, node: NodeId) -> list[Write]:
         """Record ``node`` as a previous id of this host, and return the disk writes.
 
         Does nothing if it is already recorded, or is known to be another host.
@@ -98,7 +98,7 @@ class Enrolment:
         self.former = (*self.former, node)
         return [put_ids(self.nodes)]
 
-    def distinguish(self, node: NodeId) -> list[Write]:
+    def remove_previous_id(self, node: NodeId) -> list[Write]:
         """Record that ``node`` is another host, not a previous id of this one. Return the disk writes."""
         self._others.add(node)
         self.former = tuple(former for former in self.former if former != node)

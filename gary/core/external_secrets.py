@@ -17,7 +17,7 @@ from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.secret_values import Value
 from gary.core.enrolment import Enrolment
 from gary.core.outbox import Outbox
-from gary.core.shared_networks import ask_to_be_let_in
+from gary.core.shared_networks import request_access
 from gary.identity import DeploymentId, Generation, NodeId
 from gary.spec.external import PREFIX, external_files
 
@@ -109,7 +109,7 @@ class ExternalSecrets:
         missing = [name for name in sorted(origins) if self._id_of(name) not in self._deployments]
         for name in missing:
             id, instance = self._id_of(name), origins[name].instance
-            ask_to_be_let_in(self._node, self._cluster, self._outbox, id, instance, self._asks)
+            request_access(self._node, self._cluster, self._outbox, id, instance, self._asks)
         return bool(missing)
 
     def _ask_for_missing(self, now: float) -> None:

@@ -90,7 +90,7 @@ class Gossip:
                 case Forgotten(node):
                     self.have_peers_changed = True
                     here.cluster.forget(node)
-                    here.owner_tells(node, ())
+                    here.record_peer_data(node, ())
 
     def _member_changed(self, member: Member, before: Status | None) -> None:
         here, node = self._here, member.node
@@ -104,11 +104,11 @@ class Gossip:
         if node not in here.cluster.alive:
             here.requests.gone(node)
             self._inbox.gone(node)
-        here.cluster.tell_of(node, member.status, before)
+        here.cluster.log_status_change(node, member.status, before)
         if change is NodeChange.CAME:
             self._notify_of_removals(node)
         if status is Status.DEAD and before is not Status.DEAD:
-            here.absentees.consider(node)
+            here.restart_grace.consider(node)
         if change is not NodeChange.NONE:
             here.members_changed(node, change)
 
@@ -118,7 +118,9 @@ class Gossip:
         Such a node is this same host, under the id that it had before its state directory was lost.
         """
         here, member = self._here, self._here.swim.member(node)
-        writes = here.enrolment.recognise(node) if member is not None and member.address == here.swim.address else []
+        writes = (
+            here.enrolment.add_previous_id(node) if member is not None and member.address == here.swim.address else []
+        )
         if writes:
             here.persist(writes)
             here.events.tell(
@@ -126,13 +128,13 @@ class Gossip:
             )
             here.observe()
 
-    def distinguish(self, node: NodeId) -> None:
+    def remove_previous_id(self, node: NodeId) -> None:
         """Stop treating ``node`` as a previous id of this host.
 
         The node has sent a message, so it is a different host that once had this host's address.
         """
         here, member = self._here, self._here.swim.member(node)
-        here.persist(here.enrolment.distinguish(node))
+        here.persist(here.enrolment.remove_previous_id(node))
         here.observe()
         if member is not None:
             self._member_changed(member, None)
@@ -146,11 +148,11 @@ class Gossip:
         if profile is None or profile.room.node != node or node_id_of(profile.key) != node:
             here.counters["advertisements_malformed"] += 1
         else:
-            if here.cluster.introduced(node, profile):
+            if here.cluster.update_profile(node, profile):
                 here.members_changed(node, NodeChange.OFFERS)
             if node in here.enrolment.peers and profile.name != here.enrolment.name_of(node):
                 self.have_peers_changed = True
-            here.owner_tells(node, profile.keeps)
+            here.record_peer_data(node, profile.keeps)
             here.settle(profile.settled)
             self._notify_of_removals(node)
 
@@ -167,7 +169,7 @@ class Gossip:
         for id in advertisement.names:
             is_removed = id in here.tombstones and id not in here.deployments
             if is_removed and self._removal_notices.allows((node, epoch, id), here.clock.now):
-                here.tell_removed(node, id)
+                here.notify_removed(node, id)
 
     def _joined(self) -> None:
         here = self._here

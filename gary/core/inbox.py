@@ -38,7 +38,7 @@ from gary.core.messages import (
     decode,
 )
 from gary.core.node import Node
-from gary.core.requests import PACED, Serving, arguments_of
+from gary.core.requests import PACED, RequestServer, arguments_of
 from gary.identity import WITNESS, DeploymentId, NodeId
 
 
@@ -47,7 +47,7 @@ class Inbox:
 
     def __init__(self, here: Node) -> None:
         self._here = here
-        self._serving = Serving()
+        self._serving = RequestServer()
 
     def deliver(self, sender: NodeId, payload: bytes) -> None:
         try:
@@ -92,7 +92,7 @@ class Inbox:
             case CertificateExchange() | CompareLedger() | LedgerStatements() | Entrust() | Entrusted():
                 here.trust.deliver(sender, message)
             case TooOld(id, format):
-                here.heard_too_old(id, format)
+                here.report_unsupported_format(id, format)
             case Sync(id) | Behind(id) | Snapshot(id) | Gone(id) | OrphanQuery(id) | Released(id) | Without(id):
                 self._received_about_deployment(sender, id, message)
             case Offer(_, id) | Acceptance(_, id) | Acquaintance(id) | Dismissed(id):
@@ -129,7 +129,7 @@ class Inbox:
             case OrphanQuery():
                 if id in self._here.tombstones:
                     # The containers may belong to an earlier instance that the document does not list.
-                    self._here.tell_removed(sender, id)
+                    self._here.notify_removed(sender, id)
                 deployment.received_orphans(sender, message, now)
             case Without():
                 deployment.received_without(sender, message, now)
@@ -140,9 +140,9 @@ class Inbox:
         """Handle a message about a deployment that this node does not have, or no longer has."""
         match message:
             case Sync() | Behind() | Snapshot() | OrphanQuery() if id in self._here.tombstones:
-                self._here.tell_removed(sender, id)
+                self._here.notify_removed(sender, id)
             case Sync() | Behind() | Snapshot():
-                self._here.outbox.send(sender, Without(id, has_left=id in self._here.parted))
+                self._here.outbox.send(sender, Without(id, has_left=id in self._here.left_deployments))
             case Gone(_, digests):
                 self._here.orphans.gone(id, frozenset(digests))
             case Released():
@@ -164,7 +164,7 @@ class Inbox:
             return
         if document.state.format > formats.READS:
             self._decline(sender, invitation, TOO_OLD)
-            here.heard_too_old(id, document.state.format)
+            here.report_unsupported_format(id, document.state.format)
             return
         deployment = here.adopt(id, document)
         deployment.replication.save(now)

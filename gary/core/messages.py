@@ -306,7 +306,7 @@ def encode(message: Message) -> bytes:
         case CallForVolunteers(id, deployment, requirements):
             fields += [id, deployment, [_requirement_fields(needed) for needed in requirements]]
         case Offer(id, deployment, room):
-            fields += [id, deployment, room_fields(room)]
+            fields += [id, deployment, encode_resources(room)]
         case _:
             fields += [getattr(message, name) for name in message.__dataclass_fields__]
     packed: bytes = msgpack.packb(fields)
@@ -351,7 +351,7 @@ def _requirement(fields: Any) -> Requirement:
     )
 
 
-def room_fields(room: AvailableResources) -> list[Any]:
+def encode_resources(room: AvailableResources) -> list[Any]:
     """Convert a node's free resources to a list for msgpack. Used in offers and advertisements."""
     return [
         room.node,
@@ -386,7 +386,7 @@ def _capabilities(fields: list[Any]) -> Capabilities:
     return Capabilities(*(read(value) for read, value in zip(readers, fields, strict=False)))
 
 
-def room_from(fields: Any) -> AvailableResources:
+def decode_resources(fields: Any) -> AvailableResources:
     node, name, labels, runtimes, cpus, memory, containers, ports, accepting = _list(fields)[:9]
     if not isinstance(labels, dict) or len(labels) > 1000:
         raise TypeError("invalid node labels: expected a map of at most 1000 entries")
@@ -481,7 +481,7 @@ _KINDS: dict[int, tuple[type[Message], tuple[_Reader, ...]]] = {
     1: (Sync, (_id, _number, bytes_from)),
     2: (Gone, (_id, _texts, _all_bytes)),
     3: (CallForVolunteers, (_number, _id, _requirements)),
-    4: (Offer, (_number, _id, room_from)),
+    4: (Offer, (_number, _id, decode_resources)),
     5: (Invitation, (_number, _id, _texts, bytes_from)),
     6: (Acceptance, (_number, _id, _texts, _pairs)),
     7: (ContactQuery, (_number, _id)),

@@ -154,7 +154,7 @@ class Networking:
         for network in self.shared(state).values():
             deployment = self._deployments[network.id]
             deployment.evaluate(self._clock.now)  # This records which local containers are healthy.
-            waits.append(deployment.when_heard(until_s))
+            waits.append(deployment.when_replicated(until_s))
         return waits
 
     def look_soon(self) -> None:
@@ -236,7 +236,7 @@ class Networking:
             return view
         unheard = {node for node in state.members if self._is_unheard(node)}
         eligible = {service: set(nodes) for service, nodes in view.eligible.items()}
-        for slot, promises in state.standing.items():
+        for slot, promises in state.active_promises.items():
             if service_of(slot) in eligible:
                 eligible[service_of(slot)].update(promise.node for promise in promises)
         everywhere = {service: tuple(sorted(nodes)) for service, nodes in eligible.items()}

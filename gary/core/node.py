@@ -69,7 +69,7 @@ GOODBYE_S = 0.5
 class Node:
     """The local node. It creates the core's components and connects them.
 
-    ``deployments``: the deployments that this node is a member of. ``parted``: the ones that it has left.
+    ``deployments``: the deployments that this node is a member of. ``left_deployments``: the ones that it has left.
     ``perform_swim`` handles the effects that the membership protocol (``gossip.Swim``) returns.
     """
 
@@ -95,7 +95,7 @@ class Node:
         self.pace = swim_config.probe_interval_s / PROFILES["lan"].probe_interval_s
         self.deployments: dict[DeploymentId, Deployment] = {}
         self.counters: Counter[str] = Counter()
-        self.parted: dict[DeploymentId, None] = {}
+        self.left_deployments: dict[DeploymentId, None] = {}
         self.perform_swim = perform_swim
         self._entropy = entropy
         self._effects: list[Effect] = []
@@ -155,7 +155,7 @@ class Node:
         )
         self.cluster = Cluster(self.node, self.boot_epoch, self.swim, self.engines, self.advertising, self.events.tell)
         self.trust = Trust(self)
-        self.absentees = AgentRestartGrace(
+        self.restart_grace = AgentRestartGrace(
             self.clock,
             self.cluster,
             self.swim,
@@ -240,13 +240,13 @@ class Node:
             self.advertising.host_epoch = epoch
             self.advertising.publish_soon()
         self.boot_epoch = epoch
-        self.cluster.live_in(epoch)
+        self.cluster.set_boot_epoch(epoch)
         self.persist([put_epoch(epoch)])
         message = f"the state directory is an older copy: peers saw a later agent start; continuing as start {epoch}"
         self.events.tell("storage", message)
         self.evaluate_all()
 
-    def take_over(
+    def complete_join(
         self,
         issuer: Peer,
         tls_key: str,
@@ -255,17 +255,17 @@ class Node:
         refused: Callable[[str], None],
     ) -> None:
         """Join the cluster that approved this node's join request, or call ``refused`` if that is now impossible."""
-        obstacle = None if approval.cluster == self.standing.ledger.cluster else self.why_not_join()
+        obstacle = None if approval.cluster == self.standing.ledger.cluster else self.join_error()
         if obstacle is not None:  # The node gained a deployment or a peer after it sent the join request.
             refused(str(obstacle))
             return
         is_another = approval.cluster != self.standing.ledger.cluster
-        self.trust.take_over(issuer, tls_key, approval, entered, refused)
+        self.trust.complete_join(issuer, tls_key, approval, entered, refused)
         if is_another:
             self.upgrade.join()
             self.write_upgrade()
 
-    def why_not_join(self) -> CommandError | None:
+    def join_error(self) -> CommandError | None:
         """Return the error that prevents this node from joining another cluster, or None if it can join."""
         others = sum(m.node != self.node and m.status is not Status.LEFT for m in self.swim.members())
         if others:
@@ -302,7 +302,7 @@ class Node:
         if writes:
             self.persist(writes)
 
-    def heard_too_old(self, deployment: DeploymentId, format: int) -> None:
+    def report_unsupported_format(self, deployment: DeploymentId, format: int) -> None:
         """Log a rate-limited event that this Gary version is too old to read a deployment's data format."""
         if format > formats.READS and self._told_too_old.allows(deployment, self.clock.now):
             held = self.deployments.get(deployment)
@@ -313,21 +313,21 @@ class Node:
             )
             self.events.tell("upgrade", message)
 
-    def cast_out(self, node: NodeId) -> None:
+    def remove_expelled(self, node: NodeId) -> None:
         """Remove an expelled node from the membership list and from all deployments."""
         self.cluster.expel(node)
         self.perform_swim(self.swim.expel(node, self.clock.now))
         self.requests.gone(node)
         self.members_changed(node, NodeChange.WENT)
 
-    def cut(self, node: NodeId) -> None:
+    def disconnect(self, node: NodeId) -> None:
         """Close the connections to an expelled node, and refuse new ones."""
         self.emit([Expel(node)])
 
     def known_members(self) -> Collection[NodeId]:
         return [member.node for member in self.swim.members()]
 
-    def standing_changed(self) -> None:
+    def announce_trust_state(self) -> None:
         """Announce to peers that this node's certificates, CA keys or trust ledger have changed."""
         self.swim.show(self.standing.ledger.digest)
         self.advertising.publish()
@@ -344,17 +344,17 @@ class Node:
 
     # The cluster
 
-    def data_are_told(self, deployment: DeploymentId) -> None:
+    def forget_retained_data(self, deployment: DeploymentId) -> None:
         """Delete the local record of a deployment's leftover volumes, because its document now lists them."""
         writes = self.retained_data.forget(deployment)
         if writes:
             self.persist(writes)
             self.advertising.publish_soon()
 
-    def owner_tells(self, node: NodeId, deployments: Sequence[DeploymentId]) -> None:
+    def record_peer_data(self, node: NodeId, deployments: Sequence[DeploymentId]) -> None:
         """Record the deployments for which peer ``node`` reports leftover volumes (none, if the peer was forgotten)."""
         before = self.retained_data.deployments
-        writes = self.retained_data.owner_tells(node, deployments, is_forgotten=not self.cluster.knows(node))
+        writes = self.retained_data.record_peer_data(node, deployments, is_forgotten=not self.cluster.knows(node))
         if writes:
             self.persist(writes)
         if self.retained_data.deployments != before:
@@ -384,7 +384,7 @@ class Node:
         for id in list(self.deployments):
             for container in self.engines.containers(id):
                 self.engines.stop_container(id, container.labels.slot, container, ABANDONED_GRACE_S)
-            self.part_with(id)
+            self.leave_deployment(id)
 
     def leave_cluster(self, left: Callable[[], None]) -> None:
         """Leave the cluster and exit, so that the next start creates a single-node cluster.
@@ -461,17 +461,17 @@ class Node:
 
     def adopt(self, id: DeploymentId, document: Document) -> Deployment:
         """Add a deployment to this node from a document in memory. The caller must write the document to disk."""
-        self.parted.pop(id, None)
+        self.left_deployments.pop(id, None)
         # A queued deletion of an earlier copy would delete this document.
         self.write_queue.cancel(DropDocument(id))
         deployment = self.deployments[id] = Deployment(id, document, self, self.clock.now, is_restored=False)
         for node in document.state.holders:
             if node not in self.cluster.alive:
-                self.absentees.consider(node)
+                self.restart_grace.consider(node)
         self.advertising.publish()
         return deployment
 
-    def bury(self, deployment: DeploymentId, instances: Sequence[str]) -> None:
+    def drop_removed(self, deployment: DeploymentId, instances: Sequence[str]) -> None:
         """Drop a removed deployment from this node, and store a tombstone for its ``instances``."""
         name = self.deployments[deployment].name
         self._drop(deployment, self.tombstones.add(deployment, instances))
@@ -479,13 +479,13 @@ class Node:
             "removed", "the deployment was removed, and its containers on this node are gone", deployment=name
         )
 
-    def tell_removed(self, node: NodeId, deployment: DeploymentId) -> None:
+    def notify_removed(self, node: NodeId, deployment: DeploymentId) -> None:
         """Notify ``node`` of the instances of ``deployment`` that were permanently removed."""
         instances = self.tombstones.instances(deployment)
         proofs = tuple(proof_of_instance(instance, self.node, node) for instance in instances)
         self.outbox.send(node, Gone(deployment, tuple(map(digest, instances)), proofs))
 
-    def part_with(self, deployment: DeploymentId) -> None:
+    def leave_deployment(self, deployment: DeploymentId) -> None:
         """Leave a deployment that continues on other nodes, and delete its document here."""
         name, pending_deploy = self.deployments[deployment].name, self.deployments[deployment].pending_deploy
         self._drop(deployment)
@@ -495,9 +495,9 @@ class Node:
                 "from another node"
             )
             self.events.tell("deploy", message, deployment=name)
-        self.parted[deployment] = None
-        if len(self.parted) > PARTED_MAX:
-            del self.parted[next(iter(self.parted))]
+        self.left_deployments[deployment] = None
+        if len(self.left_deployments) > PARTED_MAX:
+            del self.left_deployments[next(iter(self.left_deployments))]
         self.events.tell("left", "this node no longer takes part in the deployment", deployment=name)
 
     def _drop(self, deployment: DeploymentId, *writes: Write) -> None:
@@ -521,10 +521,10 @@ class Node:
         """
         moved = [
             Home(move.to, slot, move.turn, 0, (), self.cluster.display_name(move.to))
-            for slot, move in state.turns.items()
-            if move.to and slot not in state.at_home
+            for slot, move in state.latest_moves.items()
+            if move.to and slot not in state.home_by_slot
         ]
-        stated = [home for home in state.at_home.values() if home.node != self.node]
+        stated = [home for home in state.home_by_slot.values() if home.node != self.node]
         others = [home for home in (*stated, *moved) if state.is_removed and home.node not in self.cluster.expelled]
         elsewhere = {home.slot for home in others}
         own = [replace(home, node="") for home in state.data_at(self.node).values() if home.slot not in elsewhere]

@@ -18,7 +18,7 @@ HIDDEN = "hidden"
 
 
 @dataclass(frozen=True, slots=True)
-class Sought:
+class HashedPath:
     """A path to search for, given as salted hashes.
 
     Content larger than ``size_bytes_max`` cannot be a copy of the user's files, and is not read.
@@ -36,14 +36,14 @@ class Search(IoRequest[tuple[str, ...]]):
     """
 
     salt: str
-    sought: tuple[Sought, ...]
+    sought: tuple[HashedPath, ...]
     policy: Policy
 
 
-def veiled(salt: str, text: str) -> str:
+def salted_hash(salt: str, text: str) -> str:
     return hashlib.sha256(f"{salt}\0{text}".encode(errors="surrogatepass")).hexdigest()[:32]
 
 
 def trail(salt: str, path: str) -> tuple[str, ...]:
     """Return a salted hash for each parent directory of the absolute, normalised ``path``, and for the path itself."""
-    return tuple(veiled(salt, prefix) for prefix in accumulate(f"/{name}" for name in path.split("/") if name))
+    return tuple(salted_hash(salt, prefix) for prefix in accumulate(f"/{name}" for name in path.split("/") if name))

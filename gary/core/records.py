@@ -259,12 +259,12 @@ def drop_failure(deployment: DeploymentId, slot: Slot) -> Write:
 # Trust
 
 
-def has_standing(records: Records) -> bool:
+def has_trust_state(records: Records) -> bool:
     """Whether the node has a stored CA and certificate, and so belongs to a cluster, even a single-node one."""
     return {_ROOT, _TLS} <= records.keys()
 
 
-def drop_standing() -> list[Write]:
+def drop_trust_state() -> list[Write]:
     return [DeleteRecord(Table.TRUST, _ROOT), DeleteRecord(Table.TRUST, _TLS)]
 
 

@@ -257,7 +257,7 @@ class RemoteResponder:
         self._send(response)
 
 
-class Serving:
+class RequestServer:
     """The server side of requests from other nodes. It tracks active and recent requests to detect duplicates."""
 
     def __init__(self) -> None:

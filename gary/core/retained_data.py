@@ -61,7 +61,9 @@ class RetainedData:
         kept = [replace(home, sources=tuple(sorted(home.sources))) for home in left if home.node or home.sources]
         return self.remember(deployment, kept) or self.forget(deployment)
 
-    def owner_tells(self, node: NodeId, deployments: Collection[DeploymentId], *, is_forgotten: bool) -> list[Write]:
+    def record_peer_data(
+        self, node: NodeId, deployments: Collection[DeploymentId], *, is_forgotten: bool
+    ) -> list[Write]:
         """Record the ``deployments`` for which peer ``node`` advertises leftover volumes. Return the disk writes.
 
         Volumes that the peer stops advertising count as deleted, unless gossip has merely forgotten the peer.

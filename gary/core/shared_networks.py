@@ -80,7 +80,7 @@ class SharedNetworks:
         for id, deployment in sorted(self._deployments.items()):
             state = deployment.network_state
             if state.shared:
-                slots = deployment.keeper.slots_here(state)
+                slots = deployment.slot_supervisor.slots_here(state)
                 for network, guest in guests(id, state, deployment.view(), slots):
                     yield self._enrolment.id_of(network.external_name), network, guest
 
@@ -120,13 +120,11 @@ class SharedNetworks:
             return
         self._asks += 1
         for id, key in sorted(missing.items()):
-            ask_to_be_let_in(self._node, self._cluster, self._outbox, id, key, self._asks)
+            request_access(self._node, self._cluster, self._outbox, id, key, self._asks)
         self._clock.after(ASK_AGAIN_S, self._ask)
 
 
-def ask_to_be_let_in(
-    here: NodeId, cluster: Cluster, outbox: Outbox, id: DeploymentId, instance: str, turn: int
-) -> None:
+def request_access(here: NodeId, cluster: Cluster, outbox: Outbox, id: DeploymentId, instance: str, turn: int) -> None:
     """Request access to the shared network or secret ``id`` by proving knowledge of its ``instance`` id.
 
     Each ``turn`` sends the request to different members.

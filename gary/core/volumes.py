@@ -12,7 +12,7 @@ from gary.core.io_requests import IoRequests, ListVolumes, RemoveVolume, Volumes
 
 COUNT_AGAIN_S = 30.0
 """How long cached volume sizes stay valid."""
-PATIENCE_S = 0.5
+SIZES_TIMEOUT_S = 0.5
 """How long a status request waits for fresh volume sizes."""
 
 
@@ -46,7 +46,7 @@ class Volumes:
         self._waiting.append(on_sizes)
         if len(self._waiting) == 1:
             self._count_again_at = float("inf")  # Start no other computation until this one ends.
-            self._clock.after(PATIENCE_S, lambda now: self._report_sizes())
+            self._clock.after(SIZES_TIMEOUT_S, lambda now: self._report_sizes())
             self.look(lambda seen: None, with_sizes=True)
 
     def _counted(self, seen: VolumesSeen) -> None:

@@ -24,10 +24,10 @@ from gary.core.certificate_requests import (
     CreateCa,
     Examine,
     GuestCertified,
+    IssuerRequest,
+    IssuerResponse,
     Keys,
     MakeKeys,
-    NotaryAnswer,
-    NotaryRequest,
     RotateCa,
     decode_request,
     encode_answer,
@@ -60,7 +60,7 @@ def _answer(request: bytes) -> bytes:
         return encode_refusal(f"{type(error).__name__}: {error}")
 
 
-def answer(request: NotaryRequest) -> NotaryAnswer:
+def answer(request: IssuerRequest) -> IssuerResponse:
     """Create or verify the requested keys and certificates. Raises ``ValueError`` or ``TypeError`` on invalid input."""
     from cryptography.hazmat.primitives.asymmetric import ec
 

@@ -28,7 +28,7 @@ from gary import __version__
 from gary.api.metrics import Metrics
 from gary.api.replies import Replies
 from gary.api.server import Api
-from gary.config import AgentConfig, advertised_address, content_ports, own_host, split_address
+from gary.config import AgentConfig, advertised_address, content_ports, local_address, split_address
 from gary.core.agent import Agent, Settings
 from gary.core.boot import Boot, boot, refused
 from gary.core.effects import (
@@ -60,7 +60,7 @@ from gary.daemon.mounts import Files, FilesRequest
 from gary.errors import GaryError, StorageFailed, error_in
 from gary.identity import NodeId
 from gary.network.base import HostNetwork, NetworkFailed, NetworkSettings, load_network
-from gary.runtime import linux
+from gary.runtime import linux_processes
 from gary.runtime.base import Capacity, ContainerRuntime, NetworkRuntime, ProgramRuntime, load_runtime
 from gary.runtime.errors import EngineUnavailable, RuntimeFailure
 from gary.storage.base import Storage, Stored, Table
@@ -311,7 +311,7 @@ class Daemon:
     def _host_of(self, node: str) -> str | None:
         assert self._agent is not None
         if node == self._node:
-            return own_host(self._config)
+            return local_address(self._config)
         member = self._agent.swim.member(node)
         return split_address(member.address)[0] if member is not None and member.status.live else None
 
@@ -616,7 +616,7 @@ async def _serve(config: AgentConfig) -> int:
 def _boot_id() -> str:
     """Return the kernel's boot ID, or an empty string. Without it, a reboot looks like a restart of the agent."""
     try:
-        return linux.boot()
+        return linux_processes.boot()
     except OSError as error:
         _log.warning("cannot read the kernel's boot id: %s", error)
         return ""

@@ -20,9 +20,9 @@ from gary.runtime.errors import RuntimeFailure
 from gary.runtime.images import ImageRuntime
 from gary.spec import Origin
 from gary.transfer.base import Content, Image, Ticket
+from gary.transfer.blob_store import Store
 from gary.transfer.errors import TransferFailed
 from gary.transfer.ipc import Admit, Get, Setup, Sweep
-from gary.transfer.store import Store
 from gossip.transport import Credentials
 
 UNCLAIMED_S = 900.0

@@ -25,8 +25,8 @@ from gary.core.io_requests import (
     VolumesSeen,
 )
 from gary.daemon.certificate_issuer import CertificateIssuer, IssuerFailed
-from gary.daemon.inspection import dial, inspect_disk, try_port
-from gary.daemon.join_transport import JoinConnectionFailed, knock
+from gary.daemon.host_diagnostics import dial, inspect_disk, try_port
+from gary.daemon.join_transport import JoinConnectionFailed, send_join_request
 from gary.daemon.peer_addresses import Endpoints
 from gary.network.base import HostNetwork, NetworkFailed, Wanted
 from gary.runtime.base import ContainerRuntime, NetworkRuntime, Volume, VolumeRuntime
@@ -62,7 +62,7 @@ class IoHandler:
         try:
             match request:
                 case SendJoinRequest():
-                    return await knock(self._make_transport, request)
+                    return await send_join_request(self._make_transport, request)
                 case InstallCredentials(credentials):
                     await self._transport.renew(credentials)
                     return None

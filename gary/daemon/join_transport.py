@@ -33,7 +33,7 @@ class _ReplyReceiver:
             self.answer.set_exception(JoinConnectionFailed(reason))
 
 
-async def knock(make_transport: TransportFactory, request: SendJoinRequest) -> bytes:
+async def send_join_request(make_transport: TransportFactory, request: SendJoinRequest) -> bytes:
     """Send a join request and return the response, retrying after a disconnect. Raises ``JoinConnectionFailed``."""
     try:
         async with asyncio.timeout(ANSWER_WAIT_S):

@@ -84,7 +84,7 @@ class Files:
     def _host(self) -> HostFiles:
         """Return the ``HostFiles``, imported on first use to save memory on hosts without mounted files."""
         from gary.mounts.host import HostFiles
-        from gary.transfer.store import Store
+        from gary.transfer.blob_store import Store
 
         free_bytes = self._config.disk_free_mb * 10**6
         return HostFiles(self.places, Store(self._config.content_dir, free_bytes), free_bytes)

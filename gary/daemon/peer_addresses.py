@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
-from gary.daemon.inspection import resolved
+from gary.daemon.host_diagnostics import resolved
 from gary.network.base import Peer
 
 FIRST_WAIT_S = 5.0

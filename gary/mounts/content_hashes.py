@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-from gary.spec.data import EMPTY, FILE, TREE, UNKNOWN
+from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN
 
 SIZE_BYTES_MAX = 1 << 30
 FREE_ENTRIES = 20_000
@@ -22,8 +22,9 @@ _PIECE_BYTES = 2**16
 _PLACEHOLDERS = frozenset({b".gitkeep", b".gitignore", b".keep", b"lost+found"})
 
 
-def imprint(path: Path, size_bytes_max: int = SIZE_BYTES_MAX, deadline: float = math.inf) -> str:
-    """Return the content hash of a file or directory (see ``Mount.imprint``), or an empty string if it is missing.
+def content_hash_of(path: Path, size_bytes_max: int = SIZE_BYTES_MAX, deadline: float = math.inf) -> str:
+    """Return the content hash of a file or directory (see ``Mount.imprint``), or an empty string if it is
+    missing.
 
     Returns ``UNKNOWN`` if the path is unreadable or larger than ``size_bytes_max``, or if a directory cannot be hashed
     by ``deadline``, a ``time.monotonic`` value.

@@ -32,14 +32,14 @@ from gary.mounts.archives import (
     unpack,
     write,
 )
-from gary.mounts.content_hashes import imprint
+from gary.mounts.content_hashes import content_hash_of
 from gary.mounts.directories import MountDirs
 from gary.mounts.errors import MountError
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
-from gary.spec.data import EMPTY, FILE, TREE, has_home, is_seeded
+from gary.spec.host_data import EMPTY, FILE, TREE, has_home, has_initial_contents
 from gary.spec.limits import CREATE_HOST_PATH
+from gary.transfer.blob_store import SHA256, Store
 from gary.transfer.errors import TransferFailed
-from gary.transfer.store import SHA256, Store
 
 _USES = ".uses"
 _PATH_LOCK_COUNT = 64
@@ -88,7 +88,7 @@ class HostFiles:
                     path = self._prepare_read_only(deployment, fingerprint, mount.payload)
                     shared = tuple("z" if flag == "Z" else flag for flag in prepared[mount].flags)
                     prepared[mount] = replace(prepared[mount], source=str(path), flags=shared)
-                elif is_seeded(service, mount):
+                elif has_initial_contents(service, mount):
                     with self._path_locks[hash(mount.source) % _PATH_LOCK_COUNT]:
                         self._prepare_writable(deployment, service, mount, may_seed=mount.source in seedable)
         for source, base in creatable:  # Do this last: a mount that was initialized above may be the parent.
@@ -199,7 +199,7 @@ class HostFiles:
         """Replace a mounted file with its new upload if it is unchanged since an earlier deploy. Keep its owner."""
 
         def is_outdated() -> bool:
-            return (found := imprint(path)).startswith(FILE) and found in outdated and not path.is_symlink()
+            return (found := content_hash_of(path)).startswith(FILE) and found in outdated and not path.is_symlink()
 
         if is_outdated():
             self._check_outside(path)
@@ -272,7 +272,7 @@ def plain_mount(service: Service, mount: Mount, seedable: Collection[str]) -> Mo
     Drops ``create_host_path`` where uploaded files or existing data are expected, so that the engine does not create an
     empty directory in their place.
     """
-    has_data = is_seeded(service, mount) and mount.source not in seedable
+    has_data = has_initial_contents(service, mount) and mount.source not in seedable
     barred = (CREATE_HOST_PATH,) if mount.payload or has_data else ()
     flags = tuple(flag for flag in mount.flags if flag not in barred)
     return replace(mount, beside="", payload=None, imprint="", replaces=(), flags=flags)

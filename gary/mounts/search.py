@@ -12,9 +12,9 @@ from itertools import islice
 from pathlib import Path
 
 from gary.core.host_policy import HostUse, Policy
-from gary.core.path_search import HIDDEN, Search, Sought, veiled
-from gary.mounts.content_hashes import SIZE_BYTES_MAX, imprint
-from gary.spec.data import lies_in
+from gary.core.path_search import HIDDEN, HashedPath, Search, salted_hash
+from gary.mounts.content_hashes import SIZE_BYTES_MAX, content_hash_of
+from gary.spec.host_data import is_within
 
 LISTED_MAX = 100_000
 """The maximum number of entries to examine in each parent directory of the path."""
@@ -31,12 +31,12 @@ def search(request: Search) -> tuple[str, ...]:
     return tuple(_content_hash(request, sought, deadline) for sought in request.sought)
 
 
-def _content_hash(request: Search, sought: Sought, deadline: float) -> str:
+def _content_hash(request: Search, sought: HashedPath, deadline: float) -> str:
     path = "/"
     for step in sought.trail:
         entry = _entry(path, request.salt, step)
         if entry is None:
-            leads_to_allowed = any(lies_in(allowed, path) for allowed in request.policy.bind_dirs)
+            leads_to_allowed = any(is_within(allowed, path) for allowed in request.policy.bind_dirs)
             return HIDDEN if leads_to_allowed or not _is_declined(request.policy, path) else ""
         if not entry:
             return ""
@@ -44,7 +44,7 @@ def _content_hash(request: Search, sought: Sought, deadline: float) -> str:
     if _is_declined(request.policy, path):
         return ""
     # An empty hash here means a dangling symbolic link, perhaps to a disk that is not mounted.
-    return imprint(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX), deadline) or HIDDEN
+    return content_hash_of(Path(path), min(sought.size_bytes_max, SIZE_BYTES_MAX), deadline) or HIDDEN
 
 
 def _is_declined(policy: Policy, path: str) -> bool:
@@ -61,7 +61,9 @@ def _entry(directory: str, salt: str, step: str) -> str | None:
     """
     try:
         with os.scandir(directory) as entries:
-            found = next((entry.path for entry in islice(entries, LISTED_MAX) if veiled(salt, entry.path) == step), "")
+            found = next(
+                (entry.path for entry in islice(entries, LISTED_MAX) if salted_hash(salt, entry.path) == step), ""
+            )
             return found or ("" if next(entries, None) is None else None)
     except (FileNotFoundError, NotADirectoryError, PermissionError):
         return None  # For example, another user's home directory when the agent is not root.

@@ -57,7 +57,7 @@ class Direction:
         return Direction(self.protocol, self.target, self.target_port, self.source, self.source_port)
 
 
-def forget_flows(marks: Iterable[int]) -> None:
+def delete_flows(marks: Iterable[int]) -> None:
     """Delete the conntrack entries with these marks in the calling thread's network namespace. Raises ``OSError``."""
     for mark in marks:
         body = _FAMILY + _number(_MARK, mark) + _number(_MARK_MASK, 0xFFFFFFFF)
@@ -65,7 +65,7 @@ def forget_flows(marks: Iterable[int]) -> None:
             raise OSError("unexpected response from the kernel to a conntrack delete request")
 
 
-def forget_misdirected(targets: Mapping[int, int], destination: IPv4Address) -> None:
+def delete_misdirected_flows(targets: Mapping[int, int], destination: IPv4Address) -> None:
     """Delete the conntrack entries of UDP flows to published ports that bypass the current NAT rule.
 
     ``targets`` maps each host port to its correct port at ``destination``. Such a flow started before the rule existed,

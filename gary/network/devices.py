@@ -10,8 +10,8 @@ from typing import Any, Final
 
 from gary.network.base import NetworkSettings, PrivateNetwork, Taken, network_at, router_of
 
-_LEG_PREFIX: Final = "n-"
-HOST_LEG: Final = f"{_LEG_PREFIX}host"
+_VETH_PREFIX: Final = "n-"
+HOST_VETH: Final = f"{_VETH_PREFIX}host"
 """The name of the router's end of the veth pair to the host, which carries traffic from published ports."""
 _INGRESS_SOURCES: Final = IPv4Network("240.0.0.0/16")
 """Source addresses that encode a published port. They are reserved (RFC 1112) and used only between host and router."""
@@ -36,9 +36,9 @@ def mac_address(tunnel_port: int) -> str:
     return f"02:67:61:72:{tunnel_port >> 8:02x}:{tunnel_port & 0xFF:02x}"
 
 
-def leg(network_id: str) -> str:
+def router_veth(network_id: str) -> str:
     """Return the name of the router's end of the veth pair between the router and a network's bridge."""
-    return f"{_LEG_PREFIX}{network_id}"
+    return f"{_VETH_PREFIX}{network_id}"
 
 
 def ingress_source(host_port: int) -> IPv4Address:
@@ -67,8 +67,8 @@ class Devices:
     routes: frozenset[str] = frozenset()
 
     @property
-    def legs(self) -> frozenset[str]:
-        return frozenset(name for name in self.links if name.startswith(_LEG_PREFIX))
+    def veths(self) -> frozenset[str]:
+        return frozenset(name for name in self.links if name.startswith(_VETH_PREFIX))
 
 
 def wanted_devices(networks: Sequence[PrivateNetwork], tunnel: str, mtu: int, to_host: IPv4Interface) -> Devices:
@@ -78,20 +78,20 @@ def wanted_devices(networks: Sequence[PrivateNetwork], tunnel: str, mtu: int, to
     devices accept larger packets than containers do, so routes to containers are limited to the tunnel's MTU.
     """
     has_ingress = any(network.ingress for network in networks)
-    mtus = {tunnel: mtu, **{leg(network.id): _veth_mtu(mtu) for network in networks}}
-    mtus |= {HOST_LEG: _veth_mtu(mtu)} if has_ingress else {}
+    mtus = {tunnel: mtu, **{router_veth(network.id): _veth_mtu(mtu) for network in networks}}
+    mtus |= {HOST_VETH: _veth_mtu(mtu)} if has_ingress else {}
     own = [(network, subnet) for network in networks for subnet in network.subnets]
     host_routes = [
-        f"{to_host.network} dev {HOST_LEG} src {to_host.ip}",
-        f"{_INGRESS_SOURCES} dev {HOST_LEG} via {to_host.network[0]}",
+        f"{to_host.network} dev {HOST_VETH} src {to_host.ip}",
+        f"{_INGRESS_SOURCES} dev {HOST_VETH} via {to_host.network[0]}",
     ]
     return Devices(
         links=frozenset(mtus),
         running=frozenset(f"dev {name} mtu {mtu}" for name, mtu in mtus.items()),
         addresses=frozenset(
             [
-                *([f"{to_host} dev {HOST_LEG}"] if has_ingress else []),
-                *(f"{router_of(network.subnets[0])}/32 dev {leg(network.id)}" for network in networks),
+                *([f"{to_host} dev {HOST_VETH}"] if has_ingress else []),
+                *(f"{router_of(network.subnets[0])}/32 dev {router_veth(network.id)}" for network in networks),
             ]
         ),
         routes=frozenset(
@@ -99,7 +99,7 @@ def wanted_devices(networks: Sequence[PrivateNetwork], tunnel: str, mtu: int, to
                 f"default dev {tunnel}",
                 *(host_routes if has_ingress else []),
                 *(
-                    f"{subnet} dev {leg(network.id)} src {router_of(network.subnets[0])} mtu lock {mtu}"
+                    f"{subnet} dev {router_veth(network.id)} src {router_of(network.subnets[0])} mtu lock {mtu}"
                     for network, subnet in own
                 ),
             ]
@@ -141,19 +141,19 @@ def taken(listed_routes: str) -> list[Taken]:
     return [entry for entry in found if entry.addresses.prefixlen >= _PREFIX_MIN]
 
 
-def new_leg(network_id: str, settings: NetworkSettings) -> str:
+def add_bridge_veth(network_id: str, settings: NetworkSettings) -> str:
     """Return the ``ip -batch`` line, run on the host, that creates the veth pair between the router and a bridge."""
     mtu = _veth_mtu(settings.mtu)
     return (
         f"link add name {port(network_id, settings.port)} mtu {mtu} type veth "
-        f"peer name {leg(network_id)} address {mac_address(settings.port)} mtu {mtu} netns {settings.namespace}"
+        f"peer name {router_veth(network_id)} address {mac_address(settings.port)} mtu {mtu} netns {settings.namespace}"
     )
 
 
-def new_cable(device: str, settings: NetworkSettings) -> str:
+def add_host_veth(device: str, settings: NetworkSettings) -> str:
     """Return the ``ip -batch`` line that creates the veth pair between the host (named ``device``) and the router."""
     mtu = _veth_mtu(settings.mtu)
-    return f"link add name {device} mtu {mtu} type veth peer name {HOST_LEG} mtu {mtu} netns {settings.namespace}"
+    return f"link add name {device} mtu {mtu} type veth peer name {HOST_VETH} mtu {mtu} netns {settings.namespace}"
 
 
 def changes(present: Devices, wanted: Devices) -> list[str]:
@@ -164,7 +164,7 @@ def changes(present: Devices, wanted: Devices) -> list[str]:
     meant for busy routers.
     """
     down = sorted(wanted.running - present.running)
-    superfluous = present.legs - wanted.links
+    superfluous = present.veths - wanted.links
     replaced = {route.split()[0] for route in wanted.routes - present.routes}
     unwanted = [route for route in present.routes - wanted.routes if route.split()[0] not in replaced]
     staying = [route for route in unwanted if route.split()[2] not in superfluous]

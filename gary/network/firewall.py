@@ -12,7 +12,7 @@ from itertools import product
 from typing import Final
 
 from gary.network.base import Ingress, PrivateNetwork, Wanted, router_of
-from gary.network.devices import HOST_LEG, ingress_source
+from gary.network.devices import HOST_VETH, ingress_source
 
 DNS_PORT: Final = 53
 
@@ -69,13 +69,13 @@ def ruleset(wanted: Wanted) -> str:
                     for port in ingress
                     if port.replicas
                 ),
-                *([f"iifname {HOST_LEG} redirect"] if ingress else []),  # so that the input chain rejects it
+                *([f"iifname {HOST_VETH} redirect"] if ingress else []),  # so that the input chain rejects it
             ]
         ),
         passing=_rules(_forward_rules(wanted, [address.address for address in virtual if not address.replicas])),
         leaving=_rules(_postrouting_rules(wanted.networks)),
         port=DNS_PORT,
-        host=HOST_LEG,
+        host=HOST_VETH,
     )
 
 
@@ -109,7 +109,7 @@ def _marks(numbers: Iterable[int]) -> str:
 
 
 def _ingress_match(port: Ingress) -> str:
-    return f"iifname {HOST_LEG} ip saddr {ingress_source(port.host_port)} meta l4proto {port.protocol}"
+    return f"iifname {HOST_VETH} ip saddr {ingress_source(port.host_port)} meta l4proto {port.protocol}"
 
 
 def _dnat_rule(replicas: Sequence[str]) -> str:
@@ -136,8 +136,8 @@ def _forward_rules(wanted: Wanted, idle: Sequence[str]) -> list[str]:
     gone = _set(_merged([*lost, *idle]))
     refusals = [f"ip daddr {gone} reject with tcp reset", f"ip daddr {gone} reject"] if lost or idle else []
     unassigned = f"ip daddr != {_set(_merged(assigned))} reject with icmp type host-unreachable"
-    replies = f"oifname {HOST_LEG} ct state established,related accept"
-    cross_network = f"iifname != {HOST_LEG} ip saddr . ip daddr != {pairs} drop"
+    replies = f"oifname {HOST_VETH} ct state established,related accept"
+    cross_network = f"iifname != {HOST_VETH} ip saddr . ip daddr != {pairs} drop"
     return [replies, cross_network, *refusals, unassigned, "accept"]
 
 

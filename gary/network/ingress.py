@@ -23,11 +23,11 @@ from typing import Final
 
 from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork, bridge
 from gary.network.commands import ip, run, table_removal
-from gary.network.conntrack import forget_misdirected
+from gary.network.conntrack import delete_misdirected_flows
 from gary.network.devices import ingress_source
 from gary.network.firewall_watch import FirewallWatch
 from gary.network.forwarding import Forwarding, forward
-from gary.network.ipv6 import HostPort, Ipv6Proxies
+from gary.network.ipv6_proxy import HostPort, Ipv6Proxies
 
 _log = logging.getLogger(__name__)
 
@@ -198,7 +198,7 @@ class HostIngress:
         await run("nft", "-f", "-", stdin=text)
         if udp := {number: target for (protocol, number), target in self._targets.items() if protocol == "udp"}:
             try:
-                await asyncio.to_thread(forget_misdirected, udp, self._destination)
+                await asyncio.to_thread(delete_misdirected_flows, udp, self._destination)
             except OSError as error:
                 raise NetworkFailed(f"cannot reset the UDP flows of ingress ports: {error}") from error
         self._written = text, await run(*listing)

@@ -20,31 +20,31 @@ from typing import Final
 
 from gary.network.base import NetworkFailed, NetworkSettings, PrivateNetwork, Taken, Wanted, bridge
 from gary.network.bridge_filter import guard
-from gary.network.bridges import BridgeWatch
+from gary.network.bridge_watch import BridgeWatch
+from gary.network.checks import checked
 from gary.network.commands import PACKAGES, ip, missing
-from gary.network.conntrack import end_connections, forget_flows
+from gary.network.conntrack import delete_flows, end_connections
 from gary.network.devices import (
-    HOST_LEG,
+    HOST_VETH,
     Devices,
+    add_bridge_veth,
+    add_host_veth,
     changes,
-    leg,
-    new_cable,
-    new_leg,
     port,
     present_devices,
+    router_veth,
     taken,
     wanted_devices,
 )
-from gary.network.dns.names import Table
+from gary.network.dns.resolver import Table
 from gary.network.dns.supervisor import DnsSupervisor, table
 from gary.network.firewall import marked, marks, ruleset
 from gary.network.fragments import allow_fragments, remove_fragment_rules
 from gary.network.ingress import HostIngress
-from gary.network.local_agents import is_here, rules, with_neighbours
+from gary.network.local_agents import is_local_peer, rules, with_local_peers
 from gary.network.mtu_probe import largest_echo
 from gary.network.namespace import Namespace
-from gary.network.tunnel import Tunnel, host_links
-from gary.network.validation import checked
+from gary.network.wireguard import Tunnel, host_links
 
 _log = logging.getLogger(__name__)
 
@@ -69,8 +69,8 @@ class _Plan:
 
 def _plan(requested: Wanted) -> _Plan:
     valid, errors = checked(requested)
-    neighbours = [peer for peer in valid.peers if is_here(peer)]
-    valid = with_neighbours(valid, neighbours)
+    neighbours = [peer for peer in valid.peers if is_local_peer(peer)]
+    valid = with_local_peers(valid, neighbours)
     return _Plan(requested, valid, errors, ruleset(valid) + rules(valid, neighbours), table(valid.networks))
 
 
@@ -194,7 +194,7 @@ class LinuxNetwork:
             if self._namespace_id:
                 await self._dns.stop()
             self._done.clear()
-            await self._namespace.make()
+            await self._namespace.create()
             self._namespace_id = self._namespace.identity
 
     async def _update_dns(self) -> None:
@@ -207,7 +207,7 @@ class LinuxNetwork:
         await self._namespace.run("nft", "-f", "-", stdin=self._plan.firewall)
         now = marked(wanted)
         if gone := self._marks - now:
-            await self._namespace.inside(lambda: forget_flows(gone))
+            await self._namespace.inside(lambda: delete_flows(gone))
         self._marks = now
         lost = frozenset(subnet for peer in wanted.peers if peer.is_lost for subnet in peer.subnets)
         if new := lost - self._lost:
@@ -222,11 +222,11 @@ class LinuxNetwork:
         present = await self._list_devices()
         desired = wanted_devices(wanted.networks, self._tunnel.name, self._settings.mtu, self._ingress.router)
         if self._tunnel.name not in present.links:
-            await self._tunnel.make()
-        new = [network.id for network in wanted.networks if leg(network.id) not in present.links]
-        creations = {port(id, self._settings.port): new_leg(id, self._settings) for id in new}
-        if HOST_LEG in desired.links - present.links:
-            creations[self._ingress.device] = new_cable(self._ingress.device, self._settings)
+            await self._tunnel.create()
+        new = [network.id for network in wanted.networks if router_veth(network.id) not in present.links]
+        creations = {port(id, self._settings.port): add_bridge_veth(id, self._settings) for id in new}
+        if HOST_VETH in desired.links - present.links:
+            creations[self._ingress.device] = add_host_veth(self._ingress.device, self._settings)
         if creations:
             left = host_links() & creations.keys()  # left over from a namespace that was removed externally
             await ip([*(f"link delete dev {name}" for name in sorted(left)), *creations.values()])
@@ -234,7 +234,7 @@ class LinuxNetwork:
             await self._namespace.ip(lines)
 
     async def _set_peers(self) -> None:
-        await self._tunnel.tell(self._plan.valid.peers)
+        await self._tunnel.set_peers(self._plan.valid.peers)
 
     async def _list_devices(self) -> Devices:
         return present_devices(*(await self._namespace.ip(["address", "route"])).splitlines())

@@ -27,7 +27,7 @@ table arp gary {{
 """
 
 
-def is_here(peer: Peer) -> bool:
+def is_local_peer(peer: Peer) -> bool:
     """Whether the peer's endpoint is an address of this host. The kernel uses such an address as its own source."""
     address = peer.endpoint.rpartition(":")[0].strip("[]")
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
@@ -39,7 +39,7 @@ def is_here(peer: Peer) -> bool:
         return own == address or ip_address(address).is_loopback  # Debian maps the hostname to 127.0.1.1.
 
 
-def with_neighbours(wanted: Wanted, neighbours: Sequence[Peer]) -> Wanted:
+def with_local_peers(wanted: Wanted, neighbours: Sequence[Peer]) -> Wanted:
     """Return ``wanted`` with the subnets of peers on this same host treated as local, and without those peers."""
     subnets = [IPv4Network(subnet) for peer in neighbours for subnet in peer.subnets]
     networks = []

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address, IPv4Network
 
 from gary.network.base import Client, NetworkFailed, Peer, PrivateNetwork, Taken, Wanted, router_of
-from gary.network.validation import checked
+from gary.network.checks import checked
 
 
 @dataclass

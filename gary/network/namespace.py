@@ -48,7 +48,7 @@ class Namespace:
             return 0
         return found.st_ino if found.st_dev != _DIRECTORY.stat().st_dev else 0  # Unmounting leaves a plain file.
 
-    async def make(self) -> None:
+    async def create(self) -> None:
         """Create the namespace if it does not exist, and set its sysctls. Raises ``NetworkFailed``."""
         if not self.identity:
             self.path.unlink(missing_ok=True)

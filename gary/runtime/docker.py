@@ -43,7 +43,7 @@ from gary.runtime.base import (
     VolumeLabels,
 )
 from gary.runtime.docker_connection import NAME, REQUEST_S_MAX, Connection
-from gary.runtime.docker_errors import in_short
+from gary.runtime.docker_errors import shorten_error
 from gary.runtime.docker_images import REGISTRY_S_MAX, DockerImages
 from gary.runtime.docker_pulls import Pulls
 from gary.runtime.errors import (
@@ -59,8 +59,8 @@ from gary.runtime.errors import (
 )
 from gary.runtime.host import is_in_container, listening_ports, search_domains
 from gary.spec import Mount, MountType, Pin, PullPolicy, Service
-from gary.transfer.base import Image, Login
-from gary.transfer.engine import EngineError, Found
+from gary.transfer.base import Image, RegistryCredentials
+from gary.transfer.engine import EngineError, FoundImage
 
 START_S_MAX: Final = 120.0
 """Timeout for creating or starting a container. With a busy disk or slow DNS, either can take a minute."""
@@ -183,8 +183,8 @@ class DockerRuntime:
         listed = [summary for summary in read if summary is not None]
         present = {summary.id for summary in listed}
         self._details = {key: detail for key, detail in self._details.items() if key in present}
-        seen = [await self._container(summary) for summary in listed]
-        found = [container for container in seen if container is not None]
+        containers = [await self._container(summary) for summary in listed]
+        found = [container for container in containers if container is not None]
         if any(self._details[c.id].inferred_health and not c.is_paused for c in found if c.id in self._details):
             self._poll_soon()
         return sorted(found, key=lambda c: (c.name, c.id))
@@ -247,18 +247,18 @@ class DockerRuntime:
             try:
                 container_id = await (self._create_from(found, request) if found else self._create(request))
             except DockerError as error:
-                if api.says_name_taken(error.message):
+                if api.is_name_conflict_error(error.message):
                     present = await self._reuse_existing(request, runs=runs)
                     if present is not None:
                         return present
                     # The engine reserves a name shortly before the container appears and after it disappears.
                     await asyncio.sleep(attempt * REMOVAL_POLL_S)
-                elif not api.says_image_missing(error.message):
-                    raise StartRefused(in_short(error.message)) from error
+                elif not api.is_image_missing_error(error.message):
+                    raise StartRefused(shorten_error(error.message)) from error
                 elif not found and service.pull_policy is PullPolicy.NEVER:
                     raise ImageMissing(service.image, "pull_policy is never; load the image on this node") from error
                 elif found or pulled:
-                    raise ImageMissing(request.service.image, in_short(error.message)) from error
+                    raise ImageMissing(request.service.image, shorten_error(error.message)) from error
                 else:
                     await self._pulls.pull(service.image, service.platform)
                     pulled = True
@@ -266,8 +266,8 @@ class DockerRuntime:
                 return await (self._run(container_id, request) if runs else self._inspect_new(container_id))
         raise StartRefused(f"the engine is still creating or removing another container named {request.name!r}")
 
-    async def _find_pinned_image(self, service: Service, pin: Pin) -> Found | None:
-        await self._connection.greet()
+    async def _find_pinned_image(self, service: Service, pin: Pin) -> FoundImage | None:
+        await self._connection.connect()
         with self._connection.translated():
             return await self._images.find_for(service, pin)
 
@@ -283,7 +283,7 @@ class DockerRuntime:
                 return present
         raise ImageMissing(request.service.image, "the engine does not have the exact image version that was deployed")
 
-    async def _create_from(self, image: Found, request: StartRequest) -> str:
+    async def _create_from(self, image: FoundImage, request: StartRequest) -> str:
         """Create a container from the image's readable name, or from its id if the tag has just been moved."""
         container_id = await self._create(replace(request, service=replace(request.service, image=image.name)))
         async with self._connection.engine(START_S_MAX) as docker:
@@ -315,9 +315,9 @@ class DockerRuntime:
             for attachment in () if self._is_podman else request.attachments[:1]:
                 await self._ensure_network(docker, attachment)
                 docker_networks.attach(body, attachment, search_domains())
-                docker_networks.give_host_name(body, request.name)
+                docker_networks.set_hostname(body, request.name)
             if service.mac_address:
-                docker_networks.give_mac_address(body, service.mac_address, version)
+                docker_networks.set_mac_address(body, service.mac_address, version)
             if service.pre_stop:
                 body["Labels"][api.pre_stop_label(request.name)] = json.dumps(docker_hooks.executions(service.pre_stop))
             parameters = {"name": request.name} | ({"platform": service.platform} if service.platform else {})
@@ -347,7 +347,7 @@ class DockerRuntime:
         async with self._network_lock:
             name = bridge(attachment.network)
             present = await docker._query_json("networks", params={"filters": json.dumps({"name": [f"^{name}$"]})})
-            if any(docker_networks.is_as_wanted(network, attachment) for network in present):
+            if any(docker_networks.matches_attachment(network, attachment) for network in present):
                 return
             for network in present:  # The settings have changed. Deleting fails while the network is in use.
                 await self._delete_network(docker, network["Id"])
@@ -379,11 +379,11 @@ class DockerRuntime:
     async def _ensure_volumes(self, docker: aiodocker.Docker, request: StartRequest) -> Sequence[Mount]:
         """Create the container's missing volumes, and return its mounts with the volume names filled in."""
         image = await docker.images.inspect(quote(request.service.image, safe="/:@"))
-        mounts = docker_volumes.mounts_with(request.service.mounts, image)
+        mounts = docker_volumes.with_image_volumes(request.service.mounts, image)
         if all(mount.type is not MountType.VOLUME for mount in mounts):
             return mounts
         filters = docker_volumes.slot_filters(request.labels)
-        provision = docker_volumes.provide(
+        provision = docker_volumes.plan_volumes(
             request,
             mounts,
             await self._listed_volumes(docker),
@@ -406,14 +406,14 @@ class DockerRuntime:
         """
         for path in sorted({mount.source for mount in service.mounts if docker_mounts.needs_path(mount)}):
             if not await self._podman_sees(docker, path):
-                raise StartRefused(in_short(f"bind source path does not exist: {path}"))
+                raise StartRefused(shorten_error(f"bind source path does not exist: {path}"))
 
     async def _podman_sees(self, docker: aiodocker.Docker, path: str) -> bool:
         probe = {"Driver": "local", "DriverOpts": {"type": "bind", "device": path}}
         try:
             made = await docker._query_json("volumes/create", "POST", data=probe)
         except DockerError as error:
-            return not api.says_path_missing(error.message)
+            return not api.is_path_missing_error(error.message)
         await self._delete_volume(docker, made["Name"])
         return True
 
@@ -482,8 +482,8 @@ class DockerRuntime:
                 await docker.containers.container(container_id).start()
         except DockerError as error:
             await self.stop(container_id, 0)
-            refusal = PortTaken if api.says_port_taken(error.message) else StartRefused
-            raise refusal(in_short(error.message)) from error
+            refusal = PortTaken if api.is_port_in_use_error(error.message) else StartRefused
+            raise refusal(shorten_error(error.message)) from error
         if request.service.post_start:
             await self._run_post_start(container_id, request.service)
         container = await self._inspect_new(container_id)
@@ -515,7 +515,7 @@ class DockerRuntime:
             with self._connection.translated():
                 return await docker_hooks.run(self._request, container_id, bodies, limit_s)
         except DockerError as error:
-            return in_short(error.message)
+            return shorten_error(error.message)
 
     async def _request(self, method: str, path: str, body: object) -> Mapping[str, Any]:
         data, headers = None if body is None else json.dumps(body), {"Content-Type": "application/json"}
@@ -523,7 +523,7 @@ class DockerRuntime:
             self._connection.engine(START_S_MAX) as docker,
             docker._query(path, method, data=data, headers=headers) as answer,
         ):
-            return api.object_in(await answer.read())
+            return api.parse_json_object(await answer.read())
 
     async def _inspect_new(self, container_id: str) -> Container:
         """Inspect a container that was just created or started."""
@@ -543,13 +543,13 @@ class DockerRuntime:
         with self._connection.translated():
             return await self._images.look_at(name)
 
-    async def ask_registry(self, name: str, login: Login | None) -> Pin:
-        await self._connection.greet()
+    async def ask_registry(self, name: str, login: RegistryCredentials | None) -> Pin:
+        await self._connection.connect()
         with self._connection.translated():
             return await self._images.ask_registry(name, login)
 
-    async def pull(self, image: Image, login: Login | None) -> Pin:
-        await self._connection.greet()
+    async def pull(self, image: Image, login: RegistryCredentials | None) -> Pin:
+        await self._connection.connect()
         with self._connection.translated():
             return await self._images.pull(image, login)
 
@@ -600,10 +600,10 @@ class DockerRuntime:
                     await handle.stop(t=grace)
                 await handle.delete(force=True)
         except DockerError as error:
-            if api.says_being_removed(error.message):
+            if api.is_removal_in_progress_error(error.message):
                 await self._wait_until_removed(container_id)
             elif error.status != 404:
-                raise StopFailed(in_short(error.message)) from error
+                raise StopFailed(shorten_error(error.message)) from error
         for known in (self._details, self._warnings, self._runs):
             known.pop(container_id, None)
 
@@ -648,7 +648,7 @@ class DockerRuntime:
                 listed = await self._listed_volumes(docker)
                 containers = [entry._container for entry in await docker.containers.list(all=True)]
                 usage = await docker._query_json("system/df", params={"type": "volume"}) if with_sizes else {}
-                return docker_volumes.seen(listed, containers, docker_volumes.sizes_of(usage))
+                return docker_volumes.parse_volumes(listed, containers, docker_volumes.sizes_of(usage))
         except DockerError as error:
             raise EngineUnavailable(self.name, error.message) from error
 
@@ -685,7 +685,7 @@ class DockerRuntime:
         except DockerError as error:
             if error.status == 404:
                 raise ContainerMissing(container_id) from error
-            raise LogUnreadable(api.unreadable_log(error.message)) from error
+            raise LogUnreadable(api.log_error_message(error.message)) from error
 
     def _first_line_s(self, container_id: str, started_at_s: float) -> float:
         after_s, until_s = self._runs.get(container_id, (0.0, 0.0))

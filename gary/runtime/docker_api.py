@@ -26,7 +26,7 @@ from gary.runtime.base import (
     StartRequest,
     unread_reason,
 )
-from gary.runtime.docker_errors import in_short
+from gary.runtime.docker_errors import shorten_error
 from gary.runtime.errors import StartRefused
 from gary.spec import Device, DeviceRequest, Healthcheck, Port, Service
 from gary.spec.model import SettingValue
@@ -286,15 +286,15 @@ def _healthcheck(check: Healthcheck, written_defaults: Sequence[str]) -> dict[st
     return body
 
 
-def says_path_missing(message: str) -> bool:
+def is_path_missing_error(message: str) -> bool:
     return "no such file or directory" in message or "not a directory" in message
 
 
-def says_name_taken(message: str) -> bool:
+def is_name_conflict_error(message: str) -> bool:
     return "name" in message and "already in use" in message
 
 
-def says_image_missing(message: str) -> bool:
+def is_image_missing_error(message: str) -> bool:
     return any(part in message.lower() for part in ("no such image", "image not known", "the specified platform"))
 
 
@@ -304,24 +304,24 @@ def tagged(image: str) -> str:
     return image if ":" in last or "@" in last else f"{image}:latest"
 
 
-def says_being_removed(message: str) -> bool:
+def is_removal_in_progress_error(message: str) -> bool:
     return "removal of container" in message and "in progress" in message
 
 
-def unreadable_log(message: str) -> str:
+def log_error_message(message: str) -> str:
     """Convert the engine's error for a log request into a message for the user."""
     if "does not support reading" in message or "cannot read logs" in message:
         return (
             "its log driver does not support reading; look at the driver's destination, or set logging.driver to "
             "json-file"
         )
-    return in_short(message)
+    return shorten_error(message)
 
 
 def warning_in(created: Mapping[str, Any]) -> str:
     """Return the warnings in a ``containers/create`` response as one message, or an empty string if there are none."""
     warnings = " ".join(str(warning) for warning in created.get("Warnings") or ())
-    return f"the engine warns: {in_short(warnings)}" if warnings else ""
+    return f"the engine warns: {shorten_error(warnings)}" if warnings else ""
 
 
 def _discarded(body: Mapping[str, Any]) -> str:
@@ -339,7 +339,7 @@ def _discarded(body: Mapping[str, Any]) -> str:
 
 def progress_error(line: bytes) -> str:
     """Return the error in one line of a pull's progress stream. Empty if it has no error or is not JSON."""
-    progress = object_in(line)
+    progress = parse_json_object(line)
     return str(progress.get("error") or "")
 
 
@@ -354,7 +354,7 @@ class EngineEvent:
 
 def event_of(line: bytes) -> EngineEvent:
     """Parse one line of the engine's event stream. An invalid line gives an event with an empty container id."""
-    event = object_in(line)
+    event = parse_json_object(line)
     actor = event.get("Actor")
     if not isinstance(actor, dict):
         return EngineEvent("", ended=False, has_our_label=False)
@@ -366,7 +366,7 @@ def event_of(line: bytes) -> EngineEvent:
     )
 
 
-def object_in(line: bytes) -> dict[str, Any]:
+def parse_json_object(line: bytes) -> dict[str, Any]:
     """Parse a line as a JSON object. Return an empty dict if it is not one."""
     try:
         value = json.loads(line)
@@ -375,7 +375,7 @@ def object_in(line: bytes) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
-def says_port_taken(message: str) -> bool:
+def is_port_in_use_error(message: str) -> bool:
     return _PORT_TAKEN.search(message) is not None
 
 
@@ -569,7 +569,7 @@ def _reason(body: Mapping[str, Any], summary: Summary) -> str:
     if summary.state is ContainerState.EXITED and raw_state.get("OOMKilled"):
         return "the container was killed because it ran out of memory"
     if summary.state is not ContainerState.RUNNING:
-        return in_short(str(raw_state.get("Error") or ""))
+        return shorten_error(str(raw_state.get("Error") or ""))
     return docker_health.failure(body) if summary.health is Health.UNHEALTHY else ""
 
 

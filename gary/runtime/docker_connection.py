@@ -90,7 +90,7 @@ class Connection:
             for line in lines:
                 yield line
 
-    async def greet(self) -> None:
+    async def connect(self) -> None:
         """Connect to the engine and query its version, unless that has already been done."""
         async with self.engine(REQUEST_S_MAX):
             pass

@@ -47,7 +47,7 @@ _CAUSES: Final = (
 )
 
 
-def in_short(error: str) -> str:
+def shorten_error(error: str) -> str:
     """Reduce an engine error to one line with its cause, plus a hint if the cause is a known one.
 
     An unknown cause keeps the engine's wording, without the prefixes that each layer of the engine adds.

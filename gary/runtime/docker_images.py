@@ -15,13 +15,13 @@ from urllib.parse import quote, urlencode
 
 from gary.runtime import docker_api as api
 from gary.runtime import docker_registries as registries
-from gary.runtime.docker_errors import in_short
+from gary.runtime.docker_errors import shorten_error
 from gary.runtime.docker_pulls import RegistryStalled
 from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
 from gary.spec import Origin, Pin, Service, Variant
 from gary.transfer import image_identity
-from gary.transfer.base import Image, Login
-from gary.transfer.engine import Engine, EngineError, Found
+from gary.transfer.base import Image, RegistryCredentials
+from gary.transfer.engine import Engine, EngineError, FoundImage
 
 REGISTRY_S_MAX: Final = 8.0
 """Timeout for resolving a tag, which takes four or five registry requests. The engine's own is about 30 s."""
@@ -36,7 +36,7 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 SendRequest = Callable[[str, str, Mapping[str, str]], Awaitable[Any]]
 """Sends a request (method, target, headers) to the engine and returns the parsed JSON. Raises ``EngineError``."""
-PullByName = Callable[[str, str, Login | None], Awaitable[None]]
+PullByName = Callable[[str, str, RegistryCredentials | None], Awaitable[None]]
 """Pulls an image, given its name, platform and registry credentials. Raises ``ImageMissing``."""
 
 
@@ -81,10 +81,10 @@ class DockerImages:
     async def look_at(self, name: str) -> Pin | None:
         return await self._in_thread(lambda: self._engine.look(name))
 
-    async def find(self, image: Image) -> Found | None:
+    async def find(self, image: Image) -> FoundImage | None:
         return await self._in_thread(lambda: self._engine.find(image))
 
-    async def find_for(self, service: Service, pin: Pin) -> Found | None:
+    async def find_for(self, service: Service, pin: Pin) -> FoundImage | None:
         """Find the pinned image locally for the service's platform, which defaults to the engine's platform.
 
         If the pin has no variant for that platform, any other variant is accepted and runs under emulation.
@@ -97,8 +97,8 @@ class DockerImages:
                 return found
         return None
 
-    async def ask_registry(self, name: str, login: Login | None) -> Pin:
-        async def ask(login: Login | None) -> Pin:
+    async def ask_registry(self, name: str, login: RegistryCredentials | None) -> Pin:
+        async def ask(login: RegistryCredentials | None) -> Pin:
             if self._is_podman:
                 return await self._resolve_by_pulling(name, login)
             response = await self._query_registry(name, f"distribution/{_quoted(api.tagged(name))}/json", login)
@@ -113,7 +113,7 @@ class DockerImages:
                 raise
         return replace(await ask(login), origin=Origin.PRIVATE)
 
-    async def _query_registry(self, name: str, target: str, login: Login | None) -> Any:
+    async def _query_registry(self, name: str, target: str, login: RegistryCredentials | None) -> Any:
         try:
             async with asyncio.timeout(self._registry_s_max):
                 return await self._request("GET", target, registries.headers(login))
@@ -122,11 +122,11 @@ class DockerImages:
             raise _LookupTimeout(name, RegistryTrouble.OUT_OF_REACH, detail) from None
         except EngineError as error:
             is_refused = error.status in (401, 403)
-            trouble = RegistryTrouble.LOGIN_REFUSED if is_refused else registries.trouble_in(str(error))
-            detail = in_short(registries.without_secrets(str(error), login))
+            trouble = RegistryTrouble.LOGIN_REFUSED if is_refused else registries.classify_error(str(error))
+            detail = shorten_error(registries.without_secrets(str(error), login))
         raise RegistryFailure(name, trouble or RegistryTrouble.OUT_OF_REACH, detail)
 
-    async def _resolve_by_pulling(self, name: str, login: Login | None) -> Pin:
+    async def _resolve_by_pulling(self, name: str, login: RegistryCredentials | None) -> Pin:
         """Resolve a tag to a digest on Podman, which can do that only by pulling the tag.
 
         The tag is removed afterwards. Fails if the tag already exists locally, because the pull would move it.
@@ -152,7 +152,7 @@ class DockerImages:
                 await self._remove(api.tagged(name))
             return pin
 
-    async def _listed_by_podman(self, name: str, login: Login | None) -> list[Mapping[str, Any]]:
+    async def _listed_by_podman(self, name: str, login: RegistryCredentials | None) -> list[Mapping[str, Any]]:
         """Return the entries of an image's manifest list. Empty if it has no list, or if Podman cannot read it."""
         try:
             response = await self._query_registry(name, f"/v4.0.0/libpod/manifests/{_quoted(name)}/json", login)
@@ -162,7 +162,7 @@ class DockerImages:
             return []
         return list(response.get("manifests") or ())
 
-    async def pull(self, image: Image, login: Login | None) -> Pin:
+    async def pull(self, image: Image, login: RegistryCredentials | None) -> Pin:
         found = await self.find(image)
         id = "" if found is None else await self._exportable_config_digest(found, image)
         if found is None or not id:
@@ -174,7 +174,7 @@ class DockerImages:
         )
         return replace(image.pin, variants=tuple(variants))
 
-    async def _exportable_config_digest(self, found: Found, image: Image) -> str:
+    async def _exportable_config_digest(self, found: FoundImage, image: Image) -> str:
         """Return the digest of the image's configuration, or an empty string if the engine cannot export the image.
 
         An image that Gary 0.2 pulled may lack layers and so cannot be exported.
@@ -182,7 +182,7 @@ class DockerImages:
         exportable_id, id = await self._in_thread(lambda: self._engine.exportable(found.inspected, image.platform))
         return id if exportable_id == found.inspected["Id"] else ""
 
-    async def _pull_and_tag(self, image: Image, login: Login | None) -> tuple[Found, str]:
+    async def _pull_and_tag(self, image: Image, login: RegistryCredentials | None) -> tuple[FoundImage, str]:
         """Pull an image by digest, verify it and add Gary's tag. Return it with the digest of its configuration."""
         source = image_identity.name_at_registry(image)
         if not source:
@@ -190,7 +190,7 @@ class DockerImages:
                 image.name, "it was built locally and is in no registry; deploy again from the machine that built it"
             )
         other = await self._in_thread(lambda: self._engine.inspect(source))
-        is_ours = other is None or bool(image_identity.brought_digests(other, (source,)))
+        is_ours = other is None or bool(image_identity.pulled_digests(other, (source,)))
         if other and is_ours and image_identity.id_in(other) and not self._is_podman:
             await self._remove(source)  # In the classic image store, a digest refers to only one platform at a time.
         await self._pull_from_registry(image.name, source, image.platform, login)
@@ -221,13 +221,15 @@ class DockerImages:
             )
         return found, id
 
-    async def _pull_from_registry(self, name: str, source: str, platform: str, login: Login | None) -> None:
+    async def _pull_from_registry(
+        self, name: str, source: str, platform: str, login: RegistryCredentials | None
+    ) -> None:
         try:
             await self._pull(source, platform, login)
         except RegistryStalled as error:
             raise RegistryFailure(name, RegistryTrouble.OUT_OF_REACH, error.detail) from None
         except ImageMissing as error:
-            if trouble := registries.trouble_in(error.detail):
+            if trouble := registries.classify_error(error.detail):
                 raise RegistryFailure(name, trouble, error.detail) from None
             raise ImageMissing(name, error.detail) from None
 
@@ -286,18 +288,18 @@ class DockerImages:
     async def keep(self, needed: Collection[Image]) -> None:
         names = {image_identity.own_name(image) for image in needed}
         listed = await self._request("GET", "images/json", {})
-        spare = [entry for entry in listed if (own := image_identity.own_names_in(entry)) and names.isdisjoint(own)]
+        spare = [entry for entry in listed if (own := image_identity.gary_tags_in(entry)) and names.isdisjoint(own)]
         if not spare:
             return
         used = {found.inspected["Id"] for image in needed if (found := await self.find(image))}
         used |= {container["ImageID"] for container in await self._request("GET", "containers/json?all=1", {})}
         for entry in spare:
             if entry["Id"] not in used:
-                own = image_identity.own_names_in(entry)
+                own = image_identity.gary_tags_in(entry)
                 digests = (
                     []
                     if self._is_shared(entry)
-                    else image_identity.brought_digests(entry, image_identity.digests_in(entry))
+                    else image_identity.pulled_digests(entry, image_identity.digests_in(entry))
                 )
                 # Podman removes the whole image for a digest, possibly another platform's, so use the id.
                 for name in (*own, entry["Id"]) if digests and self._is_podman else (*digests, *own):
@@ -305,7 +307,7 @@ class DockerImages:
 
     def _is_shared(self, described: Mapping[str, Any]) -> bool:
         """Whether the image has a tag that Gary does not own, which removing one of its digests could also remove."""
-        others = set(image_identity.tags_in(described)).difference(image_identity.own_names_in(described))
+        others = set(image_identity.tags_in(described)).difference(image_identity.gary_tags_in(described))
         return any(self._is_podman or not tag.startswith(image_identity.HELD_PREFIX) for tag in others)
 
     async def _remove(self, name: str) -> None:

@@ -68,7 +68,7 @@ def attach(body: dict[str, Any], attachment: Attachment, host_domains: Sequence[
     body["NetworkingConfig"] = {"EndpointsConfig": {name: endpoint(attachment)}}
 
 
-def give_host_name(body: dict[str, Any], container: str) -> None:
+def set_hostname(body: dict[str, Any], container: str) -> None:
     """Set a default hostname that is derived from the container's name, so that other hosts can compute it.
 
     They cannot know Docker's default hostname, which is the container's id.
@@ -77,7 +77,7 @@ def give_host_name(body: dict[str, Any], container: str) -> None:
         body.setdefault("Hostname", default_host_name(container))
 
 
-def give_mac_address(body: dict[str, Any], address: str, api_version: tuple[int, int]) -> None:
+def set_mac_address(body: dict[str, Any], address: str, api_version: tuple[int, int]) -> None:
     """Set the container's MAC address on its first network in the ``containers/create`` request ``body``."""
     if api_version < _ENDPOINT_MAC_API:
         body["MacAddress"] = address
@@ -86,7 +86,7 @@ def give_mac_address(body: dict[str, Any], address: str, api_version: tuple[int,
         endpoints.setdefault(body["HostConfig"]["NetworkMode"], {})["MacAddress"] = address
 
 
-def is_as_wanted(present: Mapping[str, Any], attachment: Attachment) -> bool:
+def matches_attachment(present: Mapping[str, Any], attachment: Attachment) -> bool:
     """Whether an existing Docker network has the IP range and the ``internal`` setting that the attachment requires."""
     configured = (present.get("IPAM") or {}).get("Config") or ()
     has_addresses = any(entry.get("Subnet") == attachment.addresses for entry in configured)

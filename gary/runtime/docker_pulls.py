@@ -13,11 +13,11 @@ from typing import Final
 from aiodocker.exceptions import DockerError
 
 from gary.runtime import docker_registries
-from gary.runtime.docker_api import object_in, progress_error, tagged
+from gary.runtime.docker_api import parse_json_object, progress_error, tagged
 from gary.runtime.docker_connection import NAME, Connection
-from gary.runtime.docker_errors import in_short
+from gary.runtime.docker_errors import shorten_error
 from gary.runtime.errors import EngineUnavailable, ImageMissing
-from gary.transfer.base import Login
+from gary.transfer.base import RegistryCredentials
 
 UNPACKING_FACTOR: Final = 6
 """The timeout is this many times longer during extraction. A disk is usually just slow, and a retry starts over."""
@@ -40,8 +40,8 @@ class PullProgress:
         self._registry_s_max = registry_s_max
         self._layers: dict[str, str] = {}
 
-    def hear(self, line: bytes) -> None:
-        progress = object_in(line)
+    def feed(self, line: bytes) -> None:
+        progress = parse_json_object(line)
         layer, status = str(progress.get("id")), str(progress.get("status"))
         if status.startswith(_AWAITED + _FETCHED) and (layer in self._layers or len(self._layers) < LAYERS_MAX):
             self._layers[layer] = status
@@ -50,7 +50,7 @@ class PullProgress:
     def silence_s_max(self) -> float:
         return self._registry_s_max * (UNPACKING_FACTOR if self.is_unpacking() else 1)
 
-    def reason_to_give_up(self) -> str:
+    def timeout_message(self) -> str:
         """Return the error message for a pull that has reported no progress for ``silence_s_max`` seconds."""
         waited = f"{self.silence_s_max:g} s"
         if self.is_unpacking():
@@ -90,7 +90,7 @@ class Pulls:
         if not pull.cancelled():
             pull.exception()  # Mark the exception as retrieved, because no caller may be waiting any more.
 
-    async def pull_now(self, image: str, platform: str, login: Login | None = None) -> None:
+    async def pull_now(self, image: str, platform: str, login: RegistryCredentials | None = None) -> None:
         progress = PullProgress(self._silence_s_max)
         try:
             async with asyncio.timeout(progress.silence_s_max) as silence:
@@ -99,16 +99,16 @@ class Pulls:
                 headers = docker_registries.headers(login)
                 async with self._connection.stream("images/create", parameters, "POST", math.inf, headers) as content:
                     async for line in self._connection.lines(content):
-                        progress.hear(line)
+                        progress.feed(line)
                         silence.reschedule(loop.time() + progress.silence_s_max)
                         error = progress_error(line)
                         if error:
-                            raise ImageMissing(image, in_short(docker_registries.without_secrets(error, login)))
+                            raise ImageMissing(image, shorten_error(docker_registries.without_secrets(error, login)))
         except TimeoutError as error:
             failure = ImageMissing if progress.is_unpacking() else RegistryStalled
-            raise failure(image, progress.reason_to_give_up()) from error
+            raise failure(image, progress.timeout_message()) from error
         except DockerError as error:
-            raise ImageMissing(image, in_short(docker_registries.without_secrets(error.message, login))) from None
+            raise ImageMissing(image, shorten_error(docker_registries.without_secrets(error.message, login))) from None
 
     async def close(self) -> None:
         pulls = list(self._pulls.values())

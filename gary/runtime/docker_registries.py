@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from gary.runtime.errors import RegistryTrouble
 from gary.spec import Variant
-from gary.transfer.base import Login
+from gary.transfer.base import RegistryCredentials
 from gary.transfer.image_identity import platform_of
 
 _SECRETS: Final = ("password", "auth", "identitytoken", "registrytoken")
@@ -30,14 +30,14 @@ _ERROR_PATTERNS: Final = {
 }
 
 
-def headers(login: Login | None) -> dict[str, str]:
+def headers(login: RegistryCredentials | None) -> dict[str, str]:
     """Return the ``X-Registry-Auth`` header for the credentials. They never go into a URL, because engines log URLs."""
     if login is None:
         return {}
     return {"X-Registry-Auth": base64.urlsafe_b64encode(json.dumps(dict(login.fields)).encode()).decode()}
 
 
-def without_secrets(message: str, login: Login | None) -> str:
+def without_secrets(message: str, login: RegistryCredentials | None) -> str:
     """Redact credentials from an error message. The engine quotes the registry, which may echo the credentials."""
     if login is None:
         return message
@@ -47,7 +47,7 @@ def without_secrets(message: str, login: Login | None) -> str:
     return message
 
 
-def trouble_in(message: str) -> RegistryTrouble | None:
+def classify_error(message: str) -> RegistryTrouble | None:
     """Classify an engine's error message as a kind of registry error. Return None if the registry is not the cause."""
     return next((trouble for trouble, pattern in _ERROR_PATTERNS.items() if re.search(pattern, message.lower())), None)
 

@@ -44,7 +44,7 @@ def slot_filters(labels: Labels) -> dict[str, list[str]]:
     }
 
 
-def mounts_with(mounts: Sequence[Mount], image: Entry) -> tuple[Mount, ...]:
+def with_image_volumes(mounts: Sequence[Mount], image: Entry) -> tuple[Mount, ...]:
     """Return a service's mounts, plus an anonymous volume for each ``VOLUME`` of the image that they do not cover."""
     taken = {normpath(mount.target) for mount in mounts}
     declared = {normpath(target) for target in (image.get("Config") or {}).get("Volumes") or () if target[:1] == "/"}
@@ -52,7 +52,7 @@ def mounts_with(mounts: Sequence[Mount], image: Entry) -> tuple[Mount, ...]:
 
 
 @dataclass(frozen=True, slots=True)
-class Provision:
+class VolumePlan:
     """The volume plan for one container.
 
     ``mounts`` are its mounts, with the name of each volume filled in. ``missing`` has a ``volumes/create`` request body
@@ -63,14 +63,14 @@ class Provision:
     missing: tuple[dict[str, Any], ...]
 
 
-def provide(
+def plan_volumes(
     request: StartRequest,
     mounts: Iterable[Mount],
     volumes: Sequence[Entry],
     containers: Sequence[Entry],
     left: Mapping[str, str],
     new_name: Callable[[], str],
-) -> Provision:
+) -> VolumePlan:
     """Choose a volume for each of the container's volume mounts, and list the volumes that must be created.
 
     ``volumes`` are all volumes of the engine, and ``containers`` are the local containers of the same slot (replica).
@@ -100,7 +100,7 @@ def provide(
                 "file, or rename the volume in that file to start with an empty one"
             )
         provided.append(replace(mount, external_name=name))
-    return Provision(tuple(provided), tuple(missing))
+    return VolumePlan(tuple(provided), tuple(missing))
 
 
 def _has_same_driver(volume: Entry, mount: Mount) -> bool:
@@ -165,7 +165,9 @@ def _target_of(volume: Entry) -> str:
     return str((volume.get("Labels") or {}).get(LABEL_TARGET) or "")
 
 
-def seen(volumes: Iterable[Entry], containers: Iterable[Entry], sizes: Mapping[str, int]) -> tuple[Volume, ...]:
+def parse_volumes(
+    volumes: Iterable[Entry], containers: Iterable[Entry], sizes: Mapping[str, int]
+) -> tuple[Volume, ...]:
     """Parse the engine's volumes with their owners, sorted by name. ``containers`` are all containers of the engine.
 
     Gary 0.1 did not label volumes. Those are recognized by their names, or by the Gary containers that mount them.

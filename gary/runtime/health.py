@@ -9,7 +9,7 @@ from gary.spec import Healthcheck
 
 
 @dataclass(frozen=True, slots=True)
-class Findings:
+class HealthState:
     """A container's health and its number of consecutive failed checks. Those in the start period do not count."""
 
     health: Health = Health.STARTING
@@ -21,14 +21,14 @@ def is_checked(check: Healthcheck | None) -> bool:
     return check is not None and bool(check.test) and check.test[0] != "NONE"
 
 
-def after(findings: Findings, check: Healthcheck, passed: bool, age_s: float) -> Findings:
+def record_check(findings: HealthState, check: Healthcheck, passed: bool, age_s: float) -> HealthState:
     """Return the health state after one more check of a container that started ``age_s`` seconds ago.
 
     A passed check makes the container healthy and ends the start period. ``retries`` consecutive failures make it
     unhealthy. Failures in the start period do not count.
     """
     if passed:
-        return Findings(Health.HEALTHY)
+        return HealthState(Health.HEALTHY)
     if findings.health is Health.STARTING and age_s < check.start_period_s:
         return findings
     failures = findings.failures + 1
@@ -39,7 +39,7 @@ def after(findings: Findings, check: Healthcheck, passed: bool, age_s: float) ->
     )
 
 
-def pause_s(findings: Findings, check: Healthcheck, age_s: float) -> float:
+def next_check_delay_s(findings: HealthState, check: Healthcheck, age_s: float) -> float:
     """Return the number of seconds to wait before the next health check."""
     starting = findings.health is Health.STARTING and age_s < check.start_period_s
     interval = check.start_interval_s if starting and check.start_interval_s else check.interval_s

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from typing import Protocol, runtime_checkable
 
 from gary.spec import Pin
-from gary.transfer.base import Image, Login
+from gary.transfer.base import Image, RegistryCredentials
 
 
 @runtime_checkable
@@ -28,10 +28,10 @@ class ImageRuntime(Protocol):
         An image that was pulled from a registry has a digest, and is treated as private.
         """
 
-    async def ask_registry(self, name: str, login: Login | None) -> Pin:
+    async def ask_registry(self, name: str, login: RegistryCredentials | None) -> Pin:
         """Resolve an image name at its registry. Platform variants may lack image ids. Raises ``RegistryFailure``."""
 
-    async def pull(self, image: Image, login: Login | None) -> Pin:
+    async def pull(self, image: Image, login: RegistryCredentials | None) -> Pin:
         """Pull the image by digest unless it is present. Return its pin, with the variant's id and size.
 
         Raises ``RegistryFailure``, or ``ImageMissing`` if the registry is not the cause.

@@ -23,12 +23,12 @@ from pathlib import Path
 from typing import Final
 
 from gary.reasons import health_check_failed
-from gary.runtime import health, linux, logfiles
+from gary.runtime import health, linux_processes, logfiles
 from gary.runtime.base import Capacity, Container, ContainerState, Health, LogChunk, PublishedPort, StartRequest
 from gary.runtime.errors import ContainerMissing, EngineUnavailable, NameTaken, PortTaken, StartRefused, StopFailed
 from gary.runtime.host import listening_ports, memory_bytes
-from gary.runtime.programs import Program, check_ports, program_of, signal_number
-from gary.runtime.records import CorruptRecordError, Record, Records, Run
+from gary.runtime.process_commands import Program, check_ports, program_of, signal_number
+from gary.runtime.process_records import CorruptRecordError, Record, Records, Run
 from gary.spec import SpecError
 
 _log = logging.getLogger(__name__)
@@ -76,10 +76,14 @@ class ProcessRuntime:
         ``ports_in_use`` omits ports on which a container listens without declaring them, so its replacement can use
         them.
         """
-        live = [(record, run) for record, run in self._refresh() if run is not None and linux.is_alive(run.process)]
+        live = [
+            (record, run)
+            for record, run in self._refresh()
+            if run is not None and linux_processes.is_alive(run.process)
+        ]
         declared = {port.host for record, _ in live for port in record.service.ports}
         try:
-            undeclared = await asyncio.to_thread(linux.ports_of, [run.process for _, run in live]) - declared
+            undeclared = await asyncio.to_thread(linux_processes.ports_of, [run.process for _, run in live]) - declared
             return Capacity(
                 cpus=float(len(os.sched_getaffinity(0))),
                 memory_bytes=memory_bytes(),
@@ -121,7 +125,7 @@ class ProcessRuntime:
                 await asyncio.wait([self._stops[record.id]])
             elif not request.labels.satisfied_by(record.labels):
                 await self.stop(record.id, request.service.stop_grace_period_s)
-            elif not runs or (run is not None and linux.is_alive(run.process)):
+            elif not runs or (run is not None and linux_processes.is_alive(run.process)):
                 return _container(record, run)
             elif record.id in self._monitors:
                 # The monitor kills the previous run's leftover processes.
@@ -262,15 +266,15 @@ class ProcessRuntime:
         argv, environment = program.supervised(record.id, record.exit, signal_number(record.service.stop_signal))
         begins = logfiles.size_bytes(record.stdout), logfiles.size_bytes(record.stderr)
         try:
-            record.forget_run()
-            process = linux.spawn(argv, environment, record.stdout, record.stderr)
+            record.clear_run()
+            process = linux_processes.spawn(argv, environment, record.stdout, record.stderr)
         except (OSError, ValueError) as error:
             raise StartRefused(f"cannot spawn the process: {error}") from error
         run = Run(process, time.time(), begins)
         try:
-            record.write_down(run)
+            record.save_run(run)
         except OSError as error:
-            linux.send_to_group(process, signal.SIGKILL)
+            linux_processes.send_to_group(process, signal.SIGKILL)
             self._reap_later(process)
             raise StartRefused(f"cannot write the container's state directory: {error}") from error
         self._settled.discard(record.id)
@@ -283,13 +287,13 @@ class ProcessRuntime:
         if run is not None:
             if grace_s > 0:
                 await self._wait_for_program(record, run)
-                linux.send_to_group(run.process, signal_number(record.service.stop_signal))
+                linux_processes.send_to_group(run.process, signal_number(record.service.stop_signal))
                 try:
                     async with asyncio.timeout(grace_s):
-                        await linux.ended(run.process)
+                        await linux_processes.wait_for_exit(run.process)
                 except TimeoutError:
                     _log.info("container %s did not exit within %g s; killing it", record.name, grace_s)
-            linux.send_to_group(run.process, signal.SIGKILL)
+            linux_processes.send_to_group(run.process, signal.SIGKILL)
         try:
             await self._kill_leftovers(record, run)
             monitor = self._monitors.get(record.id)
@@ -305,9 +309,12 @@ class ProcessRuntime:
 
     async def _wait_for_program(self, record: Record, run: Run) -> None:
         """Wait until the supervising shell has started the program, because an earlier stop signal would be lost."""
-        leader = linux.command_line(run.process)
-        while linux.age_s(run.process) < STARTUP_S_MAX and linux.is_alive(run.process):
-            if any(linux.command_line(process) not in (b"", leader) for process in linux.marked(record.id)):
+        leader = linux_processes.command_line(run.process)
+        while linux_processes.age_s(run.process) < STARTUP_S_MAX and linux_processes.is_alive(run.process):
+            if any(
+                linux_processes.command_line(process) not in (b"", leader)
+                for process in linux_processes.marked(record.id)
+            ):
                 return
             await asyncio.sleep(STARTUP_S_MAX / 100)
 
@@ -323,10 +330,10 @@ class ProcessRuntime:
                 if _last_run(record) != run:
                     return  # Another runtime restarted the container, so these processes may belong to the new run.
                 for process in left:
-                    linux.send(process, signal.SIGKILL)
+                    linux_processes.send(process, signal.SIGKILL)
                 for process in left:
-                    await linux.ended(process)
-                    linux.reap(process)
+                    await linux_processes.wait_for_exit(process)
+                    linux_processes.reap(process)
 
     # Monitoring
 
@@ -342,15 +349,15 @@ class ProcessRuntime:
         """
         checks = asyncio.create_task(self._run_health_checks(record, run))
         try:
-            await linux.ended(run.process)
+            await linux_processes.wait_for_exit(run.process)
         finally:
             checks.cancel()
             await asyncio.wait([checks])
-        linux.reap(run.process)
+        linux_processes.reap(run.process)
         try:
             await self._kill_leftovers(record, run)
             if _last_run(record) == run:
-                record.write_down(replace(run, is_over=True))
+                record.save_run(replace(run, is_over=True))
         except TimeoutError:
             _log.warning("leftover processes of container %s did not exit after SIGKILL", record.name)
         except OSError as error:
@@ -362,12 +369,15 @@ class ProcessRuntime:
         check = record.service.healthcheck
         if check is None or not health.is_checked(check):
             return
-        findings = health.Findings(record.health())
+        findings = health.HealthState(record.health())
         while True:
-            await asyncio.sleep(health.pause_s(findings, check, linux.age_s(run.process)))
+            await asyncio.sleep(health.next_check_delay_s(findings, check, linux_processes.age_s(run.process)))
             try:
                 passed = await self._check_passes(record, check.test, check.timeout_s)
-                before, findings = findings, health.after(findings, check, passed, linux.age_s(run.process))
+                before, findings = (
+                    findings,
+                    health.record_check(findings, check, passed, linux_processes.age_s(run.process)),
+                )
                 if findings.health is not before.health:
                     record.found(findings.health)
                     self._changed()
@@ -377,22 +387,22 @@ class ProcessRuntime:
     async def _check_passes(self, record: Record, test: tuple[str, ...], timeout_s: float) -> bool:
         argv, environment = program_of(record.service).check(test, record.id)
         record.check_output.unlink(missing_ok=True)
-        process = linux.spawn(argv, environment, record.check_output, record.check_output)
+        process = linux_processes.spawn(argv, environment, record.check_output, record.check_output)
         try:
             async with asyncio.timeout(timeout_s or None):
-                await linux.ended(process)
+                await linux_processes.wait_for_exit(process)
         except TimeoutError:
             record.check_output.write_text(f"the health check timed out after {timeout_s:g} s")
             return False
         else:
-            return linux.reap(process) == 0
+            return linux_processes.reap(process) == 0
         finally:
-            linux.send_to_group(process, signal.SIGKILL)
+            linux_processes.send_to_group(process, signal.SIGKILL)
             self._reap_later(process)
 
-    def _reap_later(self, process: linux.Identity) -> None:
+    def _reap_later(self, process: linux_processes.Identity) -> None:
         """Reap a child process now, or in the background once it exits, so that it does not remain a zombie."""
-        if linux.status(process.pid) is None or linux.reap(process) is not None:
+        if linux_processes.status(process.pid) is None or linux_processes.reap(process) is not None:
             return
         reaper = asyncio.create_task(_wait_and_reap(process))
         self._reapers.add(reaper)
@@ -409,24 +419,24 @@ class ProcessRuntime:
                 _log.warning("cannot truncate container logs: %s", error)
 
 
-def live_processes(directory: Path) -> list[linux.Identity]:
+def live_processes(directory: Path) -> list[linux_processes.Identity]:
     """Return the live processes of all containers under ``directory``, for a caller that has to kill them all."""
     records = Records(directory.absolute()).refresh().values()
     return [process for record in records for process in _processes(record, _last_run(record))]
 
 
-def _processes(record: Record, run: Run | None) -> list[linux.Identity]:
+def _processes(record: Record, run: Run | None) -> list[linux_processes.Identity]:
     """Return all live processes of a container, oldest first.
 
     The session of a finished run is not searched, because its id may have been reused by an unrelated session.
     """
-    in_session = [] if run is None or run.is_over else linux.in_session(run.process)
-    return sorted({*linux.marked(record.id), *in_session}, key=linux.age_order)
+    in_session = [] if run is None or run.is_over else linux_processes.in_session(run.process)
+    return sorted({*linux_processes.marked(record.id), *in_session}, key=linux_processes.age_order)
 
 
-async def _wait_and_reap(process: linux.Identity) -> None:
-    await linux.ended(process)
-    linux.reap(process)
+async def _wait_and_reap(process: linux_processes.Identity) -> None:
+    await linux_processes.wait_for_exit(process)
+    linux_processes.reap(process)
 
 
 def _last_run(record: Record) -> Run | None:
@@ -438,16 +448,16 @@ def _last_run(record: Record) -> Run | None:
 
 def _is_running(record: Record) -> bool:
     run = _last_run(record)
-    return run is not None and linux.is_alive(run.process)
+    return run is not None and linux_processes.is_alive(run.process)
 
 
 def _recover_run(record: Record) -> Run | None:
     """Find and record the run of a container whose agent crashed after starting it but before recording it."""
-    for process in linux.marked(record.id):
-        found = linux.status(process.pid)
+    for process in linux_processes.marked(record.id):
+        found = linux_processes.status(process.pid)
         if found is not None and found.session == process.pid:
             run = Run(process, record.path.stat().st_mtime)
-            record.write_down(run)
+            record.save_run(run)
             return run
     return None
 
@@ -455,7 +465,7 @@ def _recover_run(record: Record) -> Run | None:
 def _container(record: Record, run: Run | None) -> Container:
     state, code, finished_at_s, reason = ContainerState.CREATED, None, 0.0, ""
     found = Health.NONE
-    if run is not None and linux.is_alive(run.process):
+    if run is not None and linux_processes.is_alive(run.process):
         state = ContainerState.RUNNING
         if health.is_checked(record.service.healthcheck):
             found = record.health()

@@ -21,9 +21,9 @@ from gary.spec.codec import (
     pin_to_json,
     to_json,
 )
-from gary.spec.data import has_home, is_choosy, sharing, sources
 from gary.spec.files import File, FileKind, Payload
 from gary.spec.formats import needed_format, needs, within
+from gary.spec.host_data import has_home, is_choosy, sharing, sources
 from gary.spec.limits import DEFAULT_NETWORK, REPLICAS_MAX, RESILIENCE_MAX, SERVICES_MAX, SIZE_BYTES_MAX
 from gary.spec.model import (
     Alias,

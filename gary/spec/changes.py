@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import Any, Final
 
 from gary.spec.codec import fingerprint
-from gary.spec.files import File, FileKind, written
+from gary.spec.files import File, FileKind, shown_path
 from gary.spec.limits import REPLICAS_MAX
 from gary.spec.model import (
     Alias,
@@ -245,7 +245,9 @@ def _mounts_difference(old: tuple[Mount, ...], new: tuple[Mount, ...]) -> str:
 
 def _uploaded_versions(mounts: tuple[Mount, ...]) -> dict[str, object]:
     return {
-        written(mount.beside): _digest(mount) if mount.read_only else mount.replaces for mount in mounts if mount.beside
+        shown_path(mount.beside): _digest(mount) if mount.read_only else mount.replaces
+        for mount in mounts
+        if mount.beside
     }
 
 

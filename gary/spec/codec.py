@@ -263,7 +263,7 @@ def _unpacked(unread: Unread) -> dict[str, Any]:
 
 def _spec_out(spec: Spec) -> dict[str, Any]:
     services: dict[str, Any] = {}
-    for index, service in enumerate(external.with_values_once(spec).services):
+    for index, service in enumerate(external.with_deduplicated_values(spec).services):
         if service.name in services:
             raise SpecError(f"services[{index}]", f"duplicate service name {service.name!r}")
         services[service.name] = _service_out(service)
@@ -755,4 +755,4 @@ _SPEC = Record(
 
 def _spec_in(value: object, take: Take = Record.__call__) -> Spec:
     read = take(_SPEC, value, "")
-    return external.with_values_everywhere(Spec(**{**read, "services": _services(read["services"], "services", take)}))
+    return external.with_expanded_values(Spec(**{**read, "services": _services(read["services"], "services", take)}))

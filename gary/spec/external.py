@@ -42,7 +42,7 @@ def _changed(spec: Spec, change: Callable[[File], File]) -> Spec:
     return replace(spec, services=tuple(with_external_files(service, change) for service in spec.services))
 
 
-def with_values_once(spec: Spec) -> Spec:
+def with_deduplicated_values(spec: Spec) -> Spec:
     """Deduplicate external secret values for encoding: only the first file with a given value keeps the bytes."""
     seen: set[Payload] = set()
 
@@ -57,8 +57,8 @@ def with_values_once(spec: Spec) -> Spec:
     return _changed(spec, once)
 
 
-def with_values_everywhere(spec: Spec) -> Spec:
-    """Undo ``with_values_once``: copy the bytes of each external secret value to every file that uses it."""
+def with_expanded_values(spec: Spec) -> Spec:
+    """Undo ``with_deduplicated_values``: copy the bytes of each external secret value to every file that uses it."""
     payloads = (file.payload for file in external_files(spec))
     with_data = {payload.digest: payload for payload in payloads if payload is not None and payload.data is not None}
     return _changed(

@@ -55,6 +55,6 @@ class File:
     origin: str = field(default="", repr=False)
 
 
-def written(beside: str) -> str:
+def shown_path(beside: str) -> str:
     """Format the path of a relative bind mount as it is written in a Compose file: ``./data`` for ``data``."""
     return beside if beside.partition("/")[0] in (".", "..") else f"./{beside}"

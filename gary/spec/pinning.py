@@ -52,18 +52,18 @@ def with_pins_of(earlier: Sequence[Spec], new: Spec) -> Spec:
     depended_on = {item.service for service in services if service.replaced_with for item in service.depends_on}
     for service in services:
         if service.name in depended_on and edition(service) != UNPINNED:
-            for name in with_followers(new, [service.name]) - {service.name}:
+            for name in with_restart_dependents(new, [service.name]) - {service.name}:
                 followed[name].append(f"{service.name}{_AT}{edition(service)}")
     return replace(new, services=tuple(replace(item, replaced_with=tuple(followed[item.name])) for item in services))
 
 
-def with_followers(spec: Spec, names: Collection[str]) -> set[str]:
+def with_restart_dependents(spec: Spec, names: Collection[str]) -> set[str]:
     """Return ``names`` and all services that depend on them with ``restart: true``, directly or transitively."""
     found: set[str] = set()
     new = set(names)
     while new:
         found |= new
-        followed = {fingerprint(as_in_its_file(service)) for service in spec.services if service.name in new}
+        followed = {fingerprint(without_pins_and_restarts(service)) for service in spec.services if service.name in new}
         new = {service.name for service in spec.services if followed.intersection(service.replaced_with)} - found
     return found
 
@@ -88,7 +88,7 @@ def _image_request(service: Service) -> tuple[str, ...]:
     return service.image, service.platform, service.runtime
 
 
-def as_in_its_file(service: Service) -> Service:
+def without_pins_and_restarts(service: Service) -> Service:
     """Return the service as its Compose file defines it, without image pins and restart labels.
 
     Services that depend on it with ``restart: true`` refer to it by the fingerprint of this form.

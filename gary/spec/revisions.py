@@ -8,7 +8,7 @@ from dataclasses import replace
 from gary.spec.codec import fingerprint
 from gary.spec.files import File
 from gary.spec.model import Service, Spec
-from gary.spec.pinning import as_in_its_file
+from gary.spec.pinning import without_pins_and_restarts
 
 
 def revised(spec: Spec, revise: Callable[[Service], Service]) -> Spec:
@@ -18,7 +18,7 @@ def revised(spec: Spec, revise: Callable[[Service], Service]) -> Spec:
         service for service in spec.services if service.replaced_with
     ):  # No chain of dependents is longer than this.
         moved = {
-            fingerprint(as_in_its_file(old)): fingerprint(as_in_its_file(new))
+            fingerprint(without_pins_and_restarts(old)): fingerprint(without_pins_and_restarts(new))
             for old, new in zip(before, after, strict=True)
             if old != new
         }

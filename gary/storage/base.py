@@ -17,7 +17,7 @@ from typing import Protocol
 
 from gary.formats import FIRST, READS
 
-FIX = "nothing was changed: install the later version again"
+ADVICE = "nothing was changed: install the later version again"
 
 
 class Table(StrEnum):
@@ -127,11 +127,13 @@ class Storage(Protocol):
         """Release the storage's files. Closing twice is harmless."""
 
 
-def refusal(needed: int) -> str:
+def format_too_new_message(needed: int) -> str:
     """Return the error message for a storage that needs the format ``needed``, which is too new for this version."""
-    return f"a newer version of Gary wrote this state in format {needed}, and this version reads up to {READS}; {FIX}"
+    return (
+        f"a newer version of Gary wrote this state in format {needed}, and this version reads up to {READS}; {ADVICE}"
+    )
 
 
-def in_words(kind: str, key: str) -> str:
+def describe_record(kind: str, key: str) -> str:
     """Describe a corrupt record for the list in ``Stored.set_aside``."""
     return f"the record {key} in table {kind}"

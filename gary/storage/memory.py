@@ -20,8 +20,8 @@ from gary.storage.base import (
     StoredDocument,
     Table,
     Write,
-    in_words,
-    refusal,
+    describe_record,
+    format_too_new_message,
 )
 
 FILE_NAME = "memory"
@@ -48,7 +48,7 @@ class MemoryStorage:
         if self._closed:
             raise StorageFailed("the storage is closed")
         if self._needed > READS:
-            raise StorageFailed(refusal(self._needed))
+            raise StorageFailed(format_too_new_message(self._needed))
         records = {table: dict(sorted(content.items())) for table, content in self._records.items()}
         return Stored(records, dict(sorted(self._documents.items())), self._set_aside, self._needed)
 
@@ -109,7 +109,7 @@ class MemoryStorage:
         """Simulate the corruption of one record: the next ``load`` reports it and omits it."""
         left = {name: value for name, value in self._records[table].items() if name != key}
         self._replace_contents({**self._records, table: left}, self._documents)
-        self._set_aside = (in_words(table.value, key),)
+        self._set_aside = (describe_record(table.value, key),)
 
     def wipe(self) -> None:
         """Simulate replacing the disk with an empty one."""

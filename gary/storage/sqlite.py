@@ -14,7 +14,7 @@ from typing import assert_never
 from gary.errors import StorageFailed
 from gary.formats import FIRST, READS
 from gary.storage.base import (
-    FIX,
+    ADVICE,
     AppendChanges,
     DeleteRecord,
     DropDocument,
@@ -25,8 +25,8 @@ from gary.storage.base import (
     StoredDocument,
     Table,
     Write,
-    in_words,
-    refusal,
+    describe_record,
+    format_too_new_message,
 )
 
 # A record's checksum covers the whole record. The checksum of a snapshot or change covers only its deployment id:
@@ -54,7 +54,7 @@ _NEEDED = ("format", "needed")
 """The kind and key of the record that stores the format from the last ``Need``. They are the same in every schema."""
 _GUARD = f"""
     CREATE TRIGGER guard BEFORE INSERT ON record WHEN NEW.checked IS NULL
-    BEGIN SELECT RAISE(ABORT, 'a later version of Gary has written here what this one cannot read; {FIX}'); END
+    BEGIN SELECT RAISE(ABORT, 'a later version of Gary has written here what this one cannot read; {ADVICE}'); END
 """
 """A trigger that locks out Gary 0.1, which writes records first at startup and exits with this message if that fails.
 
@@ -229,7 +229,7 @@ def _open(path: Path) -> tuple[sqlite3.Connection, tuple[str, ...], bool]:
         (version,) = connection.execute("PRAGMA user_version").fetchone()
         # Check the format first: a file from a newer version may look corrupt to this one.
         if version and (needed := _needed(connection)) > READS:
-            raise StorageFailed(f"{path}: {refusal(needed)}")
+            raise StorageFailed(f"{path}: {format_too_new_message(needed)}")
         for (verdict,) in connection.execute("PRAGMA quick_check(1)"):
             if verdict != "ok":
                 raise _Unreadable(verdict)
@@ -309,7 +309,7 @@ def _repair_records(connection: sqlite3.Connection) -> tuple[str, ...]:
             "REPLACE INTO record (kind, key, value, copy, checksum, checked) VALUES (?, ?, ?, ?, ?, 1)", intact
         )
         connection.executemany("INSERT INTO damaged VALUES (?, ?, ?)", damaged)
-    return tuple(in_words(kind, key) for kind, key, _ in damaged)
+    return tuple(describe_record(kind, key) for kind, key, _ in damaged)
 
 
 def _repair_documents(connection: sqlite3.Connection) -> tuple[str, ...]:

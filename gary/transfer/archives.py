@@ -215,7 +215,7 @@ class ArchiveSummary:
         return Pin(Origin.PRIVATE if digest else Origin.LOCAL, variants, digest) if variants else None
 
 
-def survey(stream: Readable, id: str = "") -> ArchiveSummary:
+def summarize_archive(stream: Readable, id: str = "") -> ArchiveSummary:
     """Summarize the platforms and layers of the image ``id`` in an OCI archive. Without ``id``, use its only image.
 
     Other images and attestations are ignored. Raises ``ArchiveError``, also if the image is not in the archive.

@@ -54,7 +54,7 @@ class Source:
 
 
 @dataclass(frozen=True, slots=True)
-class Login:
+class RegistryCredentials:
     """Registry credentials, as the fields of the ``X-Registry-Auth`` header. Kept only in memory, for one deploy."""
 
     fields: Mapping[str, str] = field(repr=False)

@@ -15,12 +15,12 @@ from typing import TypeVar
 
 from gary.transfer.archives import read_files
 from gary.transfer.base import Image
+from gary.transfer.blob_store import SHA256
 from gary.transfer.engine import Engine
 from gary.transfer.errors import PeerFailed
 from gary.transfer.exports import keys_of
 from gary.transfer.partial_blobs import KEEPALIVE_INTERVAL_S, PartialBlobs
 from gary.transfer.protocol import Connection
-from gary.transfer.store import SHA256
 
 T = TypeVar("T")
 

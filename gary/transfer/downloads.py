@@ -11,13 +11,13 @@ from contextlib import ExitStack, closing, contextmanager
 
 from gary.transfer.archives import ArchiveError, layers_of
 from gary.transfer.base import Blob, Content, Image, Source
+from gary.transfer.blob_store import CONFIGURATION_BYTES_MAX, key_of
 from gary.transfer.engine import Engine, EngineError
 from gary.transfer.errors import TransferFailed
 from gary.transfer.exports import export
 from gary.transfer.partial_blobs import KEEPALIVE_INTERVAL_S, OpenBlob, PartialBlobs
 from gary.transfer.protocol import READ_TIMEOUT_S
 from gary.transfer.sources import Sources
-from gary.transfer.store import CONFIGURATION_BYTES_MAX, key_of
 
 FAILURES = (TransferFailed, EngineError, ArchiveError, OSError)
 EXPORTS_MAX = 4

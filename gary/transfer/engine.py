@@ -38,7 +38,7 @@ class EngineError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class FoundImage:
     """An image that was found in the engine: its most readable name there, and its ``docker inspect`` data."""
 
     name: str
@@ -131,14 +131,14 @@ class Engine:
             return None
         if id := image_identity.id_in(inspected):
             return image_identity.pin_of(name, inspected, id)
-        survey = self._surveyed(inspected)
-        if not survey.ids:
-            copies = filter(None, map(self._create_complete_copy, survey.incomplete))
-            survey = replace(survey, ids=dict(pair for copy in copies for pair in self._surveyed(copy).ids.items()))
-        return survey.pin(name, inspected)
+        summary = self._surveyed(inspected)
+        if not summary.ids:
+            copies = filter(None, map(self._create_complete_copy, summary.incomplete))
+            summary = replace(summary, ids=dict(pair for copy in copies for pair in self._surveyed(copy).ids.items()))
+        return summary.pin(name, inspected)
 
     @_engine_errors()
-    def find(self, image: Image) -> Found | None:
+    def find(self, image: Image) -> FoundImage | None:
         """Return the engine's copy of exactly this image (by ID or digest, not just by tag), or None."""
         for name in self._candidates(image):
             if (inspected := self.inspect(name)) is not None:
@@ -146,7 +146,7 @@ class Engine:
                 if is_same_image is None:
                     is_same_image = image_identity.variant_of(image).id in self._surveyed(inspected).ids.values()
                 if is_same_image:
-                    return Found(name, inspected)
+                    return FoundImage(name, inspected)
         return None
 
     def _candidates(self, image: Image) -> Iterator[str]:
@@ -290,7 +290,7 @@ class Engine:
                 continue
             raise EngineError(f"cannot load image {image.name} into the container engine: {_error_message(line)}")
 
-    def _require(self, image: Image) -> Found:
+    def _require(self, image: Image) -> FoundImage:
         found = self.find(image)
         if found is None:
             raise EngineError(
@@ -324,10 +324,12 @@ class Engine:
     def _surveyed(self, inspected: Mapping[str, Any]) -> archives.ArchiveSummary:
         """Export the inspected image to find its platforms and blobs. The result is cached."""
         with self._survey_lock:  # Several replicas request the same image at once; export it only once.
-            survey = self._surveys(inspected["Id"], str([inspected.get(key) for key in ("Metadata", "Size", "RootFS")]))
+            summary = self._surveys(
+                inspected["Id"], str([inspected.get(key) for key in ("Metadata", "Size", "RootFS")])
+            )
             known = list(self._manifests.items())[-COMPARED_MAX:]
-            self._manifests = dict(known) | dict.fromkeys(survey.ids.values(), inspected["Id"])
-        return survey
+            self._manifests = dict(known) | dict.fromkeys(summary.ids.values(), inspected["Id"])
+        return summary
 
     def _survey(self, id: str, _changed: str) -> archives.ArchiveSummary:
         """Export the image ``id`` and summarize the archive.
@@ -336,7 +338,7 @@ class Engine:
         """
         try:
             with self._save(id) as stream:
-                return archives.survey(stream, id)
+                return archives.summarize_archive(stream, id)
         except archives.ArchiveError as error:
             raise EngineError(str(error)) from error
 

@@ -8,11 +8,11 @@ from collections.abc import Collection, Mapping
 
 from gary.transfer.archives import ArchiveFile, read_files
 from gary.transfer.base import Image
+from gary.transfer.blob_store import SHA256, key_of
 from gary.transfer.engine import Engine
 from gary.transfer.errors import TransferFailed
 from gary.transfer.partial_blobs import PartialBlobs, consume_in_thread
 from gary.transfer.protocol import CHUNK_BYTES
-from gary.transfer.store import SHA256, key_of
 
 
 def keys_of(engine: Engine, image: Image) -> dict[str, str]:

@@ -90,14 +90,14 @@ def _short_digest(digest: str) -> str:
     return digest.rpartition(":")[2][:16]
 
 
-def own_names_in(described: Mapping[str, Any]) -> list[str]:
+def gary_tags_in(described: Mapping[str, Any]) -> list[str]:
     """Return the tags of a listed or inspected image that show that Gary pulled or loaded it."""
     return [tag for tag in tags_in(described) if tag.startswith(OWN_PREFIX) and not tag.startswith(HELD_PREFIX)]
 
 
-def brought_digests(described: Mapping[str, Any], names: Iterable[str]) -> list[str]:
+def pulled_digests(described: Mapping[str, Any], names: Iterable[str]) -> list[str]:
     """Return those digest references in ``names`` (``REPOSITORY@sha256:…``) by which Gary pulled the image."""
-    short_digests = {name.rpartition("-")[2] for name in own_names_in(described)}
+    short_digests = {name.rpartition("-")[2] for name in gary_tags_in(described)}
     return [name for name in names if _short_digest(name) in short_digests and not name.startswith(OWN_PREFIX)]
 
 

@@ -12,9 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import BinaryIO
 
+from gary.transfer.blob_store import SHA256, Store
 from gary.transfer.errors import Damaged, PeerFailed, TransferFailed
 from gary.transfer.protocol import CHUNK_BYTES
-from gary.transfer.store import SHA256, Store
 
 KEEPALIVE_INTERVAL_S = 0.25
 """The interval at which a blocked reader wakes up, so that it can send its client a keepalive."""

@@ -14,12 +14,12 @@ from dataclasses import dataclass
 
 from gary.syscalls import memfd_create
 from gary.transfer.base import Content, Ticket
+from gary.transfer.blob_store import key_of
 from gary.transfer.downloads import FAILURES, Downloads, describe_error
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.ipc import Admit
 from gary.transfer.protocol import CHUNK_BYTES, GREETING, READ_TIMEOUT_S, WAIT_TIMEOUT_S, Connection
 from gary.transfer.sessions import Session
-from gary.transfer.store import key_of
 
 TICKET_S = 60.0
 UPLOAD_TICKET_S = 300.0

@@ -8,10 +8,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from gary.transfer.base import Source
+from gary.transfer.blob_store import SHA256
 from gary.transfer.errors import Damaged, PeerFailed, TransferFailed
 from gary.transfer.partial_blobs import PartialBlob, PartialBlobs
 from gary.transfer.protocol import WAIT_TIMEOUT_S, Connection, Message, dial, number, string_list
-from gary.transfer.store import SHA256
 
 CHAIN_MAX = 256
 RETRIES_MAX = 4

@@ -18,6 +18,7 @@ from urllib.parse import quote
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.transfer.archives import ArchiveError, ArchiveFile, read_files
 from gary.transfer.base import Blob, Content, Ticket
+from gary.transfer.blob_store import SHA256, key_of
 from gary.transfer.errors import PeerFailed, TransferFailed
 from gary.transfer.protocol import (
     CHUNK_BYTES,
@@ -28,7 +29,6 @@ from gary.transfer.protocol import (
     number,
     string_list,
 )
-from gary.transfer.store import SHA256, key_of
 
 TUNNEL_S = 30.0
 

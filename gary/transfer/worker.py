@@ -16,12 +16,12 @@ import traceback
 from typing import Any, NoReturn
 
 from gary.transfer.base import Ticket
+from gary.transfer.blob_store import Store
 from gary.transfer.downloads import FAILURES, Downloads, describe_error
 from gary.transfer.engine import Engine
 from gary.transfer.ipc import LENGTH_BYTES, Admit, Get, Report, Setup, Sweep, WorkerRequest, framed
 from gary.transfer.partial_blobs import PartialBlobs
 from gary.transfer.server import Server
-from gary.transfer.store import Store
 
 TICK_S = 1.0
 IDLE_S = 5.0

@@ -9,26 +9,26 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from simulations.checkers.absence import Absence
+from simulations.checkers.absence import JustifiedStops
 from simulations.checkers.acknowledged import Acknowledged
 from simulations.checkers.base import Checker
 from simulations.checkers.bounds import Bounds
 from simulations.checkers.connections import Connections
-from simulations.checkers.convergence import Agreement, Members, Promises, Wholeness
-from simulations.checkers.crashes import Answering
+from simulations.checkers.convergence import Agreement, Members, Promises, RunningSlots
+from simulations.checkers.crashes import Crashes
 from simulations.checkers.decisions import Decisions
 from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.durability import Durability
-from simulations.checkers.idle import Quiet, Steadiness
-from simulations.checkers.images import Copies, SameImage, Supply
+from simulations.checkers.idle import GossipSettled, IdleActivity
+from simulations.checkers.images import Copies, ImageWait, SameImage
 from simulations.checkers.membership import Membership, Trust
-from simulations.checkers.mounts import Uptake
+from simulations.checkers.mounts import SecretValues
 from simulations.checkers.rollout import Rollout
 from simulations.checkers.scope import Scope
-from simulations.checkers.vacancy import Vacancy
+from simulations.checkers.vacancy import Takeovers
 from simulations.checkers.writers import Writers
 from simulations.cluster import Cluster
-from simulations.operator_commands import Orders
+from simulations.operator_commands import CommandLog
 from simulations.result import Check, Finding
 
 
@@ -38,12 +38,12 @@ class Checkers:
 
     safety: tuple[Checker, ...]
     healed: tuple[Checker, ...]
-    steadiness: Steadiness
-    answering: Answering
+    idle_activity: IdleActivity
+    answering: Crashes
 
     @property
     def all(self) -> tuple[Checker, ...]:
-        return (*self.safety, *self.healed, self.steadiness, self.answering)
+        return (*self.safety, *self.healed, self.idle_activity, self.answering)
 
     @property
     def findings(self) -> list[Finding]:
@@ -54,42 +54,42 @@ class Checkers:
         return [Check(checker.name, checker.about, checker.count) for checker in self.all]
 
 
-def safety(books: DiskRecords, canaries: Iterable[bytes]) -> tuple[Checker, ...]:
-    """Return the checkers that watch throughout a run. They must be registered after ``books``.
+def safety(disk_log: DiskRecords, canaries: Iterable[bytes]) -> tuple[Checker, ...]:
+    """Return the checkers that watch throughout a run. They must be registered after ``disk_log``.
 
     ``canaries`` are byte strings from deployments that must not leak to other nodes.
     """
     return (
         Writers(),
-        Scope(books, canaries),
-        Durability(books),
-        Absence(books),
+        Scope(disk_log, canaries),
+        Durability(disk_log),
+        JustifiedStops(disk_log),
         Decisions(),
-        Rollout(books),
-        Vacancy(),
+        Rollout(disk_log),
+        Takeovers(),
         Bounds(),
-        Supply(),
+        ImageWait(),
     )
 
 
-def healed(acknowledged: Acknowledged, books: DiskRecords | None = None) -> tuple[Checker, ...]:
-    """Return the checkers for a cluster that has had time to recover. Without ``books``, disk loss excuses nothing."""
+def healed(acknowledged: Acknowledged, disk_log: DiskRecords | None = None) -> tuple[Checker, ...]:
+    """Return the checkers for a cluster that has had time to recover. Without it,, disk loss excuses nothing."""
     return (
         Membership(),
         Trust(),
         Agreement(),
-        Wholeness(books),
+        RunningSlots(disk_log),
         Promises(),
         Members(),
         SameImage(),
         Copies(),
-        Uptake(),
+        SecretValues(),
         acknowledged,
-        Quiet(),
+        GossipSettled(),
         Connections(),
     )
 
 
 def liveness(cluster: Cluster) -> list[str]:
     """Return the violations in a cluster that has had time to recover, without regard to past operator commands."""
-    return [said for checker in healed(Acknowledged(Orders(cluster))) for said in checker.judge(cluster)]
+    return [said for checker in healed(Acknowledged(CommandLog(cluster))) for said in checker.judge(cluster)]

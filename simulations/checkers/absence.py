@@ -20,7 +20,7 @@ from simulations.cluster import Cluster
 from simulations.host import Host
 
 
-class Absence(Checker):
+class JustifiedStops(Checker):
     """Checks that the container of a wanted slot is stopped only if another node has taken the slot over.
 
     Stopping is a violation if no disk has a promise to run the slot. It is also a violation if the host withdrew its
@@ -35,9 +35,9 @@ class Absence(Checker):
     about = "a container is stopped only if another node has promised to run its slot, or the slot is no longer wanted"
     watches = (StopContainer,)
 
-    def __init__(self, books: DiskRecords) -> None:
+    def __init__(self, disk_log: DiskRecords) -> None:
         super().__init__()
-        self._books = books
+        self._disk_log = disk_log
         self._last_state: dict[tuple[str, DeploymentId, Slot], PromiseState | None] = {}
         self._unjustified: set[tuple[str, DeploymentId, Slot]] = set()
 
@@ -48,7 +48,7 @@ class Absence(Checker):
         if found is None or found.state is not ContainerState.RUNNING:
             return
         slot, id = found.labels.slot, found.labels.deployment
-        on_disks = [state for other in cluster.hosts if (state := self._books.on_disk(other, id)) is not None]
+        on_disks = [state for other in cluster.hosts if (state := self._disk_log.on_disk(other, id)) is not None]
         own = None if host.agent is None else host.agent.deployments.get(id)
         known = on_disks if own is None else [*on_disks, own.state]
         if not known or not all(is_expected(state.spec, slot) for state in known):
@@ -68,7 +68,7 @@ class Absence(Checker):
         if host.agent is None:
             return
         for id in dict.fromkeys(filter(None, (_deployment_changed_by(host, write) for write in writes))):
-            state = self._books.on_disk(host, id)
+            state = self._disk_log.on_disk(host, id)
             if state is None:
                 continue
             for promise in state.promises:

@@ -11,7 +11,7 @@ from gary.network.base import default_host_name
 from gary.network.memory import MemoryNetwork
 from gary.runtime.base import Attachment, Container, ContainerState, StartRequest
 from simulations.checkers.base import Checker
-from simulations.checkers.membership import staying
+from simulations.checkers.membership import active_hosts
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -93,7 +93,7 @@ class Connections(Checker):
                 yield from _isolation_violations(source, same_app, other_apps)
 
     def _connected(self, cluster: Cluster) -> Iterator[_Connected]:
-        for host in staying(cluster):
+        for host in active_hosts(cluster):
             for container in host.engine.present(cluster.clock.now):
                 request = self._requests.get((host.name, container.name))
                 is_there = request is not None and request.attachments and container.state is ContainerState.RUNNING

@@ -12,17 +12,17 @@ from simulations.checkers.base import Checker
 from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.documents import active_promises, is_former_member
 from simulations.checkers.expected import expected_slots, version_of
-from simulations.checkers.membership import expelled, staying
+from simulations.checkers.membership import active_hosts, expelled
 from simulations.cluster import Cluster
 from simulations.host import Host
 
-Held = Mapping[DeploymentId, Mapping[str, State]]
+DeploymentStates = Mapping[DeploymentId, Mapping[str, State]]
 """Each deployment's state on each running, non-expelled host, keyed by deployment ID and host name."""
 
 
-def held(cluster: Cluster) -> Held:
+def states_by_deployment(cluster: Cluster) -> DeploymentStates:
     found: dict[DeploymentId, dict[str, State]] = {}
-    for host in staying(cluster):
+    for host in active_hosts(cluster):
         assert host.agent is not None
         for id, deployment in host.agent.deployments.items():
             found.setdefault(id, {})[host.name] = deployment.state
@@ -35,27 +35,27 @@ class Agreement(Checker):
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         heads: dict[DeploymentId, set[tuple[bytes, ...]]] = {}
-        for host in staying(cluster):
+        for host in active_hosts(cluster):
             assert host.agent is not None
             for id, deployment in host.agent.deployments.items():
                 heads.setdefault(id, set()).add(deployment.document.replica.heads())
             on_disk = set(host.storage.load().documents)
             if on_disk != set(host.agent.deployments):
                 yield f"{host.name} has {len(on_disk)} documents on disk but {len(host.agent.deployments)} in memory"
-        for id, states in held(cluster).items():
+        for id, states in states_by_deployment(cluster).items():
             if len(heads[id]) > 1:
                 yield f"the members of deployment {id[:6]} have {len(heads[id])} different versions of its document"
             if next(iter(states.values())).spec is None:
                 yield f"the removed deployment {id[:6]} is still held by {', '.join(states)}"
 
 
-class Wholeness(Checker):
+class RunningSlots(Checker):
     name = "wholeness"
     about = "every wanted slot runs exactly once, and no other container of a known deployment runs"
 
-    def __init__(self, books: DiskRecords | None = None) -> None:
+    def __init__(self, disk_log: DiskRecords | None = None) -> None:
         super().__init__()
-        self._books = books
+        self._disk_log = disk_log
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         running: dict[DeploymentId, dict[Slot, list[str]]] = {}
@@ -67,7 +67,7 @@ class Wholeness(Checker):
             if container.state is ContainerState.RUNNING:
                 where = running.setdefault(container.labels.deployment, {}).setdefault(container.labels.slot, [])
                 where.append(host.name)
-        documents = held(cluster)
+        documents = states_by_deployment(cluster)
         for id, states in documents.items():
             yield from _wrong_slots(_expected(cluster, next(iter(states.values()))), running.get(id, {}))
         for id in sorted(known - set(documents)):
@@ -76,9 +76,9 @@ class Wholeness(Checker):
     def _is_forgotten(self, host: Host, container: Container) -> bool:
         """Whether the host lost the container's record and no disk knows its deployment, so it must keep running."""
         labels = container.labels
-        if self._books is None or not host.storage.losses_count(labels.deployment):
+        if self._disk_log is None or not host.storage.losses_count(labels.deployment):
             return False
-        return not self._books.remember(labels.deployment, labels.generation.partition(".")[0])
+        return not self._disk_log.remember(labels.deployment, labels.generation.partition(".")[0])
 
 
 class Promises(Checker):
@@ -88,8 +88,8 @@ class Promises(Checker):
     about = "exactly one live node promises to run each wanted slot, and it is healthy and up to date there"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
-        live = {host.node for host in staying(cluster)}
-        for states in held(cluster).values():
+        live = {host.node for host in active_hosts(cluster)}
+        for states in states_by_deployment(cluster).values():
             state = next(iter(states.values()))
             for slot in _expected(cluster, state):
                 active = [
@@ -107,15 +107,17 @@ class Members(Checker):
     about = "each deployment is stored on exactly as many nodes as it needs, and its document lists those nodes"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
-        live = {host.node: host.name for host in staying(cluster)}
-        for states in held(cluster).values():
+        live = {host.node: host.name for host in active_hosts(cluster)}
+        for states in states_by_deployment(cluster).values():
             state = next(iter(states.values()))
             if state.spec is None:
                 continue
             promisers = {p.node for p in state.promises if p.state is not PromiseState.WITHDRAWN}
             runners = {node for node in promisers if not is_former_member(state, node)}
             if state.spec.value is not None:
-                runners = {host.node for host in staying(cluster) if host.name in states and _uses(host, state.name)}
+                runners = {
+                    host.node for host in active_hosts(cluster) if host.name in states and _uses(host, state.name)
+                }
             needed = max(len(runners & set(live)), min(state.spec.resilience, len(live)))
             if len(states) != needed:
                 yield f"{state.name} is stored on {len(states)} nodes ({', '.join(states)}), expected {needed}"
@@ -141,7 +143,7 @@ def _containers(cluster: Cluster) -> Iterator[tuple[Host, Container]]:
 
 def _expected(cluster: Cluster, state: State) -> Sequence[Slot]:
     """Return the slots of the latest spec. ``Acknowledged`` checks that this is the spec that operators asked for."""
-    return () if state.spec is None else expected_slots(state.spec, staying(cluster))
+    return () if state.spec is None else expected_slots(state.spec, active_hosts(cluster))
 
 
 def _has_latest_version(state: State, promise: Promise) -> bool:

@@ -7,7 +7,7 @@ from simulations.cluster import Cluster
 from simulations.host import Host
 
 
-class Answering(Checker):
+class Crashes(Checker):
     """Records a violation whenever the driver reports that an unhandled exception has crashed an agent."""
 
     name = "answering"

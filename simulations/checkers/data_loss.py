@@ -16,7 +16,7 @@ from simulations.checkers.expected import is_expected
 from simulations.checkers.membership import expelled
 from simulations.cluster import Cluster
 from simulations.host import Host
-from simulations.operator_commands import Order, Orders
+from simulations.operator_commands import CommandLog, IssuedCommand
 
 _SYSTEM_DIRECTORIES: Final = tuple(
     f"/{name}/" for name in ("dev", "etc", "proc", "run", "sys", "tmp", "usr", "var/run")
@@ -51,7 +51,7 @@ class Home:
     heard: dict[str, int] = field(default_factory=dict)
 
 
-class Histories(Checker):
+class DataLoss(Checker):
     """Checks that a slot starts only on the host that has its data.
 
     The checker records which services could write to each volume and host directory. It never forgets a record,
@@ -80,7 +80,7 @@ class Histories(Checker):
     about = "no service starts without its data, unless an operator allows it"
     watches = (StartContainer,)
 
-    def __init__(self, cluster: Cluster, orders: Orders) -> None:
+    def __init__(self, cluster: Cluster, orders: CommandLog) -> None:
         super().__init__()
         self._cluster = cluster
         self._orders = orders
@@ -244,11 +244,11 @@ def _is_data(mount: Mount) -> bool:
     return mount.type is MountType.BIND and not is_own
 
 
-def _was_done_before(order: Order, at_s: float) -> bool:
+def _was_done_before(order: IssuedCommand, at_s: float) -> bool:
     """Whether an operator command had finished before ``at_s``, or was rejected and so had no effect."""
-    if order.told_s is None or not order.is_over:
+    if order.answered_s is None or not order.is_over:
         return False
-    return order.told_s < at_s or (order.error is not None and order.operation != "leave")
+    return order.answered_s < at_s or (order.error is not None and order.operation != "leave")
 
 
 def _has_heard_of_moves(host: Host, id: DeploymentId, slots: set[Slot]) -> bool:
@@ -257,7 +257,7 @@ def _has_heard_of_moves(host: Host, id: DeploymentId, slots: set[Slot]) -> bool:
     return deployment is not None and any(m.slot in slots and m.turn > 0 for m in deployment.state.moves)
 
 
-def _gives_up(order: Order, home: Home, sharing: set[Slot]) -> bool:
+def _gives_up(order: IssuedCommand, home: Home, sharing: set[Slot]) -> bool:
     """Whether the operator command ``order`` lets one of the ``sharing`` slots start without the data at ``home``."""
     if order.operation == "release":
         return order.app == home.app and order.arguments["slot"] in sharing

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from gary.core.deployments.assignment import assignments, callers, live_members, wanted_slots, witnesses_needed
+from gary.core.deployments.assignment import assignments, failover_order, live_members, wanted_slots, witnesses_needed
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster
 from simulations.host import Host
-from simulations.visibility import Edition
+from simulations.visibility import TableVersion
 
 Known = tuple[object, ...]
 """All inputs that a placement decision may depend on. The identity of the deciding node is not one of them."""
@@ -25,7 +25,7 @@ class Decisions(Checker):
 
     def __init__(self) -> None:
         super().__init__()
-        self._alive: dict[str, tuple[Edition, int]] = {}
+        self._alive: dict[str, tuple[TableVersion, int]] = {}
         self._decided: dict[tuple[str, DeploymentId], tuple[Known, object]] = {}
 
     def look(self, cluster: Cluster) -> None:
@@ -60,7 +60,7 @@ class Decisions(Checker):
     def _seen_by(self, host: Host) -> int:
         """Return a hash of the nodes that ``host`` considers alive, cached until they change."""
         assert host.agent is not None
-        edition, seen = Edition.of(host.agent.alive), self._alive.get(host.name)
+        edition, seen = TableVersion.of(host.agent.alive), self._alive.get(host.name)
         if seen is None or seen[0] != edition:
             seen = self._alive[host.name] = edition, hash(frozenset(edition.table.items()))
         return seen[1]
@@ -81,5 +81,5 @@ def _decision(state: State, view: ClusterView) -> object:
         assignments(state, view),
         live_members(state, view),
         witnesses_needed(state, view),
-        tuple(tuple(callers(state, view, node)) for node in ("", *state.members)),
+        tuple(tuple(failover_order(state, view, node)) for node in ("", *state.members)),
     )

@@ -57,7 +57,7 @@ class DiskRecords(Checker):
     def remember(self, id: DeploymentId, instance: str) -> bool:
         """Whether any disk has a record of this instance of the deployment, including a record of its removal."""
         for host in self.hosts.get(id, {}).values():
-            buried, state = buried_on(host, id), self.on_disk(host, id)
+            buried, state = removed_instances(host, id), self.on_disk(host, id)
             known = set() if state is None else {generation.instance for generation in state.specs} | state.removed
             if instance in known or instance in buried:
                 return True
@@ -100,7 +100,7 @@ class _CachedDocument:
         return later.snapshot == self.stored.snapshot and later.changes[: len(known)] == known
 
 
-def buried_on(host: Host, id: DeploymentId) -> frozenset[str]:
+def removed_instances(host: Host, id: DeploymentId) -> frozenset[str]:
     """Return the instances of the deployment that the host's disk records as removed."""
     tombstone = host.storage.record(Table.TOMBSTONE, id)
     return frozenset(msgpack.unpackb(tombstone)) if tombstone else frozenset()

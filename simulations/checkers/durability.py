@@ -11,7 +11,7 @@ from gossip import Lane, Send
 from gossip.transport import GUEST
 from simulations.checkers.base import Checker
 from simulations.checkers.disk_records import DiskRecords
-from simulations.checkers.frames import carried, messages
+from simulations.checkers.frames import changes_of, messages
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -23,9 +23,9 @@ class Durability(Checker):
     about = "a node writes a change to disk before it sends the change or acts on it"
     watches = (Send, CreateContainer, StartContainer)
 
-    def __init__(self, books: DiskRecords) -> None:
+    def __init__(self, disk_log: DiskRecords) -> None:
         super().__init__()
-        self._books = books
+        self._disk_log = disk_log
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         if isinstance(effect, Send):
@@ -38,8 +38,8 @@ class Durability(Checker):
     def _check_message(self, cluster: Cluster, host: Host, message: Message) -> None:
         match message:
             case Invitation(_, id) | Snapshot(id) | Sync(id):
-                durable = self._books.durable.get((host.name, id), set())
-                unwritten = sum(change not in durable for change in carried(message))
+                durable = self._disk_log.durable.get((host.name, id), set())
+                unwritten = sum(change not in durable for change in changes_of(message))
                 if unwritten:
                     self.found(cluster, f"{host.name} sent {unwritten} document changes before writing them to disk")
             case LedgerStatements(statements):
@@ -52,7 +52,7 @@ class Durability(Checker):
                 pass
 
     def _check_start(self, cluster: Cluster, host: Host, id: DeploymentId, slot: Slot) -> None:
-        state = self._books.on_disk(host, id)
+        state = self._disk_log.on_disk(host, id)
         mine = None if state is None else state.promise(host.node, slot)
         if mine is None or mine.state is PromiseState.WITHDRAWN:
             self.found(cluster, f"{host.name} started {slot} before writing its promise to run it to disk")

@@ -9,12 +9,12 @@ from gary.core.trust.keys import KeyPair, node_id_of
 from gary.identity import DeploymentId, Generation, NodeId
 from gary.spec import FailureAction, Spec, from_json
 from gary.storage.base import Table
-from simulations.checkers.disk_records import DiskRecords, buried_on
+from simulations.checkers.disk_records import DiskRecords, removed_instances
 from simulations.checkers.expected import version_of
 from simulations.checkers.membership import expelled
 from simulations.cluster import Cluster
 from simulations.host import Host
-from simulations.operator_commands import Order
+from simulations.operator_commands import IssuedCommand
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,22 +39,22 @@ class _Before:
 class DurableCopies:
     """Observes operator commands, and records the disks that stored each acknowledged change."""
 
-    def __init__(self, cluster: Cluster, books: DiskRecords) -> None:
+    def __init__(self, cluster: Cluster, disk_log: DiskRecords) -> None:
         self._cluster = cluster
-        self._books = books
+        self._disk_log = disk_log
         self._names: dict[DeploymentId, str] = {}
-        self._before: dict[Order, _Before] = {}
-        self._copies: dict[Order, list[_Copy]] = {}
-        self._instances: dict[Order, frozenset[str]] = {}
+        self._before: dict[IssuedCommand, _Before] = {}
+        self._copies: dict[IssuedCommand, list[_Copy]] = {}
+        self._instances: dict[IssuedCommand, frozenset[str]] = {}
 
-    def given(self, order: Order) -> None:
+    def given(self, order: IssuedCommand) -> None:
         if order.app:
             ids = self._ids_named(order.app)
-            states = [state for id in ids for host in self._hosts(id) if (state := self._books.on_disk(host, id))]
+            states = [state for id in ids for host in self._hosts(id) if (state := self._disk_log.on_disk(host, id))]
             generations = frozenset(generation for state in states for generation in state.specs)
             self._before[order] = _Before(ids, generations, frozenset().union(*(state.removed for state in states)))
 
-    def told(self, order: Order) -> None:
+    def told(self, order: IssuedCommand) -> None:
         before = self._before.pop(order, None)
         if before is not None and order.is_acknowledged and order.operation in ("deploy", "scale", "remove"):
             copies = self._copies[order] = []
@@ -67,7 +67,7 @@ class DurableCopies:
                         copies.append(_Copy(host, id, _node_on(host), host.storage.losses_count(id)))
             self._instances[order] = frozenset(instances)
 
-    def still_bear(self, order: Order) -> bool:
+    def still_stored(self, order: IssuedCommand) -> bool:
         """Whether a host that stored the command's change has lost no data since, and has not been expelled."""
         out = expelled(self._cluster)
         return any(
@@ -75,11 +75,11 @@ class DurableCopies:
             for copy in self._copies.get(order, ())
         )
 
-    def saw_it_done(self, order: Order) -> bool:
+    def saw_change(self, order: IssuedCommand) -> bool:
         """Whether a disk stored the change that the command asked for, and no disk had it before the command."""
         return bool(self._instances.get(order))
 
-    def are_about_the_same(self, one: Order, other: Order) -> bool:
+    def share_instance(self, one: IssuedCommand, other: IssuedCommand) -> bool:
         """Whether two commands applied to the same instance of a deployment, as far as is known.
 
         Deploying on both sides of a partition creates two instances.
@@ -87,28 +87,28 @@ class DurableCopies:
         first, second = self._instances.get(one), self._instances.get(other)
         return not (first and second) or not first.isdisjoint(second)
 
-    def _stored_instances(self, host: Host, id: DeploymentId, order: Order, before: _Before) -> set[str]:
+    def _stored_instances(self, host: Host, id: DeploymentId, order: IssuedCommand, before: _Before) -> set[str]:
         """Return the deployment instances for which the disk of ``host`` has newly stored the command's change."""
-        state = self._books.on_disk(host, id)
+        state = self._disk_log.on_disk(host, id)
         if order.operation == "remove":
             removed = frozenset() if state is None else state.removed
-            return {*removed, *buried_on(host, id)} - before.removed
+            return {*removed, *removed_instances(host, id)} - before.removed
         news = (
             {} if state is None else {key: spec for key, spec in state.specs.items() if key not in before.generations}
         )
-        return {generation.instance for generation, spec in news.items() if says(order, spec)}
+        return {generation.instance for generation, spec in news.items() if matches_command(order, spec)}
 
     def _ids_named(self, app: str) -> frozenset[DeploymentId]:
         """Return the IDs of the deployments named ``app``, in any cluster."""
-        for id in self._books.hosts.keys() - self._names.keys():
-            states = (self._books.on_disk(host, id) for host in self._hosts(id))
+        for id in self._disk_log.hosts.keys() - self._names.keys():
+            states = (self._disk_log.on_disk(host, id) for host in self._hosts(id))
             name = next((state.name for state in states if state is not None and state.name), None)
             if name is not None:
                 self._names[id] = name
         return frozenset(id for id, name in self._names.items() if name == app)
 
     def _hosts(self, id: DeploymentId) -> Collection[Host]:
-        return self._books.hosts[id].values()
+        return self._disk_log.hosts[id].values()
 
 
 def _node_on(host: Host) -> NodeId:
@@ -117,10 +117,10 @@ def _node_on(host: Host) -> NodeId:
     return node_id_of(KeyPair(seed).public) if seed else ""
 
 
-def says(order: Order, spec: Spec, gone_back: Collection[str] = ()) -> bool:
+def matches_command(order: IssuedCommand, spec: Spec, rolled_back: Collection[str] = ()) -> bool:
     """Whether ``spec`` matches what the deploy or scale command ``order`` asked for.
 
-    The rolled-back services in ``gone_back`` may have another version, if the command allows automatic rollback.
+    The rolled-back services in ``rolled_back`` may have another version, if the command allows automatic rollback.
     """
     services = {service.name: service for service in spec.services}
     if order.operation == "scale":
@@ -133,7 +133,7 @@ def says(order: Order, spec: Spec, gone_back: Collection[str] = ()) -> bool:
     may_roll_back = {
         name for name, service in wanted.items() if service.update.failure_action is FailureAction.ROLLBACK
     }
-    excused = may_roll_back.intersection(gone_back)
+    excused = may_roll_back.intersection(rolled_back)
     return services.keys() == wanted.keys() and all(
         services[name].replicas == service.replicas
         and (version_of(services[name]) == version_of(service) or name in excused)

@@ -34,7 +34,7 @@ def messages(frame: bytes) -> Iterator[Message]:
                 yield decoded
 
 
-def carried(message: Message) -> tuple[bytes, ...]:
+def changes_of(message: Message) -> tuple[bytes, ...]:
     """Return the document changes that a message contains. Messages that only compare heads contain none."""
     match message:
         case Invitation(snapshot=snapshot) | Snapshot(snapshot=snapshot) if snapshot:

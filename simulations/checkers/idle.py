@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from simulations.checkers.base import Checker
-from simulations.checkers.membership import staying
+from simulations.checkers.membership import active_hosts
 from simulations.cluster import Cluster
 
 QUIET_BYTES_PER_S = 1_000.0
@@ -16,12 +16,12 @@ WRITES_MAX = 2
 """The disk writes allowed per idle agent, plus one per document, for flushing its peer list and last updates."""
 
 
-class Quiet(Checker):
+class GossipSettled(Checker):
     name = "quiet"
     about = "gossip has reached all agents and has stopped"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
-        hosts = [host for host in staying(cluster) if host.agent is not None and len(host.agent.alive) > 1]
+        hosts = [host for host in active_hosts(cluster) if host.agent is not None and len(host.agent.alive) > 1]
         gossiping = [host for host in hosts if host.agent is not None and host.agent.swim.has_news]
         if gossiping:
             yield f"{len(gossiping)} of {len(hosts)} agents, including {gossiping[0].name}, are still gossiping"
@@ -31,7 +31,7 @@ class Quiet(Checker):
             yield f"{differing} of {len(hosts)} agents disagree with the rest about members or their published data"
 
 
-class Steadiness(Checker):
+class IdleActivity(Checker):
     name = "steadiness"
     about = "in an idle cluster no document grows, disk writes stop, and only probes are sent"
 
@@ -66,11 +66,11 @@ class Steadiness(Checker):
 def _sizes(cluster: Cluster) -> dict[tuple[str, str], int]:
     return {
         (host.name, id): deployment.document.replica.change_count
-        for host in staying(cluster)
+        for host in active_hosts(cluster)
         if host.agent is not None
         for id, deployment in host.agent.deployments.items()
     }
 
 
 def _writes(cluster: Cluster) -> dict[str, int]:
-    return {host.name: host.storage.writes_count for host in staying(cluster)}
+    return {host.name: host.storage.writes_count for host in active_hosts(cluster)}

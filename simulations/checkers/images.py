@@ -11,9 +11,9 @@ from gary.runtime.base import Container, ContainerState
 from gary.spec import Origin, Service, Spec
 from gary.transfer.base import Blob, Image
 from simulations.checkers.base import Checker
-from simulations.checkers.convergence import held
+from simulations.checkers.convergence import states_by_deployment
 from simulations.checkers.disk_records import DiskRecords
-from simulations.checkers.membership import staying
+from simulations.checkers.membership import active_hosts
 from simulations.cluster import Cluster
 from simulations.content.placeholders import blobs_of
 from simulations.host import Host
@@ -21,7 +21,7 @@ from simulations.host import Host
 WANT_S_MAX: Final = 45.0
 
 
-class Supply(Checker):
+class ImageWait(Checker):
     """Checks that a slot does not wait too long for an image that another member has.
 
     Time counts while the slot runs nowhere and the node that promised to run it receives no bytes of the image. It does
@@ -40,7 +40,7 @@ class Supply(Checker):
     def look(self, cluster: Cluster) -> None:
         now = cluster.clock.now
         passed_s, self._looked_at = 0.0 if self._looked_at is None else now - self._looked_at, now
-        if not cluster.couriers.is_used:
+        if not cluster.transfer_service.is_used:
             return
         running = {
             (container.labels.deployment, container.labels.slot) for _, container in _running(cluster, cluster.hosts)
@@ -57,7 +57,9 @@ class Supply(Checker):
             for host, state in members.items():
                 for slot, blob in _lacking(cluster, host, state):
                     having = (
-                        member for member in members if member.holdings.has(id, blob) and member.node in state.members
+                        member
+                        for member in members
+                        if member.content_store.has(id, blob) and member.node in state.members
                     )
                     source = next((member for member in having if _can_serve(cluster, member, host)), None)
                     if source is not None and not self._has_got_more(host, id, blob):
@@ -66,7 +68,7 @@ class Supply(Checker):
 
     def _has_got_more(self, host: Host, id: DeploymentId, blob: Blob) -> bool:
         before = self._stored.get((host, id, blob.digest), 0)
-        stored = self._stored[host, id, blob.digest] = host.holdings.stored.get((id, blob.digest), 0)
+        stored = self._stored[host, id, blob.digest] = host.content_store.stored.get((id, blob.digest), 0)
         return stored > before
 
 
@@ -80,7 +82,7 @@ class SameImage(Checker):
         for id, spec, members in _deployed(cluster):
             first: dict[tuple[str, str], str] = {}
             for host, container in _running(cluster, members):
-                slot, runs = container.labels.slot, host.holdings.runs.get(container.id)
+                slot, runs = container.labels.slot, host.content_store.runs.get(container.id)
                 service = spec.service(service_of(slot))
                 if container.labels.deployment != id or service is None or runs is None:
                     continue
@@ -109,27 +111,27 @@ class ContentScope(Checker):
     name = "content scope"
     about = "only nodes listed as members receive a deployment's images and files, and only members keep them"
 
-    def __init__(self, cluster: Cluster, books: DiskRecords) -> None:
+    def __init__(self, cluster: Cluster, disk_log: DiskRecords) -> None:
         super().__init__()
         self._cluster = cluster
-        self._books = books
+        self._disk_log = disk_log
         self._got: set[tuple[Host, DeploymentId, str]] = set()
-        cluster.couriers.watch(self._on_transfer)
+        cluster.transfer_service.watch(self._on_transfer)
 
     def _on_transfer(self, sender: Host, host: Host, id: DeploymentId, blob: Blob) -> None:
         if (host, id, blob.digest) not in self._got:
             self._got.add((host, id, blob.digest))
-            self._books.name_members(sender, id)
-            if host.node not in self._books.named.get(id, ()):
+            self._disk_log.name_members(sender, id)
+            if host.node not in self._disk_log.named.get(id, ()):
                 message = (
                     f"{sender.name} sent an image or file of deployment {id[:6]} to {host.name}, which is not a member"
                 )
                 self.found(self._cluster, message)
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
-        for host in staying(cluster):
+        for host in active_hosts(cluster):
             assert host.agent is not None
-            for id, digest in host.holdings.stored:
+            for id, digest in host.content_store.stored:
                 if id not in host.agent.deployments and (host, id, digest) in self._got:
                     yield f"{host.name} keeps an image or file of deployment {id[:6]} but is not a member"
 
@@ -149,16 +151,19 @@ def _copies(cluster: Cluster) -> Iterator[tuple[Spec, str, int, int]]:
     """Yield (spec, description, copies, members) for each large file and each variant of a non-public image."""
     for id, spec, members in _deployed(cluster):
         for blob in blobs_of(spec):
-            yield spec, "a large file", sum(host.holdings.has(id, blob) for host in members), len(members)
+            yield spec, "a large file", sum(host.content_store.has(id, blob) for host in members), len(members)
         for name, pin in {service.image: service.pin for service in spec.services}.items():
             for variant in pin.variants if pin is not None and pin.origin is not Origin.PUBLIC else ():
-                count = sum(host.holdings.has(id, Blob(variant.id, variant.size_bytes)) for host in members)
+                count = sum(host.content_store.has(id, Blob(variant.id, variant.size_bytes)) for host in members)
                 yield spec, f"{name} for {variant.platform}", count, len(members)
 
 
 def _members(cluster: Cluster) -> dict[DeploymentId, dict[Host, State]]:
     hosts = {host.name: host for host in cluster.hosts}
-    return {id: {hosts[name]: state for name, state in states.items()} for id, states in held(cluster).items()}
+    return {
+        id: {hosts[name]: state for name, state in states.items()}
+        for id, states in states_by_deployment(cluster).items()
+    }
 
 
 def _deployed(cluster: Cluster) -> Iterator[tuple[DeploymentId, Spec, list[Host]]]:
@@ -189,13 +194,13 @@ def _lacking(cluster: Cluster, host: Host, state: State) -> Iterator[tuple[Slot,
         spec = state.specs.get(promise.generation)
         service = None if spec is None else spec.service(service_of(promise.slot))
         blob = None if service is None else _blob(cluster, service, host.platform)
-        if blob and promise.state is not PromiseState.WITHDRAWN and blob.digest not in host.holdings.loaded:
+        if blob and promise.state is not PromiseState.WITHDRAWN and blob.digest not in host.content_store.loaded:
             lacking.setdefault(blob, promise.slot)
     return ((slot, blob) for blob, slot in lacking.items())
 
 
 def _can_serve(cluster: Cluster, source: Host, host: Host) -> bool:
-    return not source.holdings.damages and all(
+    return not source.content_store.damages and all(
         _has_no_fault(local)
         and local.agent is not None
         and other.node in local.agent.alive
@@ -206,4 +211,4 @@ def _can_serve(cluster: Cluster, source: Host, host: Host) -> bool:
 
 def _has_no_fault(host: Host) -> bool:
     has_bad_engine = host.engine.is_down or host.engine_hangs or host.timing.engine_late_s
-    return not (has_bad_engine or host.stands_still or host.late_s or host.storage.failing)
+    return not (has_bad_engine or host.is_paused or host.late_s or host.storage.failing)

@@ -8,7 +8,7 @@ from gary.identity import NodeId
 from simulations.checkers.base import Checker
 from simulations.cluster import Cluster
 from simulations.host import Host
-from simulations.visibility import Sight
+from simulations.visibility import ViewChecker
 
 
 def expelled(cluster: Cluster) -> set[NodeId]:
@@ -18,7 +18,7 @@ def expelled(cluster: Cluster) -> set[NodeId]:
     return out | {other for node, ledger in ledgers.items() if node not in out for other in ledger.expulsions}
 
 
-def staying(cluster: Cluster) -> list[Host]:
+def active_hosts(cluster: Cluster) -> list[Host]:
     """Return the running hosts that are not expelled. Checkers ignore the behaviour of expelled nodes."""
     out = expelled(cluster)
     return [host for host in cluster.live() if host.node not in out]
@@ -30,12 +30,12 @@ class Membership(Checker):
 
     def __init__(self) -> None:
         super().__init__()
-        self._view_checker = Sight()
+        self._view_checker = ViewChecker()
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
-        members = staying(cluster)
+        members = active_hosts(cluster)
         truth = {host.node for host in members}
-        for host in self._view_checker.mistaken(members):
+        for host in self._view_checker.with_wrong_view(members):
             assert host.agent is not None
             seen = set(host.agent.alive)
             yield (
@@ -50,7 +50,7 @@ class Trust(Checker):
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
         digests: set[int] = set()
-        for host in staying(cluster):
+        for host in active_hosts(cluster):
             assert host.agent is not None
             standing = host.agent.standing
             digests.add(standing.ledger.digest)

@@ -10,7 +10,7 @@ from gary.runtime.base import Labels, StartRequest
 from gary.spec import Mount, Payload, Service
 from gary.spec.external import PREFIX, external_files
 from simulations.checkers.base import Checker
-from simulations.checkers.convergence import held
+from simulations.checkers.convergence import states_by_deployment
 from simulations.cluster import Cluster
 from simulations.host import Host
 
@@ -31,7 +31,7 @@ class Mounts(Checker):
         self._cluster = cluster
         self._expected: dict[Labels, Service] = {}
         cluster.driver.watch_starts(self._started)
-        cluster.couriers.watch_removals(self._removed)
+        cluster.transfer_service.watch_removals(self._removed)
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         if isinstance(effect, StartContainer):
@@ -84,16 +84,16 @@ class Mounts(Checker):
                 yield f"without {mount.target}"
 
 
-class Uptake(Checker):
+class SecretValues(Checker):
     """Checks that changed external secrets reach applications. A rolled-back application keeps the old value."""
 
     name = "uptake"
     about = "applications have the current values of their external secrets"
 
     def judge(self, cluster: Cluster) -> Iterator[str]:
-        states = {state.name: state for by_host in held(cluster).values() for state in by_host.values()}
+        states = {state.name: state for by_host in states_by_deployment(cluster).values() for state in by_host.values()}
         for name, state in states.items():
-            for file in external_files(state.spec) if state.spec and not state.gone_back else ():
+            for file in external_files(state.spec) if state.spec and not state.rolled_back else ():
                 secret = states.get(PREFIX + file.external)
                 if secret and secret.spec and secret.spec.value != file.payload:
                     yield f"{name} does not have the current value of the external secret {file.external}"

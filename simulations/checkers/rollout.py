@@ -33,9 +33,9 @@ class Rollout(Checker):
     about = "an update takes down no more slots at a time than the deployment allows"
     watches = (StopContainer,)
 
-    def __init__(self, books: DiskRecords) -> None:
+    def __init__(self, disk_log: DiskRecords) -> None:
         super().__init__()
-        self._books = books
+        self._disk_log = disk_log
         self._healthy: dict[tuple[str, int, DeploymentId, Slot, str], _Run] = {}
         self._down: dict[tuple[DeploymentId, str, str], dict[Slot, Host]] = {}
         self._seen_at_move: dict[tuple[str, DeploymentId, Slot], tuple[str, set[Slot]]] = {}
@@ -46,7 +46,7 @@ class Rollout(Checker):
         if host.agent is None:
             return
         for id in dict.fromkeys(write.deployment for write in writes if isinstance(write, AppendChanges | PutSnapshot)):
-            state = self._books.on_disk(host, id)
+            state = self._disk_log.on_disk(host, id)
             for promise in () if state is None else state.promises_of(host.node):
                 if state is not None:
                     self._note_move(host, id, state, promise)
@@ -80,7 +80,7 @@ class Rollout(Checker):
         generation = own.effective
         if service is None or generation is None or mine is None:
             return
-        limit = service.rollback_parallelism if service.name in own.gone_back else service.update_parallelism
+        limit = service.rollback_parallelism if service.name in own.rolled_back else service.update_parallelism
         wanted = own.fingerprints.get((generation, service.name))
         if found.labels.fingerprint == wanted or not own.is_current(mine):
             return
@@ -89,7 +89,10 @@ class Rollout(Checker):
             return  # The stopped container was not healthy, so the update took nothing down.
         down = self._down.setdefault((id, service_of(slot), str(generation)), {})
         # An agent knows that its own container is healthy before its disk does.
-        known_to = [own, *(state for other in cluster.hosts if (state := self._books.on_disk(other, id)) is not None)]
+        known_to = [
+            own,
+            *(state for other in cluster.hosts if (state := self._disk_log.on_disk(other, id)) is not None),
+        ]
         states = [state for state in known_to if state.effective == generation]
         if _has_been_healthy(states, slot):
             return  # Another node already runs the updated slot.
@@ -111,7 +114,7 @@ class Rollout(Checker):
 
 def _tolerated_failures(state: State, service: Service, down: Sequence[Slot]) -> int:
     """Return how many of the ``down`` slots have failed to update, or 0 if those failures should stop the update."""
-    update = service.rollback if service.name in state.gone_back else service.update
+    update = service.rollback if service.name in state.rolled_back else service.update
     failed = len({trial.slot for trial in state.trials if trial.stage is Stage.FAILED}.intersection(down))
     if update is None:
         return 0

@@ -15,7 +15,7 @@ from gossip import Lane, Send
 from gossip.transport import GUEST
 from simulations.checkers.base import Checker
 from simulations.checkers.disk_records import DiskRecords
-from simulations.checkers.frames import carried, messages
+from simulations.checkers.frames import changes_of, messages
 from simulations.cluster import Cluster
 from simulations.content.images import LOGIN
 from simulations.content.placeholders import FORMS
@@ -50,9 +50,9 @@ class Scope(Checker):
     about = "no part of a deployment's document reaches a node that is not listed as a member"
     watches = (Send, Reply, Notify)
 
-    def __init__(self, books: DiskRecords, canaries: Iterable[bytes]) -> None:
+    def __init__(self, disk_log: DiskRecords, canaries: Iterable[bytes]) -> None:
         super().__init__()
-        self._books = books
+        self._disk_log = disk_log
         self._canaries = Canaries(canaries)
         self._documents: dict[bytes, set[DeploymentId]] = {word: set() for word in self._canaries.words}
 
@@ -60,7 +60,7 @@ class Scope(Checker):
         if isinstance(effect, Send):  # Nearly all effects are sends, and ``match`` is slow.
             for word in self._canaries.found_in(effect.frame):
                 self._check_canary(cluster, host, effect.peer.node, word)
-            if effect.lane is Lane.BULK and self._books.durable and not effect.peer.node.startswith(GUEST):
+            if effect.lane is Lane.BULK and self._disk_log.durable and not effect.peer.node.startswith(GUEST):
                 self._check_frame(cluster, host, effect.peer.node, effect.frame)
             return
         match effect:
@@ -104,15 +104,15 @@ class Scope(Checker):
         for id, deployment in host.agent.deployments.items() if host.agent is not None else ():
             if id not in documents and word in _text_of(deployment.state.specs.values()):
                 documents.add(id)
-            self._books.name_members(host, id)
-        return any(node in self._books.named.get(id, ()) for id in documents)
+            self._disk_log.name_members(host, id)
+        return any(node in self._disk_log.named.get(id, ()) for id in documents)
 
     def _check_frame(self, cluster: Cluster, host: Host, to: str, frame: bytes) -> None:
         for message in messages(frame):
             match message:
                 case Invitation(_, id) | Snapshot(id) | Sync(id):
-                    self._books.name_members(host, id)
-                    if to not in self._books.named.get(id, ()) and carried(message):
+                    self._disk_log.name_members(host, id)
+                    if to not in self._disk_log.named.get(id, ()) and changes_of(message):
                         self.found(
                             cluster,
                             (f"{host.name} sent document {id[:6]} to node {to[:6]}, which is not listed as a member"),
@@ -121,9 +121,9 @@ class Scope(Checker):
     def _check_stored(self, cluster: Cluster, host: Host, id: DeploymentId) -> None:
         if host.agent is None or id not in host.agent.deployments:
             return
-        founder = id not in self._books.named
-        self._books.name_members(host, id)
-        if not founder and host.node not in self._books.named[id]:
+        founder = id not in self._disk_log.named
+        self._disk_log.name_members(host, id)
+        if not founder and host.node not in self._disk_log.named[id]:
             self.found(cluster, f"{host.name} stores document {id[:6]} but is not listed as a member")
 
     def _check_output(self, cluster: Cluster, host: Host, output: str, text: str) -> None:

@@ -16,7 +16,7 @@ from simulations.cluster import Cluster
 from simulations.host import AnyAgent, Host
 
 
-class Vacancy(Checker):
+class Takeovers(Checker):
     """Checks each new promise to run a slot when the agent submits it to the disk.
 
     The node's document shows whether it had received another node's promise, even if its Gary version cannot parse

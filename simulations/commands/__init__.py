@@ -12,7 +12,7 @@ import sys
 from importlib import import_module
 from typing import Any, Final
 
-from simulations.compilation import CompilationFailed, compiled, default_cache, take_over
+from simulations.compilation import CompilationFailed, compiled, default_cache, exec_module
 
 COMMANDS: Final = ("run", "replay", "sweep", "scenarios", "seeds", "lifeguard", "growth", "churn", "tradeoff")
 COMPILED: Final = "--compiled"
@@ -47,7 +47,7 @@ def run(arguments: list[str], prog: str = "python -m simulations") -> int:
         except CompilationFailed as error:
             print(error, file=sys.stderr)
             return 2
-        take_over(directory, "simulations", [argument for argument in arguments if argument != COMPILED], os.environ)
+        exec_module(directory, "simulations", [argument for argument in arguments if argument != COMPILED], os.environ)
     is_named = bool(arguments) and arguments[0] in COMMANDS
     name, rest = (arguments[0], arguments[1:]) if is_named else (DEFAULT, arguments)
     options = parser(prog, name).parse_args(rest)

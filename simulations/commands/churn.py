@@ -9,7 +9,7 @@ import argparse
 import sys
 
 from simulations import churn
-from simulations.trials import collect_seldom
+from simulations.trials import reduce_garbage_collection
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -33,7 +33,7 @@ def run(options: argparse.Namespace) -> int:
     if options.agents * options.replaced * options.duration < 120:
         print("fewer than two agents would be replaced; increase --agents, --replaced or --duration", file=sys.stderr)
         return 2
-    collect_seldom()
+    reduce_garbage_collection()
     result = churn.churn(
         options.agents, options.seed, duration_s=options.duration, replaced_per_minute=options.replaced
     )

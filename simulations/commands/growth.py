@@ -9,7 +9,7 @@ import argparse
 import sys
 
 from simulations import growth, outputs
-from simulations.trials import collect_seldom
+from simulations.trials import reduce_garbage_collection
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -29,7 +29,7 @@ def run(options: argparse.Namespace) -> int:
             f"--agents must be at least {growth.AGENTS_MIN}, because the experiment kills some of them", file=sys.stderr
         )
         return 2
-    collect_seldom()
+    reduce_garbage_collection()
     rows = []
     for agents in options.agents:
         print(f"measuring {agents} agents", file=sys.stderr)

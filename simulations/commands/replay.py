@@ -19,11 +19,11 @@ from rich.progress import Progress
 
 from gary import __version__
 from simulations.commands.run import duration_s
-from simulations.inspection import overview, whole_state
+from simulations.inspection import full_state, overview
 from simulations.run import Run
 from simulations.scenarios.reader import ScenarioError
 from simulations.trace import TraceError, decode
-from simulations.trials import collect_seldom
+from simulations.trials import reduce_garbage_collection
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -52,7 +52,7 @@ def run(options: argparse.Namespace) -> int:
     except OSError as error:
         print(f"cannot read {options.trace}: {error.strerror}", file=sys.stderr)
         return 2
-    collect_seldom()
+    reduce_garbage_collection()
     recorded = {mark.at_s: mark.trace for mark in marks}
     playing = Run(scenario, until_s=options.until_s)
     with Progress(console=Console(stderr=True), transient=True) as progress:
@@ -65,7 +65,7 @@ def run(options: argparse.Namespace) -> int:
     if options.node is None:
         if options.json:
             for each in playing.cluster.hosts:
-                print(json.dumps(whole_state(playing.cluster, each)))
+                print(json.dumps(full_state(playing.cluster, each)))
         else:
             Console().print(overview(playing.cluster))
         return 0
@@ -73,5 +73,5 @@ def run(options: argparse.Namespace) -> int:
     if host is None:
         print(f"unknown host {options.node!r}: expected n0 to n{len(playing.cluster.hosts) - 1}", file=sys.stderr)
         return 2
-    print(json.dumps(whole_state(playing.cluster, host), indent=1))
+    print(json.dumps(full_state(playing.cluster, host), indent=1))
     return 0

@@ -25,11 +25,11 @@ from simulations.estimate import available_bytes, memory_bytes
 from simulations.report.text import show, summary
 from simulations.result import Result
 from simulations.run import REST_S, Run
-from simulations.scenarios.library import Changes, Source, find
+from simulations.scenarios.library import Overrides, Source, find
 from simulations.scenarios.model import Scenario
 from simulations.scenarios.reader import ScenarioError
-from simulations.trace import Head, Mark
-from simulations.trials import collect_seldom
+from simulations.trace import Checkpoint, TraceHeader
+from simulations.trials import reduce_garbage_collection
 
 PLAIN = Source("plain.toml", 'about = "A cluster defined by command-line options."\nhosts = [{ count = 20 }]\n')
 
@@ -71,30 +71,30 @@ def add_changes(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def changes_in(options: argparse.Namespace, seed: int | None) -> Changes:
-    return Changes(options.nodes, options.deployments, options.for_s, seed, options.faults, tuple(options.set))
+def changes_in(options: argparse.Namespace, seed: int | None) -> Overrides:
+    return Overrides(options.nodes, options.deployments, options.for_s, seed, options.faults, tuple(options.set))
 
 
 def run(options: argparse.Namespace) -> int:
     """Run a scenario and print its report. Return 1 if a check fails, 2 for invalid input, or 130 after Ctrl-C."""
     try:
         source = find(options.scenario) if options.scenario else PLAIN
-        head = Head(__version__, source, changes_in(options, options.seed))
+        head = TraceHeader(__version__, source, changes_in(options, options.seed))
         scenario = head.scenario()
     except ScenarioError as error:
         print(error, file=sys.stderr)
         return 2
-    impossible = refusal(scenario)
+    impossible = memory_error(scenario)
     if impossible:
         print(impossible, file=sys.stderr)
         return 2
-    collect_seldom()
+    reduce_garbage_collection()
     result, marks, interrupted = play(Run(scenario, replay_command(options.scenario, head.changes, scenario.seed)))
     if options.json:
         print(result.to_json())
     else:
         show(summary(result))
-    status = 130 if interrupted else 0 if result.is_good else 1
+    status = 130 if interrupted else 0 if result.passed else 1
     if options.record:
         text = "\n".join([head.encode(), *(mark.encode() for mark in marks)])
         status = max(status, outputs.write("trace", options.record, text + "\n"))
@@ -106,7 +106,7 @@ def run(options: argparse.Namespace) -> int:
     return status
 
 
-def refusal(scenario: Scenario) -> str:
+def memory_error(scenario: Scenario) -> str:
     """Return an error message if this machine has too little memory for the scenario, or else an empty string."""
     needed, available = memory_bytes(scenario), available_bytes()
     if available is not None and needed > available:
@@ -117,11 +117,11 @@ def refusal(scenario: Scenario) -> str:
     return ""
 
 
-def play(run: Run) -> tuple[Result, list[Mark], bool]:
+def play(run: Run) -> tuple[Result, list[Checkpoint], bool]:
     """Run a simulation with a progress bar. Return the result, the trace checkpoints, and whether Ctrl-C stopped it."""
     began = time.perf_counter()
     interrupted = False
-    marks: list[Mark] = []
+    marks: list[Checkpoint] = []
     total_s = run.scenario.for_s + REST_S
     columns = (
         TextColumn("{task.description}"),
@@ -136,12 +136,12 @@ def play(run: Run) -> tuple[Result, list[Mark], bool]:
         bar = progress.add_task(run.scenario.name, total=total_s, simulated="forming", speed="")
         try:
             for at_s in run.steps():
-                marks.append(Mark(at_s, run.cluster.trace))
+                marks.append(Checkpoint(at_s, run.cluster.trace))
                 speed = run.cluster.clock.now / max(1e-9, time.perf_counter() - began)
                 progress.update(
                     bar,
                     completed=min(at_s, total_s),
-                    simulated=f"{units.in_words(at_s)} simulated,",
+                    simulated=f"{units.format_duration(at_s)} simulated,",
                     speed=units.speed(speed),
                 )
         except KeyboardInterrupt:
@@ -151,12 +151,12 @@ def play(run: Run) -> tuple[Result, list[Mark], bool]:
     return result, marks, interrupted
 
 
-def replay_command(scenario: str | None, changes: Changes, seed: int) -> str:
+def replay_command(scenario: str | None, changes: Overrides, seed: int) -> str:
     """Return the ``gary simulate`` command line that reproduces a run."""
     parts = ["gary", "simulate", *([scenario] if scenario else [])]
     for flag, value in (("--nodes", changes.nodes), ("--deployments", changes.deployments)):
         parts += [flag, str(value)] if value is not None else []
-    parts += ["--for", units.exactly(changes.for_s)] if changes.for_s is not None else []
+    parts += ["--for", units.format_exact_duration(changes.for_s)] if changes.for_s is not None else []
     parts += ["--faults"] if changes.chance else []
     for key, setting in changes.sets:
         parts += ["--set", f"{key}={setting}"]

@@ -35,6 +35,6 @@ def run(options: argparse.Namespace) -> int:
         return 0
     table = Table("scenario", "hosts", "time", "description")
     for name, scenario in scenarios.items():
-        table.add_row(name, str(scenario.nodes), units.in_words(scenario.for_s), scenario.about)
+        table.add_row(name, str(scenario.nodes), units.format_duration(scenario.for_s), scenario.about)
     Console().print(table)
     return 0

@@ -22,7 +22,7 @@ from simulations.commands.run import PLAIN, replay_command
 from simulations.releases.archive import releases
 from simulations.result import Result
 from simulations.run import Run
-from simulations.scenarios.library import Changes, find
+from simulations.scenarios.library import Overrides, find
 from simulations.trials import run_all
 
 BATCH = 16
@@ -60,10 +60,10 @@ def run(options: argparse.Namespace) -> int:
     def played(seeds: Sequence[int]) -> bool:
         if not seeds:
             return True
-        usual = Changes(options.nodes, for_s=for_s, chance=True, sets=(_deployments(options.nodes // 5),))
+        usual = Overrides(options.nodes, for_s=for_s, chance=True, sets=(_deployments(options.nodes // 5),))
         trials = [bad_day(seed) if seed % 2 else replace(usual, seed=seed) for seed in seeds]
         results = run_all(play, trials, workers=options.workers)
-        bad = [result for result in results if not result.is_good]
+        bad = [result for result in results if not result.passed]
         print(f"seeds {seeds[0]} to {seeds[-1]}: {len(bad) or 'none'} of {len(seeds)} failed", flush=True)
         for result in bad:
             for finding in result.findings[:5]:
@@ -71,29 +71,29 @@ def run(options: argparse.Namespace) -> int:
             print(f"  replay: {result.replay}", flush=True)
         return not bad
 
-    is_good = played(range(1, options.fixed + 1))
+    passed = played(range(1, options.fixed + 1))
     began = time.monotonic()
     for seeds in _fresh():
         if time.monotonic() - began >= fresh_s:
             break
-        is_good = (played(seeds) or not options.strict) and is_good
-    return 0 if is_good else 1
+        passed = (played(seeds) or not options.strict) and passed
+    return 0 if passed else 1
 
 
-def bad_day(seed: int) -> Changes:
+def bad_day(seed: int) -> Overrides:
     """Return the overrides of the ``bad-day`` scenario for an odd ``seed``."""
     if seed % MIXED_EVERY != MIXED_EVERY - 1:
-        return Changes(seed=seed)
+        return Overrides(seed=seed)
     hosts = f'[{{ count = 6 }}, {{ count = 6, release = "{releases()[-1]}" }}]'
-    return Changes(seed=seed, sets=(("hosts", hosts), ("chance.kinds.upgrade", "4"), ("chance.kinds.downgrade", "4")))
+    return Overrides(seed=seed, sets=(("hosts", hosts), ("chance.kinds.upgrade", "4"), ("chance.kinds.downgrade", "4")))
 
 
-def play(changes: Changes) -> Result:
+def play(changes: Overrides) -> Result:
     """Run one seed: a default cluster if ``changes`` enables random faults, and otherwise the ``bad-day`` scenario."""
     assert changes.seed is not None
     given = None if changes.chance else BAD_DAY
     source = PLAIN if given is None else find(given)
-    return Run(changes.apply(source), replay_command(given, changes, changes.seed)).to_the_end()
+    return Run(changes.apply(source), replay_command(given, changes, changes.seed)).run_to_completion()
 
 
 def _deployments(count: int) -> tuple[str, str]:

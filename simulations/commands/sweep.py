@@ -18,7 +18,7 @@ from pathlib import Path
 
 from gary import __version__
 from simulations import outputs
-from simulations.commands.run import PLAIN, add_changes, changes_in, refusal, replay_command, setting
+from simulations.commands.run import PLAIN, add_changes, changes_in, memory_error, replay_command, setting
 from simulations.report.text import merged_summary, show
 from simulations.result import from_json
 from simulations.run import Run
@@ -76,7 +76,7 @@ def run(options: argparse.Namespace) -> int:
     """Run the sweep and write its report. Return 1 if any run fails, 2 for invalid input, or 130 after Ctrl-C."""
     try:
         trials = _trials(options)
-        impossible = next((message for trial in trials if (message := refusal(trial.scenario))), "")
+        impossible = next((message for trial in trials if (message := memory_error(trial.scenario))), "")
     except ScenarioError as error:
         print(error, file=sys.stderr)
         return 2
@@ -108,7 +108,7 @@ def run(options: argparse.Namespace) -> int:
             print(result.to_json(indent=None))
     else:
         show(merged_summary(results))
-    status = 130 if interrupted else 0 if all(result.is_good for result in results) else 1
+    status = 130 if interrupted else 0 if all(result.passed for result in results) else 1
     if not outputs.can_draw():
         print(f"skipping the HTML report: {outputs.NO_PLOTS}", file=sys.stderr)
         return status
@@ -120,7 +120,7 @@ def run(options: argparse.Namespace) -> int:
 
 def play(trial: Trial) -> str:
     """Run one trial and return its result as JSON, since it may run on another machine."""
-    return Run(trial.scenario, trial.replay).to_the_end().to_json()
+    return Run(trial.scenario, trial.replay).run_to_completion().to_json()
 
 
 def keep(file: Path, text: str) -> None:

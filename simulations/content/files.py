@@ -11,7 +11,7 @@ from gary.identity import DeploymentId
 from gary.mounts.retention import retained_fingerprints
 from gary.runtime.base import Labels
 from gary.spec import FileKind, Mount, MountType, Payload
-from gary.spec.data import EMPTY, UNKNOWN, is_seeded, lies_in
+from gary.spec.host_data import EMPTY, UNKNOWN, has_initial_contents, is_within
 from gary.transfer.base import Blob
 from simulations.content.host_content import HostContent
 from simulations.content.images import ContentFailed
@@ -20,7 +20,7 @@ IN_MEMORY: Final = "/run/gary-secrets"
 ON_DISK: Final = "/var/lib/gary/files"
 
 
-class Laid(NamedTuple):
+class PreparedFile(NamedTuple):
     deployment: DeploymentId
     fingerprint: str
     digest: str
@@ -35,18 +35,20 @@ class Files:
     - ``mounted``: the mounts that each container was created with.
     """
 
-    laid: dict[str, Laid] = field(default_factory=dict)
+    laid: dict[str, PreparedFile] = field(default_factory=dict)
     own: dict[str, str] = field(default_factory=dict)
     mounted: dict[str, tuple[Mount, ...]] = field(default_factory=dict)
 
-    def lay_down(self, question: PrepareMounts, holdings: HostContent, *, has_room: bool) -> tuple[Mount, ...]:
+    def prepare_mounts(
+        self, question: PrepareMounts, content_store: HostContent, *, has_room: bool
+    ) -> tuple[Mount, ...]:
         """Prepare a service's secrets, configs and bind mounts, and return the mounts. Raises ``ContentFailed``."""
         id, service = question.deployment, question.service
 
         def copy(payload: Payload | None, to: str) -> None:
-            if payload and payload.data is None and not holdings.has(id, Blob(payload.digest, payload.size_bytes)):
+            if payload and payload.data is None and not content_store.has(id, Blob(payload.digest, payload.size_bytes)):
                 raise ContentFailed(f"cannot prepare {to}: its content is not in the blob store")
-            if not has_room and not lies_in(to, IN_MEMORY):
+            if not has_room and not is_within(to, IN_MEMORY):
                 raise ContentFailed("no space left on device")
 
         def prepare(payload: Payload | None, root: str, target: str) -> str:
@@ -55,12 +57,12 @@ class Files:
                 if payload is None:
                     raise ContentFailed(f"cannot prepare {target}: it has no value")
                 copy(payload, path)
-                self.laid[path] = Laid(id, question.fingerprint, payload.digest)
+                self.laid[path] = PreparedFile(id, question.fingerprint, payload.digest)
             return path
 
         mounts = []
         for mount in service.mounts:
-            if is_seeded(service, mount) and self._needs_initial_contents(mount, question.seedable):
+            if has_initial_contents(service, mount) and self._needs_initial_contents(mount, question.seedable):
                 copy(mount.payload, mount.source)
                 self.own[mount.source] = mount.imprint or EMPTY
             source = (
@@ -97,4 +99,4 @@ class Files:
 
     def lose(self, root: str) -> None:
         """Delete the prepared files under ``root``: ``IN_MEMORY`` after a power loss, ``ON_DISK`` after a disk loss."""
-        self.laid = {path: laid_file for path, laid_file in self.laid.items() if not lies_in(path, root)}
+        self.laid = {path: laid_file for path, laid_file in self.laid.items() if not is_within(path, root)}

@@ -8,12 +8,12 @@ from dataclasses import dataclass, replace
 
 from gary.spec import Origin, Pin, Service, Spec
 from simulations.cluster import Cluster
-from simulations.content.images import PLATFORM, SIZE_BYTES, made
+from simulations.content.images import PLATFORM, SIZE_BYTES, make_image
 from simulations.units import Bytes
 
 
 @dataclass(frozen=True, slots=True)
-class Declared:
+class DeclaredImage:
     """An image declared in a scenario. ``hosts`` lists the hosts that have it from the start."""
 
     name: str = "registry.example/app:1"
@@ -26,7 +26,7 @@ class Declared:
 class ImageBuilder:
     """Builds new versions of a scenario's images. ``latest`` maps each image name to its current version."""
 
-    def __init__(self, cluster: Cluster, images: Sequence[Declared] = ()) -> None:
+    def __init__(self, cluster: Cluster, images: Sequence[DeclaredImage] = ()) -> None:
         self.latest: dict[str, Pin] = {}
         self._registry = cluster.registry
         self._declared = {image.name: image for image in images}
@@ -35,14 +35,14 @@ class ImageBuilder:
             self.make(image.name)
             for host in cluster.hosts:
                 if host.name in image.hosts:
-                    cluster.couriers.give(host, image.name, self.latest[image.name])
+                    cluster.transfer_service.give(host, image.name, self.latest[image.name])
 
     def make(self, name: str) -> None:
         """Build the next version of an image, and push it to the registry unless it is a local image."""
         image = self._declared[name]
         self._versions[name] += 1
         origin, version = Origin(image.origin), self._versions[name]
-        pin = made(name, origin, version=version, size_bytes=image.size_bytes, platforms=image.platforms)
+        pin = make_image(name, origin, version=version, size_bytes=image.size_bytes, platforms=image.platforms)
         self.latest[name] = pin
         if origin is not Origin.LOCAL:
             self._registry.push(name, pin)

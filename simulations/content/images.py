@@ -9,11 +9,11 @@ from dataclasses import dataclass, field, replace
 from gary.runtime.errors import RegistryFailure, RegistryTrouble
 from gary.spec import Origin, Pin, Variant
 from gary.spec.platforms import platform as normalised
-from gary.transfer.base import Blob, Content, Image, Login
+from gary.transfer.base import Blob, Content, Image, RegistryCredentials
 
 SIZE_BYTES = 50_000_000
 PLATFORM = "linux/amd64"
-LOGIN = Login({"username": "operator", "password": "the password of the simulated registry"})
+LOGIN = RegistryCredentials({"username": "operator", "password": "the password of the simulated registry"})
 """The only credentials that the simulated registry accepts."""
 
 
@@ -21,7 +21,7 @@ class ContentFailed(Exception):
     """A simulated registry, container engine or transfer worker could not complete a request."""
 
 
-def made(
+def make_image(
     name: str,
     origin: Origin = Origin.LOCAL,
     *,
@@ -61,19 +61,19 @@ class Registry:
         """Point the tag ``name`` at the image ``pin``. The previous image can still be pulled by digest."""
         self.tags[name] = self._manifests[pin.digest] = pin
 
-    def resolve(self, name: str, login: Login | None) -> Pin:
+    def resolve(self, name: str, login: RegistryCredentials | None) -> Pin:
         """Resolve a tag to its digest and platforms, without image IDs or sizes. Raises ``ContentFailed``."""
         pin = self._authorize(name, self.tags.get(name), login)
         return replace(pin, variants=tuple(Variant(variant.platform) for variant in pin.variants))
 
-    def serve(self, image: Image, login: Login | None) -> Variant:
+    def serve(self, image: Image, login: RegistryCredentials | None) -> Variant:
         """Return the image variant that a pull by digest downloads. Raises ``ContentFailed``."""
         variant = variant_of(self._authorize(image.name, self._manifests.get(image.pin.digest), login), image.platform)
         if variant is None:
             raise _refusal(image.name, RegistryTrouble.NO_PLATFORM, f"no matching manifest for {image.platform}")
         return variant
 
-    def _authorize(self, name: str, pin: Pin | None, login: Login | None) -> Pin:
+    def _authorize(self, name: str, pin: Pin | None, login: RegistryCredentials | None) -> Pin:
         if self.is_down or self.is_silent:
             raise _refusal(name, RegistryTrouble.OUT_OF_REACH, "connection refused" if self.is_down else "timeout")
         if pin is None:

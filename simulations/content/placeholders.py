@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Final
 
 from gary.spec import File, FileKind, Hook, Mount, MountType, Payload, Service, Spec
-from gary.spec.data import TREE, is_seeded, lies_in
 from gary.spec.external import secret
+from gary.spec.host_data import TREE, has_initial_contents, is_within
 from gary.spec.revisions import revised
 from gary.transfer.base import Blob
 
@@ -49,13 +49,15 @@ def with_files(service: Service) -> Service:
 
 def filled(spec: Spec) -> Spec:
     """Return ``spec`` with placeholder contents for the secrets, configs and mounts that ``gary deploy`` would read."""
-    written = [mount.source for service in spec.services for mount in service.mounts if is_seeded(service, mount)]
+    written = [
+        mount.source for service in spec.services for mount in service.mounts if has_initial_contents(service, mount)
+    ]
 
     def mount(service: Service, entry: Mount) -> Mount:
         payload = large(entry.beside)
-        if is_seeded(service, entry):
+        if has_initial_contents(service, entry):
             return replace(entry, payload=payload, imprint=TREE + payload.digest.partition(":")[2])
-        stays = any(lies_in(entry.source, path) for path in (*written, *service.same_everywhere))
+        stays = any(is_within(entry.source, path) for path in (*written, *service.same_everywhere))
         return replace(entry, payload=payload) if entry.beside and entry.read_only and not stays else entry
 
     return revised(

@@ -87,11 +87,13 @@ class TransferWorkers:
     def give(self, host: Host, name: str, pin: Pin) -> None:
         """Simulate a user building or pulling an image on ``host``: its platform's variant, or else the first one."""
         self._tags.add(name)
-        host.holdings.tag(name, variant_of(pin, host.platform) or pin.variants[0], pin.digest)
+        host.content_store.tag(name, variant_of(pin, host.platform) or pin.variants[0], pin.digest)
 
     def holders(self, hosts: Sequence[Host], id: str) -> list[Host]:
         """Return the ``hosts`` that have all or part of the content ``id``, in their engine or their blob store."""
-        return [h for h in hosts if id in h.holdings.loaded or any(id == other for _, other in h.holdings.stored)]
+        return [
+            h for h in hosts if id in h.content_store.loaded or any(id == other for _, other in h.content_store.stored)
+        ]
 
     def watch_removals(self, see: Callable[[Host, set[str]], None]) -> None:
         """Call ``see(host, paths)`` each time a host has removed prepared files."""
@@ -117,21 +119,21 @@ class TransferWorkers:
         """Return the ID of the image that a new container would run, or "" if it is undeclared. Raises
         ``ImageMissing``.
         """
-        name, holdings = service.image, host.holdings
+        name, content_store = service.image, host.content_store
         if service.pin is not None:
             id = self.registry.identify(Image(name, service.pin, host.platform)).digest
-            if id not in holdings.loaded:
+            if id not in content_store.loaded:
                 raise ImageMissing(name, "the pinned image is not loaded")
             return id
         if name not in self._tags and name not in self.registry.tags:
             return ""
-        if name not in holdings.tags:
+        if name not in content_store.tags:
             try:
                 pin = self.registry.resolve(name, None)
-                holdings.tag(name, self.registry.serve(Image(name, pin, host.platform), None), pin.digest)
+                content_store.tag(name, self.registry.serve(Image(name, pin, host.platform), None), pin.digest)
             except ContentFailed as error:
                 raise ImageMissing(name, str(error)) from error
-        return holdings.tags[name].variants[0].id
+        return content_store.tags[name].variants[0].id
 
     def _advance(self, host: Host, life: int, steps: Steps[object], on_done: Callable[[object], None]) -> None:
         if host.life != life:
@@ -171,7 +173,7 @@ class TransferWorkers:
 
     def _inspect_image(self, host: Host, question: InspectImage) -> Steps[Pin | None]:
         yield from self._engine(host)
-        return host.holdings.tags.get(question.name)
+        return host.content_store.tags.get(question.name)
 
     def _query_registry(self, host: Host, question: QueryRegistry) -> Steps[Pin]:
         yield from self._reach_registry(host)
@@ -181,13 +183,13 @@ class TransferWorkers:
         image = question.image
         yield from self._reach_registry(host)
         variant = self.registry.serve(image, question.login)
-        if variant.id not in host.holdings.loaded:
+        if variant.id not in host.content_store.loaded:
             yield variant.size_bytes / self.registry.bytes_per_s
             yield from self._reach_registry(host)
             self.registry.serve(image, question.login)
             self._require_disk_space(host)
             self._counters["images_pulled"] += 1
-        host.holdings.bring(question.deployment, variant.id)
+        host.content_store.bring(question.deployment, variant.id)
         return replace(
             image.pin, variants=tuple(variant if v.platform == image.platform else v for v in image.pin.variants)
         )
@@ -198,22 +200,24 @@ class TransferWorkers:
         if isinstance(question.content, Image):
             yield from self._engine(host)
         yield ANSWER_S
-        blob, holdings = self.registry.identify(question.content), host.holdings
-        stored_bytes = holdings.stored.get((question.deployment, blob.digest), 0)
-        return Presence(blob.digest in holdings.loaded, holdings.is_stored(question.deployment, blob), stored_bytes)
+        blob, content_store = self.registry.identify(question.content), host.content_store
+        stored_bytes = content_store.stored.get((question.deployment, blob.digest), 0)
+        return Presence(
+            blob.digest in content_store.loaded, content_store.is_stored(question.deployment, blob), stored_bytes
+        )
 
     def _issue(self, host: Host, question: IssueTicket) -> Steps[Ticket]:
         self._counters["tickets"] += 1
         ticket = Ticket(PORT, host.name.encode().hex().zfill(64), f"{self._counters['tickets']:064x}")
         self._issuers[ticket.certificate] = host
         ids = self._ids(question.contents)
-        host.holdings.permits[ticket.secret] = Permit(question.deployment, ids, question.to_upload, host.life)
+        host.content_store.permits[ticket.secret] = Permit(question.deployment, ids, question.to_upload, host.life)
         yield STEP_S
         return ticket
 
     def _keep(self, host: Host, question: Keep) -> Steps[None]:
         needed = {id: None if contents is None else self._ids(contents) for id, contents in question.needed.items()}
-        host.holdings.keep(needed, [container.id for container in host.engine.present(self._clock.now)])
+        host.content_store.keep(needed, [container.id for container in host.engine.present(self._clock.now)])
         yield ANSWER_S
 
     def _ids(self, contents: Sequence[Content]) -> frozenset[str]:
@@ -229,7 +233,7 @@ class TransferWorkers:
     def _prepare_mounts(self, host: Host, question: PrepareMounts) -> Steps[tuple[Mount, ...]]:
         yield ANSWER_S
         self._counters["files_laid"] += 1
-        return host.files.lay_down(question, host.holdings, has_room=host.storage.failing is None)
+        return host.files.prepare_mounts(question, host.content_store, has_room=host.storage.failing is None)
 
     def _count_unpacked(self, host: Host, question: CountUnpacked) -> Steps[dict[str, int]]:
         """Report no unpacking progress, because simulated archives are unpacked in one step."""
@@ -255,19 +259,19 @@ class TransferWorkers:
     # Transfers
 
     def _fetch(self, host: Host, question: Fetch) -> Steps[None]:
-        blob, holdings = self.registry.identify(question.content), host.holdings
+        blob, content_store = self.registry.identify(question.content), host.content_store
         key = question.deployment, blob.digest
-        holdings.stored.setdefault(key, 0)
+        content_store.stored.setdefault(key, 0)
         yield STEP_S
-        if not holdings.has(question.deployment, blob):
+        if not content_store.has(question.deployment, blob):
             yield from self._fetch_from_any(host, question, blob)
-        elif not holdings.is_stored(question.deployment, blob):
+        elif not content_store.is_stored(question.deployment, blob):
             yield from self._engine(host, blob.size_bytes)
             self._store(host, key, blob.size_bytes)
-        if question.loads and isinstance(question.content, Image) and blob.digest not in holdings.loaded:
+        if question.loads and isinstance(question.content, Image) and blob.digest not in content_store.loaded:
             yield from self._engine(host, blob.size_bytes)
             self._store(host, key, blob.size_bytes)
-            holdings.bring(*key)
+            content_store.bring(*key)
 
     def _fetch_from_any(self, host: Host, question: Fetch, blob: Blob) -> Steps[None]:
         failures = []
@@ -291,13 +295,15 @@ class TransferWorkers:
         def offered_bytes() -> int:
             if _permit(sender, source.ticket, blob, to_upload=False).deployment != deployment:
                 raise ContentFailed("the peer rejected the transfer ticket")
-            if sender.holdings.damages:
+            if sender.content_store.damages:
                 self._counters["content_damaged"] += 1
                 raise ContentFailed("the received data does not match its digest")
             for see in self._watching:
                 see(sender, host, deployment, blob)
-            is_exported = blob.digest in sender.holdings.loaded and not (sender.engine.is_down or sender.engine_hangs)
-            return blob.size_bytes if is_exported else sender.holdings.stored.get(key, 0)
+            is_exported = blob.digest in sender.content_store.loaded and not (
+                sender.engine.is_down or sender.engine_hangs
+            )
+            return blob.size_bytes if is_exported else sender.content_store.stored.get(key, 0)
 
         yield from self._transfer(sender, host, deployment, blob, offered_bytes)
         self._counters["transfers"] += 1
@@ -306,7 +312,7 @@ class TransferWorkers:
         yield ANSWER_S
         receiver, blob = self._issuer(ticket), self.registry.identify(content)
         deployment = _permit(receiver, ticket, blob, to_upload=True).deployment
-        receiver.holdings.stored.setdefault((deployment, blob.digest), 0)
+        receiver.content_store.stored.setdefault((deployment, blob.digest), 0)
 
         def offered_bytes() -> int:
             _permit(receiver, ticket, blob, to_upload=True)
@@ -329,9 +335,9 @@ class TransferWorkers:
         key, progressed_at = (deployment, blob.digest), self._clock.now
         self._readers[sender] += 1
         try:
-            while not receiver.holdings.is_stored(deployment, blob):
+            while not receiver.content_store.is_stored(deployment, blob):
                 yield STEP_S
-                had = receiver.holdings.stored.get(key, 0)
+                had = receiver.content_store.stored.get(key, 0)
                 step = self._step_bytes(sender, receiver)
                 has = min(had + step, offered_bytes()) if step else had
                 if has > had:
@@ -355,14 +361,14 @@ class TransferWorkers:
         return int(bytes_per_s * STEP_S / self._readers[sender])
 
     def _store(self, host: Host, key: tuple[DeploymentId, str], size_bytes: int) -> None:
-        if key not in host.holdings.stored:
+        if key not in host.content_store.stored:
             raise ContentFailed("the content is no longer needed")
         self._require_disk_space(host)
-        host.holdings.stored[key] = size_bytes
+        host.content_store.stored[key] = size_bytes
 
 
 def _permit(issuer: Host, ticket: Ticket, blob: Blob, *, to_upload: bool) -> Permit:
-    permit = issuer.holdings.permits.get(ticket.secret)
+    permit = issuer.content_store.permits.get(ticket.secret)
     if permit is None or (permit.life, permit.to_upload) != (issuer.life, to_upload) or blob.digest not in permit.ids:
         raise ContentFailed("the peer rejected the transfer ticket")
     return permit

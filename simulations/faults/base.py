@@ -10,14 +10,14 @@ from typing import ClassVar, Protocol
 from simulations.cluster import Cluster
 from simulations.content.image_builder import ImageBuilder
 from simulations.host import Host
-from simulations.operator_commands import Order
+from simulations.operator_commands import IssuedCommand
 
-Mend = Callable[[], None]
+Undo = Callable[[], None]
 """A function that ends a fault and restores what it broke."""
 
 
 @dataclass(frozen=True, slots=True)
-class World:
+class FaultContext:
     """The cluster and the callbacks that a fault can use.
 
     - ``start(host)`` starts the host's agent, and joins it again if its disk has no record of the cluster.
@@ -32,8 +32,8 @@ class World:
     holders: Callable[[str], list[Host]]
     order: Callable[[Host, str, str, dict[str, object]], None]
     apps: Callable[[], list[str]]
-    given: Sequence[Order]
-    workshop: ImageBuilder
+    given: Sequence[IssuedCommand]
+    builder: ImageBuilder
 
     @property
     def now(self) -> float:
@@ -51,30 +51,30 @@ class Fault(Protocol):
     about: ClassVar[str]
     evidence: ClassVar[tuple[str, ...]]
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         """Inject the fault. Return a function that ends it, or None if there was nothing to affect."""
 
 
-def without_agents(
-    world: World,
+def kill_agents(
+    world: FaultContext,
     hosts: Sequence[Host],
     *,
     with_host: bool = False,
     meanwhile: Callable[[Host], None] = lambda host: None,
-) -> Mend | None:
+) -> Undo | None:
     """Kill the agents on ``hosts``, cutting the power too if ``with_host``. Return a function that restarts them."""
-    struck = [host for host in hosts if host.agent is not None]
-    for host in struck:
+    affected = [host for host in hosts if host.agent is not None]
+    for host in affected:
         world.cluster.kill(host, with_host=with_host)
         meanwhile(host)
 
-    def mend() -> None:
-        for host in struck:
+    def undo() -> None:
+        for host in affected:
             if host.agent is None:
                 world.start(host)
 
-    return mend if struck else None
+    return undo if affected else None
 
 
-def nothing() -> None:
+def no_undo() -> None:
     """Do nothing. This is the undo function of faults that need no cleanup."""

@@ -14,14 +14,14 @@ from simulations.faults.base import Fault
 class Kind:
     """A fault class and its settings for random injection.
 
-    ``weight`` is its relative frequency, ``hosts_max`` the most hosts that it affects, and ``takes_away`` whether it
+    ``weight`` is its relative frequency, ``hosts_max`` the most hosts that it affects, and ``stops_agents`` whether it
     stops their agents. A fault that ``needs_images`` is injected only if the scenario declares images.
     """
 
     make: type[Fault]
     weight: int = 1
     hosts_max: int = 1
-    takes_away: bool = False
+    stops_agents: bool = False
     needs_images: bool = False
 
 
@@ -45,9 +45,9 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(network.Duplication, 2, hosts_max=1_000_000),
     Kind(network.Reordering, 2, hosts_max=1_000_000),
     Kind(network.Narrowness, 1, hosts_max=5),
-    Kind(hosts.PowerLoss, 4, hosts_max=2, takes_away=True),
-    Kind(hosts.HostReplaced, 1, takes_away=True),
-    Kind(hosts.AgentCrash, 4, hosts_max=2, takes_away=True),
+    Kind(hosts.PowerLoss, 4, hosts_max=2, stops_agents=True),
+    Kind(hosts.HostReplaced, 1, stops_agents=True),
+    Kind(hosts.AgentCrash, 4, hosts_max=2, stops_agents=True),
     Kind(hosts.Upgrade, 1, hosts_max=2),
     Kind(hosts.Pause, 3, hosts_max=2),
     Kind(hosts.Starvation, 2, hosts_max=3),
@@ -85,7 +85,7 @@ KINDS: Final[dict[str, Kind]] = _named(
     Kind(operators.Redeploy, 1),
     Kind(operators.Release, 1),
     Kind(operators.Rotate, 1),
-    Kind(operators.Drain, 1, takes_away=True),
+    Kind(operators.Drain, 1, stops_agents=True),
     Kind(versions.Downgrade, 0, hosts_max=2),
     Kind(versions.FinishUpgrade, 0),
 )

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from simulations.content.files import ON_DISK
-from simulations.faults.base import Mend, World, without_agents
+from simulations.faults.base import FaultContext, Undo, kill_agents
 from simulations.host import Host
 
 
@@ -18,15 +18,15 @@ class DiskFull:
     about: ClassVar[str] = "disks are full"
     evidence: ClassVar[tuple[str, ...]] = ("writes_refused",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in hosts:
             host.storage.failing = "no space left on the disk"
 
-        def mend() -> None:
+        def undo() -> None:
             for host in hosts:
                 host.storage.failing = None
 
-        return mend if hosts else None
+        return undo if hosts else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,15 +37,15 @@ class DiskSlow:
     about: ClassVar[str] = "disk writes are slow"
     evidence: ClassVar[tuple[str, ...]] = ("writes_slow",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in hosts:
             host.timing.write_factor = self.factor
 
-        def mend() -> None:
+        def undo() -> None:
             for host in hosts:
                 host.timing.write_factor = 1.0
 
-        return mend if hosts else None
+        return undo if hosts else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,8 +55,8 @@ class DiskLost:
     about: ClassVar[str] = "disks are replaced by empty ones"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        return without_agents(world, hosts, meanwhile=_wipe)
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        return kill_agents(world, hosts, meanwhile=_wipe)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,8 +66,8 @@ class DiskUnreadable:
     about: ClassVar[str] = "disks become unreadable"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        return without_agents(world, hosts, meanwhile=lambda host: host.storage.corrupt())
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        return kill_agents(world, hosts, meanwhile=lambda host: host.storage.corrupt())
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,11 +80,11 @@ class DiskForgets:
     about: ClassVar[str] = "disks lose acknowledged writes in a power failure"
     evidence: ClassVar[tuple[str, ...]] = ("hosts_lost",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        struck = [(host, host.machine, host.storage.copy()) for host in hosts if host.agent is not None]
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        affected = [(host, host.machine, host.storage.copy()) for host in hosts if host.agent is not None]
 
-        def mend() -> None:
-            for host, machine, copy in struck:
+        def undo() -> None:
+            for host, machine, copy in affected:
                 if host.machine != machine:
                     continue  # The host was replaced meanwhile and has a new disk.
                 if host.agent is not None:
@@ -92,7 +92,7 @@ class DiskForgets:
                 host.storage.restore(copy)
                 world.start(host)
 
-        return mend if struck else None
+        return undo if affected else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,11 +102,11 @@ class DiskCorrupted:
     about: ClassVar[str] = "stored deployment documents are corrupted"
     evidence: ClassVar[tuple[str, ...]] = ("documents_corrupted",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         def corrupt(host: Host) -> None:
             world.cluster.counters["documents_corrupted"] += host.storage.corrupt_documents(world.rng)
 
-        return without_agents(world, [host for host in hosts if host.storage.load().documents], meanwhile=corrupt)
+        return kill_agents(world, [host for host in hosts if host.storage.load().documents], meanwhile=corrupt)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,14 +116,14 @@ class DiskDamaged:
     about: ClassVar[str] = "stored records other than documents are corrupted"
     evidence: ClassVar[tuple[str, ...]] = ("records_damaged",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         def damage(host: Host) -> None:
             records = {table: sorted(kept) for table, kept in host.storage.load().records.items() if kept}
             table = world.rng.choice(list(records))
             host.storage.damage(table, world.rng.choice(records[table]))
             world.cluster.counters["records_damaged"] += 1
 
-        return without_agents(world, hosts, meanwhile=damage)
+        return kill_agents(world, hosts, meanwhile=damage)
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,18 +133,18 @@ class DiskRestored:
     about: ClassVar[str] = "disks are restored from an old backup"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        return without_agents(world, [host for host in hosts if host.backup is not None], meanwhile=_restore)
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        return kill_agents(world, [host for host in hosts if host.backup is not None], meanwhile=_restore)
 
 
 def _wipe(host: Host) -> None:
     host.storage.wipe()
     host.files.lose(ON_DISK)
-    host.holdings.stored.clear()
+    host.content_store.stored.clear()
 
 
 def _restore(host: Host) -> None:
     assert host.backup is not None
     host.storage.restore(host.backup)
     host.files.lose(ON_DISK)
-    host.holdings.stored.clear()
+    host.content_store.stored.clear()

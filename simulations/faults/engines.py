@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from gary.runtime.base import ContainerState, Health
-from simulations.faults.base import Mend, World, nothing
+from simulations.faults.base import FaultContext, Undo, no_undo
 from simulations.host import Host
 from simulations.units import Seconds, Share
 
@@ -19,15 +19,15 @@ class EngineDown:
     about: ClassVar[str] = "container engines are unavailable"
     evidence: ClassVar[tuple[str, ...]] = ("engine_refused",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in hosts:
             host.engine.go_down()
 
-        def mend() -> None:
+        def undo() -> None:
             for host in hosts:
                 host.engine.come_up()
 
-        return mend if hosts else None
+        return undo if hosts else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,10 +37,10 @@ class EngineRestart:
     about: ClassVar[str] = "container engines restart and stop all their containers"
     evidence: ClassVar[tuple[str, ...]] = ("engine_refused",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in hosts:
             host.engine.lose_power(world.now)
-        return EngineDown().strike(world, hosts)
+        return EngineDown().inject(world, hosts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,15 +51,15 @@ class EngineSlow:
     about: ClassVar[str] = "container engines are slow"
     evidence: ClassVar[tuple[str, ...]] = ()
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in hosts:
             host.timing.engine_late_s = self.by_s
 
-        def mend() -> None:
+        def undo() -> None:
             for host in hosts:
                 host.timing.engine_late_s = 0.0
 
-        return mend if hosts else None
+        return undo if hosts else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,15 +69,15 @@ class EngineHang:
     about: ClassVar[str] = "container engines hang"
     evidence: ClassVar[tuple[str, ...]] = ("engine_hung",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in hosts:
             world.cluster.driver.set_engine_hanging(host, hangs=True)
 
-        def mend() -> None:
+        def undo() -> None:
             for host in hosts:
                 world.cluster.driver.set_engine_hanging(host, hangs=False)
 
-        return mend if hosts else None
+        return undo if hosts else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,15 +91,15 @@ class EngineLies:
     about: ClassVar[str] = "container engines return false responses"
     evidence: ClassVar[tuple[str, ...]] = ("engine_lied",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in hosts:
-            host.engine_lies = self.chance
+            host.engine_error_chance = self.chance
 
-        def mend() -> None:
+        def undo() -> None:
             for host in hosts:
-                host.engine_lies = 0.0
+                host.engine_error_chance = 0.0
 
-        return mend if hosts else None
+        return undo if hosts else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,14 +109,14 @@ class ContainerCrash:
     about: ClassVar[str] = "containers crash"
     evidence: ClassVar[tuple[str, ...]] = ()
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        struck = False
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        affected = False
         for host in hosts:
             running = _running(host, world.now)
             if running:
                 host.engine.crash(world.rng.choice(running), world.now)
-                struck = True
-        return nothing if struck else None
+                affected = True
+        return no_undo if affected else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,8 +127,8 @@ class CrashLoop:
     about: ClassVar[str] = "containers crash repeatedly"
     evidence: ClassVar[tuple[str, ...]] = ("containers_crashed",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        return keep_ending(world, hosts, self.after_s) if hosts else None
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        return crash_repeatedly(world, hosts, self.after_s) if hosts else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,20 +138,22 @@ class HealthFlap:
     about: ClassVar[str] = "container health checks fail"
     evidence: ClassVar[tuple[str, ...]] = ()
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        struck = [(host, container) for host in hosts for container in _running(host, world.now)]
-        for host, container in struck:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        affected = [(host, container) for host in hosts for container in _running(host, world.now)]
+        for host, container in affected:
             host.engine.set_health(container, Health.UNHEALTHY)
 
-        def mend() -> None:
-            for host, container in struck:
+        def undo() -> None:
+            for host, container in affected:
                 if container in _running(host, world.now):
                     host.engine.set_health(container, None)
 
-        return mend if struck else None
+        return undo if affected else None
 
 
-def keep_ending(world: World, hosts: Sequence[Host], every_s: float, fingerprints: Collection[str] = ()) -> Mend:
+def crash_repeatedly(
+    world: FaultContext, hosts: Sequence[Host], every_s: float, fingerprints: Collection[str] = ()
+) -> Undo:
     """Crash the containers on ``hosts`` every ``every_s`` seconds, until the returned function is called.
 
     If ``fingerprints`` is given, only containers with one of those configuration hashes crash.
@@ -167,12 +169,12 @@ def keep_ending(world: World, hosts: Sequence[Host], every_s: float, fingerprint
                 world.cluster.counters["containers_crashed"] += 1
         world.cluster.clock.after(every_s, end)
 
-    def mend() -> None:
+    def undo() -> None:
         nonlocal is_over
         is_over = True
 
     end()
-    return mend
+    return undo
 
 
 def _running(host: Host, now: float, fingerprints: Collection[str] = ()) -> list[str]:

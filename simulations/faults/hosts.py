@@ -9,7 +9,7 @@ from typing import ClassVar
 from gossip import VERSIONS, VersionRange
 from simulations.content.files import Files
 from simulations.content.host_content import HostContent
-from simulations.faults.base import Mend, World, nothing, without_agents
+from simulations.faults.base import FaultContext, Undo, kill_agents, no_undo
 from simulations.host import Host
 from simulations.units import Seconds, Share
 
@@ -21,8 +21,8 @@ class PowerLoss:
     about: ClassVar[str] = "hosts lose power"
     evidence: ClassVar[tuple[str, ...]] = ("hosts_lost",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        return without_agents(world, hosts, with_host=True)
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        return kill_agents(world, hosts, with_host=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,14 +32,14 @@ class HostReplaced:
     about: ClassVar[str] = "hosts are replaced by empty ones"
     evidence: ClassVar[tuple[str, ...]] = ("hosts_lost",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        return without_agents(world, hosts, with_host=True, meanwhile=lambda host: _empty(host, world.now))
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        return kill_agents(world, hosts, with_host=True, meanwhile=lambda host: _empty(host, world.now))
 
 
 def _empty(host: Host, now: float) -> None:
     host.machine += 1
     host.backup = None
-    host.holdings = HostContent()
+    host.content_store = HostContent()
     host.files = Files()
     host.storage.wipe()
     for container in host.engine.present(now):
@@ -53,8 +53,8 @@ class AgentCrash:
     about: ClassVar[str] = "agents crash while their containers keep running"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        return without_agents(world, hosts)
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        return kill_agents(world, hosts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,14 +71,14 @@ class Upgrade:
     about: ClassVar[str] = "agents restart with another Gary version"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        struck = [host for host in hosts if host.agent is not None]
-        for host in struck:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        affected = [host for host in hosts if host.agent is not None]
+        for host in affected:
             world.cluster.stop(host)
             host.release, host.version = self.release, self.version
             host.speaks = VersionRange(VERSIONS.lowest, max(VERSIONS.lowest, self.speaks))
             world.start(host)
-        return nothing if struck else None
+        return no_undo if affected else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,17 +88,17 @@ class Pause:
     about: ClassVar[str] = "agents are paused"
     evidence: ClassVar[tuple[str, ...]] = ("inputs_waited",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        struck = [host for host in hosts if host.agent is not None and not host.stands_still]
-        for host in struck:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        affected = [host for host in hosts if host.agent is not None and not host.is_paused]
+        for host in affected:
             world.cluster.pause(host)
 
-        def mend() -> None:
-            for host in struck:
-                if host.stands_still:
+        def undo() -> None:
+            for host in affected:
+                if host.is_paused:
                     world.cluster.resume(host)
 
-        return mend if struck else None
+        return undo if affected else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,15 +109,15 @@ class Starvation:
     about: ClassVar[str] = "agents are starved of CPU"
     evidence: ClassVar[tuple[str, ...]] = ("inputs_late",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in hosts:
             host.late_s = self.late_s
 
-        def mend() -> None:
+        def undo() -> None:
             for host in hosts:
                 host.late_s = 0.0
 
-        return mend if hosts else None
+        return undo if hosts else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,15 +128,15 @@ class ClockJump:
     about: ClassVar[str] = "wall clocks jump"
     evidence: ClassVar[tuple[str, ...]] = ()
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in hosts:
             host.wall_skew_s = world.rng.choice((-self.by_s, self.by_s))
 
-        def mend() -> None:
+        def undo() -> None:
             for host in hosts:
                 host.wall_skew_s = 0.0
 
-        return mend if hosts else None
+        return undo if hosts else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,10 +147,10 @@ class Standstill:
     about: ClassVar[str] = "all clocks skip ahead, as after a long suspend"
     evidence: ClassVar[tuple[str, ...]] = ()
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in world.cluster.hosts:
-            world.cluster.driver.pass_over(host, self.for_s)
-        return nothing
+            world.cluster.driver.skip_time(host, self.for_s)
+        return no_undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,12 +161,12 @@ class ClockDrift:
     about: ClassVar[str] = "clocks run fast or slow"
     evidence: ClassVar[tuple[str, ...]] = ()
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in hosts:
             host.drift(world.rng.choice((1.0 - self.rate, 1.0 + self.rate)), world.now)
 
-        def mend() -> None:
+        def undo() -> None:
             for host in hosts:
                 host.drift(1.0, world.now)
 
-        return mend if hosts else None
+        return undo if hosts else None

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from simulations.faults.base import Mend, World, nothing
+from simulations.faults.base import FaultContext, Undo, no_undo
 from simulations.host import Host
 
 
@@ -17,16 +17,16 @@ class RegistryDown:
     about: ClassVar[str] = "the registry refuses connections"
     evidence: ClassVar[tuple[str, ...]] = ()
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         registry = world.cluster.registry
         if registry.is_down or not registry.tags:
             return None
         registry.is_down = True
 
-        def mend() -> None:
+        def undo() -> None:
             registry.is_down = False
 
-        return mend
+        return undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,16 +36,16 @@ class RegistrySilent:
     about: ClassVar[str] = "registry requests time out"
     evidence: ClassVar[tuple[str, ...]] = ()
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         registry = world.cluster.registry
         if registry.is_silent or not registry.tags:
             return None
         registry.is_silent = True
 
-        def mend() -> None:
+        def undo() -> None:
             registry.is_silent = False
 
-        return mend
+        return undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,14 +56,14 @@ class TagMoved:
     about: ClassVar[str] = "an image tag moves to a new version, at its origin and on some hosts"
     evidence: ClassVar[tuple[str, ...]] = ()
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        if not world.workshop.latest:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        if not world.builder.latest:
             return None
-        name = self.image or world.rng.choice(list(world.workshop.latest))
-        world.workshop.make(name)
+        name = self.image or world.rng.choice(list(world.builder.latest))
+        world.builder.make(name)
         for host in hosts:
-            world.cluster.couriers.give(host, name, world.workshop.latest[name])
-        return nothing
+            world.cluster.transfer_service.give(host, name, world.builder.latest[name])
+        return no_undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,11 +73,11 @@ class ImagesPruned:
     about: ClassVar[str] = "unused images are pruned"
     evidence: ClassVar[tuple[str, ...]] = ()
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         pruned = sum(
-            host.holdings.prune([container.id for container in host.engine.present(world.now)]) for host in hosts
+            host.content_store.prune([container.id for container in host.engine.present(world.now)]) for host in hosts
         )
-        return nothing if pruned else None
+        return no_undo if pruned else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,12 +87,12 @@ class ImagesDamaged:
     about: ClassVar[str] = "hosts send corrupted images"
     evidence: ClassVar[tuple[str, ...]] = ("content_damaged",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         for host in hosts:
-            host.holdings.damages = True
+            host.content_store.damages = True
 
-        def mend() -> None:
+        def undo() -> None:
             for host in hosts:
-                host.holdings.damages = False
+                host.content_store.damages = False
 
-        return mend if hosts else None
+        return undo if hosts else None

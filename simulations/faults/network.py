@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import ClassVar
 
-from simulations.faults.base import Mend, World
+from simulations.faults.base import FaultContext, Undo
 from simulations.host import Host
 from simulations.network import Impairment, Link
 from simulations.units import BytesPerSecond, Seconds, Share
@@ -22,7 +22,7 @@ class Partition:
     about: ClassVar[str] = "the network is partitioned in two"
     evidence: ClassVar[tuple[str, ...]] = ("cut",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         side = _addresses(hosts)
         if not side or len(side) == len(world.cluster.hosts):
             return None
@@ -36,7 +36,7 @@ class Isolation:
     about: ClassVar[str] = "hosts are disconnected from the network"
     evidence: ClassVar[tuple[str, ...]] = ("cut",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         alone = _addresses(hosts)
         return world.cluster.network.impair(Impairment(lambda a, b: a in alone or b in alone, None)) if alone else None
 
@@ -49,7 +49,7 @@ class OneWay:
     about: ClassVar[str] = "hosts can receive, but their outgoing traffic is blocked"
     evidence: ClassVar[tuple[str, ...]] = ("cut",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         mute = _addresses(hosts)
         others = [host.address for host in world.cluster.hosts if host.address not in mute]
         deaf = frozenset(world.rng.sample(others, round(self.deaf * len(others))))
@@ -66,7 +66,7 @@ class Loss:
     about: ClassVar[str] = "network frames are lost"
     evidence: ClassVar[tuple[str, ...]] = ("lost",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         return _worsen(world, hosts, lambda link: replace(link, loss=max(link.loss, self.chance)))
 
 
@@ -83,7 +83,7 @@ class Slowness:
     about: ClassVar[str] = "network latency is high"
     evidence: ClassVar[tuple[str, ...]] = ("slowed",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         def worse(link: Link) -> Link:
             low, high = link.delay_s
             slower = low * self.factor, high * self.factor
@@ -100,7 +100,7 @@ class Stalls:
     about: ClassVar[str] = "TCP retransmissions delay traffic"
     evidence: ClassVar[tuple[str, ...]] = ("stalled",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         return _worsen(world, hosts, lambda link: replace(link, stalls=max(link.stalls, self.chance)))
 
 
@@ -112,7 +112,7 @@ class Duplication:
     about: ClassVar[str] = "network frames are duplicated"
     evidence: ClassVar[tuple[str, ...]] = ("duplicated",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         return _worsen(world, hosts, lambda link: replace(link, duplication=max(link.duplication, self.chance)))
 
 
@@ -124,7 +124,7 @@ class Reordering:
     about: ClassVar[str] = "network frames arrive out of order"
     evidence: ClassVar[tuple[str, ...]] = ("overtaken",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         return _worsen(world, hosts, lambda link: replace(link, reordering=max(link.reordering, self.chance)))
 
 
@@ -136,7 +136,7 @@ class Narrowness:
     about: ClassVar[str] = "hosts have too little upload bandwidth"
     evidence: ClassVar[tuple[str, ...]] = ("queued", "overflowed")
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         narrow = _addresses(hosts)
         if not narrow:
             return None
@@ -149,10 +149,10 @@ def _addresses(hosts: Sequence[Host]) -> frozenset[str]:
     return frozenset(host.address for host in hosts)
 
 
-def _worsen(world: World, hosts: Sequence[Host], worsen: Callable[[Link], Link]) -> Mend | None:
-    struck = _addresses(hosts)
-    if not struck:
+def _worsen(world: FaultContext, hosts: Sequence[Host], worsen: Callable[[Link], Link]) -> Undo | None:
+    affected = _addresses(hosts)
+    if not affected:
         return None
     # Cache the result, because most of the thousands of links between hosts are equal.
     worsened = lru_cache(LINKS_REMEMBERED_MAX)(worsen)
-    return world.cluster.network.impair(Impairment(lambda a, b: a in struck or b in struck, worsened))
+    return world.cluster.network.impair(Impairment(lambda a, b: a in affected or b in affected, worsened))

@@ -12,8 +12,8 @@ from gary.spec.external import external_files
 from simulations.cluster import Cluster
 from simulations.content.image_builder import as_written
 from simulations.content.placeholders import edited, external
-from simulations.faults.base import Mend, World, nothing
-from simulations.faults.engines import keep_ending
+from simulations.faults.base import FaultContext, Undo, no_undo
+from simulations.faults.engines import crash_repeatedly
 from simulations.host import Host
 from simulations.units import Seconds
 
@@ -35,13 +35,13 @@ class Scale:
     about: ClassVar[str] = "a deployment is scaled"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         app, holders = _chosen(world, self.app)
         if not holders:
             return None
         count = self.replicas or world.rng.randint(1, self.up_to)
         world.order(_command_host(world, holders), "scale", app, {"app": app, "services": {self.service: count}})
-        return nothing
+        return no_undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ class Update:
     about: ClassVar[str] = "a deployment is updated"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         app, holders = _chosen(world, self.app)
         if not holders:
             return None
@@ -67,16 +67,16 @@ class Update:
         edition, shared = str(len(world.given)), external_files(spec)
         if shared and not self.image and world.rng.random() < 0.5:
             _deploy(world, external(world.rng.choice(shared).external, edition))
-            return nothing
+            return no_undo
         written, spec = spec, edited(spec, edition)
-        declared = {} if self.image else world.workshop.images_of(spec)
+        declared = {} if self.image else world.builder.images_of(spec)
         for name in declared:
-            world.workshop.make(name)
+            world.builder.make(name)
         if self.image or (not declared and spec == written):
             image = self.image or f"{spec.services[0].image.partition('@')[0]}@{world.rng.randrange(10**6)}"
             spec = _with_image(spec, image)
         world.order(_command_host(world, holders), "deploy", app, {"spec": to_json(spec)})
-        return nothing
+        return no_undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class BadVersion:
     about: ClassVar[str] = "a crashing version is deployed, and then the previous one"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         app, holders = _chosen(world, self.app)
         spec = _spec(world, app, holders) if holders else None
         if spec is None:
@@ -95,15 +95,15 @@ class BadVersion:
         bad = _with_image(spec, _BAD)
         world.order(_command_host(world, holders), "deploy", app, {"spec": to_json(bad)})
         # The crashes stop when the fault ends, so the cluster recovers even if the redeploy does not get through.
-        heal = keep_ending(
+        heal = crash_repeatedly(
             world, world.cluster.hosts, _CRASH_INTERVAL_S, {fingerprint(service) for service in bad.services}
         )
 
-        def mend() -> None:
+        def undo() -> None:
             heal()
             _deploy(world, spec)
 
-        return mend
+        return undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +114,7 @@ class ScaleToZero:
     about: ClassVar[str] = "a deployment is scaled to 0, and back"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         app, holders = _chosen(world, self.app)
         spec = _spec(world, app, holders) if holders else None
         if spec is None:
@@ -122,12 +122,12 @@ class ScaleToZero:
         sizes = {service.name: service.replicas for service in spec.services}
         world.order(_command_host(world, holders), "scale", app, {"app": app, "services": dict.fromkeys(sizes, 0)})
 
-        def mend() -> None:
-            anywhere = desks(world.cluster)
+        def undo() -> None:
+            anywhere = command_hosts(world.cluster)
             if anywhere:
                 world.order(world.rng.choice(anywhere), "scale", app, {"app": app, "services": sizes})
 
-        return mend
+        return undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,14 +137,14 @@ class Expel:
     about: ClassVar[str] = "a host is expelled"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        live = [host for host in world.cluster.live() if not host.stands_still]
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        live = [host for host in world.cluster.live() if not host.is_paused]
         victims = [host for host in hosts if host in live and _can_expel(host, world)]
         others = [host for host in live if host not in victims[:1] and host.agent and host.agent.standing.vouches]
         if not victims or not others:
             return None
         world.order(world.rng.choice(others), "expel", "", {"node": victims[0].node})
-        return nothing
+        return no_undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,12 +155,12 @@ class Remove:
     about: ClassVar[str] = "a deployment is removed"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         app, holders = _chosen(world, self.app)
         if not holders:
             return None
         world.order(_command_host(world, holders), "remove", app, {"app": app})
-        return nothing
+        return no_undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,7 +171,7 @@ class Redeploy:
     about: ClassVar[str] = "a deployment is removed, and deployed again"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         app, holders = _chosen(world, self.app)
         spec = _spec(world, app, holders) if holders else None
         if spec is None:
@@ -188,17 +188,17 @@ class Release:
     about: ClassVar[str] = "a replica is moved to another host without its data"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         app, holders = _chosen(world, self.app)
         spec = _spec(world, app, holders) if holders else None
         services = () if spec is None else spec.services
         slots = [f"{s.name}/{number}" for s in services if s.mounts for number in range(1, s.replicas + 1)]
         if not slots:
             return None
-        to = world.rng.choice(desks(world.cluster))
+        to = world.rng.choice(command_hosts(world.cluster))
         slot = world.rng.choice(slots)
         world.order(_command_host(world, holders), "release", app, {"app": app, "slot": slot, "to": to.name})
-        return nothing
+        return no_undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,12 +209,12 @@ class Rotate:
     about: ClassVar[str] = "the cluster gets a new root certificate"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         able = [host for host in hosts if host.agent is not None and host.agent.standing.vouches]
         if not able:
             return None
         world.order(world.rng.choice(able), "rotate", "", {"overlap_s": int(self.overlap_s)})
-        return nothing
+        return no_undo
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,30 +228,30 @@ class Drain:
     about: ClassVar[str] = "hosts are drained and leave the cluster"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
-        struck = [host for host in hosts if host.agent is not None]
-        for host in struck:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
+        affected = [host for host in hosts if host.agent is not None]
+        for host in affected:
             world.order(host, "leave", "", {"abandon_data": self.abandon_data})
 
-        def mend() -> None:
-            for host in struck:
+        def undo() -> None:
+            for host in affected:
                 if host.agent is None:
                     world.start(host)
 
-        return mend if struck else None
+        return undo if affected else None
 
 
-def desks(cluster: Cluster) -> list[Host]:
+def command_hosts(cluster: Cluster) -> list[Host]:
     """Return the hosts on which an operator can run commands: those with a responsive agent in the largest cluster.
 
     A host that has lost its state forms a cluster of its own, so commands there would miss the main cluster.
     """
-    able = [(host, host.agent.swim.cluster) for host in cluster.live() if host.agent and not host.stands_still]
+    able = [(host, host.agent.swim.cluster) for host in cluster.live() if host.agent and not host.is_paused]
     main = Counter(cluster_id for _, cluster_id in able).most_common(1)
     return [host for host, cluster_id in able if cluster_id == main[0][0]]
 
 
-def _can_expel(host: Host, world: World) -> bool:
+def _can_expel(host: Host, world: FaultContext) -> bool:
     """Whether the host may be expelled: it knows of no earlier expulsion, and enough others store its documents."""
     assert host.agent is not None
     if host.agent.standing.ledger.expulsions:
@@ -263,16 +263,16 @@ def _can_expel(host: Host, world: World) -> bool:
     return all(count > HOLDERS_MIN for count in counts)
 
 
-def _chosen(world: World, app: str) -> tuple[str, list[Host]]:
+def _chosen(world: FaultContext, app: str) -> tuple[str, list[Host]]:
     """Return ``app`` (a random one if empty), and the hosts that store it and can accept a command."""
     apps = [app] if app else world.apps()
     if not apps:
         return "", []
     chosen = world.rng.choice(apps)
-    return chosen, [host for host in world.holders(chosen) if not host.stands_still]
+    return chosen, [host for host in world.holders(chosen) if not host.is_paused]
 
 
-def _spec(world: World, app: str, holders: Sequence[Host]) -> Spec | None:
+def _spec(world: FaultContext, app: str, holders: Sequence[Host]) -> Spec | None:
     """Return the spec of ``app`` as a random one of ``holders`` knows it."""
     host = world.rng.choice(holders)
     assert host.agent is not None
@@ -284,15 +284,15 @@ def _with_image(spec: Spec, image: str) -> Spec:
     return replace(spec, services=tuple(replace(service, image=image) for service in spec.services))
 
 
-def _deploy(world: World, spec: Spec) -> None:
+def _deploy(world: FaultContext, spec: Spec) -> None:
     """Deploy ``spec`` through a random host, if any host can accept commands."""
-    anywhere = desks(world.cluster)
+    anywhere = command_hosts(world.cluster)
     if anywhere:
         world.order(world.rng.choice(anywhere), "deploy", spec.name, {"spec": to_json(spec)})
 
 
-def _command_host(world: World, holders: Sequence[Host]) -> Host:
+def _command_host(world: FaultContext, holders: Sequence[Host]) -> Host:
     """Choose the host for a command: with equal probability one of ``holders``, or any host of the cluster."""
-    anywhere = desks(world.cluster)
+    anywhere = command_hosts(world.cluster)
     near = [host for host in anywhere if host in holders]
     return world.rng.choice(world.rng.choice((near or anywhere, anywhere)))

@@ -10,7 +10,7 @@ from typing import ClassVar
 from crdt.messages import Push, PushPurpose
 from gary.core.messages import Sync, encode
 from gossip import Lane, Send
-from simulations.faults.base import Mend, World, nothing
+from simulations.faults.base import FaultContext, Undo, no_undo
 from simulations.host import Host
 
 
@@ -21,7 +21,7 @@ class Poison:
     about: ClassVar[str] = "members send corrupted document changes"
     evidence: ClassVar[tuple[str, ...]] = ("poisoned",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         holders = world.holders("")
         if not holders:
             return None
@@ -41,7 +41,7 @@ class Poison:
                 # Bypass the driver, so that checkers do not attribute this frame to the agent.
                 world.cluster.network.send(host.address, agent.node, send.peer, Lane.BULK, send.frame)
                 world.cluster.counters["poisoned"] += 1
-        return nothing if peers else None
+        return no_undo if peers else None
 
 
 def _broken(rng: random.Random, changes: Sequence[bytes]) -> bytes:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from simulations.faults.base import Mend, World, nothing
+from simulations.faults.base import FaultContext, Undo, no_undo
 from simulations.faults.hosts import Upgrade
 from simulations.host import Host
 from simulations.releases.archive import releases
@@ -20,12 +20,12 @@ class Downgrade:
     about: ClassVar[str] = "agents are downgraded to the latest release"
     evidence: ClassVar[tuple[str, ...]] = ("agents_lost",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         if any(order.operation == "finish" for order in world.given):
             return None
         release = releases()[-1]
         able = [host for host in hosts if not host.release and host.storage.load().needed <= format_of(release)]
-        return Upgrade(release).strike(world, able)
+        return Upgrade(release).inject(world, able)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,9 +35,9 @@ class FinishUpgrade:
     about: ClassVar[str] = "an operator finishes the upgrade"
     evidence: ClassVar[tuple[str, ...]] = ("commands",)
 
-    def strike(self, world: World, hosts: Sequence[Host]) -> Mend | None:
+    def inject(self, world: FaultContext, hosts: Sequence[Host]) -> Undo | None:
         live = [host for host in hosts if host.agent is not None]
         if not live or any(host.release for host in world.cluster.hosts):
             return None
         world.order(world.rng.choice(live), "finish", "", {})
-        return nothing
+        return no_undo

@@ -30,13 +30,13 @@ from gary.identity import DeploymentId, NodeId
 from gary.storage.base import Storage
 from gossip import Roll, SwimConfig, VersionRange
 from simulations import certificate_issuer
-from simulations.releases.release import Release, Seen, release_of
+from simulations.releases.release import Release, ReleaseProxy, release_of
 
 _READER = b"\xfd" * 24
 _VIEW_FIELDS = frozenset(field.name for field in fields(ClusterView)) - {"alive"}
 
 
-class ReleasedDeployment(Seen):
+class ReleasedDeployment(ReleaseProxy):
     """A deployment on an agent of an older release. ``document`` is its document as the current code reads it."""
 
     def __init__(self, it: Any, release: Release) -> None:
@@ -59,7 +59,7 @@ class ReleasedDeployment(Seen):
         return self.document.state
 
 
-class ReleasedAgent(Seen):
+class ReleasedAgent(ReleaseProxy):
     """Wraps an agent of an older release in the interface of the current ``gary.core.agent.Agent``."""
 
     def __init__(self, it: Any, release: Release, public_key: bytes) -> None:
@@ -98,7 +98,7 @@ class ReleasedAgent(Seen):
         known = self._states.get(state.name)
         if known is None or known[0] is not state:
             known = self._states[state.name] = state, self.release.to_released(state)
-        view = Seen(self.it.view(known[1]), self.release)
+        view = ReleaseProxy(self.it.view(known[1]), self.release)
         named = (field.name for field in fields(view.it) if field.name in _VIEW_FIELDS)
         return ClusterView(alive=self.alive, **{name: getattr(view, name) for name in named})
 
@@ -139,7 +139,7 @@ class FirstAgent(ReleasedAgent):
         return []
 
 
-def started(
+def create_released_agent(
     version: str,
     storage: Storage,
     settings: Settings,

@@ -18,7 +18,7 @@ from simulations.releases.translation import Translation
 class Release:
     """A released Gary version, loaded into the simulator.
 
-    ``to_present(value)`` converts the release's data to current classes, and wraps other objects in ``Seen``.
+    ``to_present(value)`` converts the release's data to current classes, and wraps other objects in ``ReleaseProxy``.
     ``to_released(value)`` converts the other way, dropping what the release does not know. ``reads`` is the latest data
     format that the release can read.
     """
@@ -27,8 +27,8 @@ class Release:
         self.version = version
         self.reads = format_of(version)
         self._package = package_of(version)
-        self.to_present = _Effects(self._present, leaves_out=False, see=lambda it: Seen(it, self))
-        self.to_released = Translation(self._released, leaves_out=True)
+        self.to_present = _Effects(self._present, drops_unknown=False, see=lambda it: ReleaseProxy(it, self))
+        self.to_released = Translation(self._released, drops_unknown=True)
 
     def module(self, name: str) -> Any:
         """Import and return the release's version of a module, such as ``gary.agent``."""
@@ -67,7 +67,7 @@ class _Effects(Translation):
         return RequestIo(value.number, translated) if isinstance(translated, IoRequest) else translated
 
 
-class Seen:
+class ReleaseProxy:
     """A proxy for an object of an older release. It translates attributes, method arguments and return values."""
 
     def __init__(self, it: Any, release: Release) -> None:

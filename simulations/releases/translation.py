@@ -26,15 +26,15 @@ class Translation:
     ``other(class)`` returns the corresponding class, None if there is none, or the class itself if it is not Gary's.
     ``see`` converts objects that are not plain data.
 
-    A value without an equivalent is dropped from its container if ``leaves_out`` is set, and otherwise raises
+    A value without an equivalent is dropped from its container if ``drops_unknown`` is set, and otherwise raises
     ``LookupError``.
     """
 
     def __init__(
-        self, other: Callable[[type], type | None], *, leaves_out: bool, see: Converter = lambda it: it
+        self, other: Callable[[type], type | None], *, drops_unknown: bool, see: Converter = lambda it: it
     ) -> None:
         self._other = other
-        self._leaves_out = leaves_out
+        self._leaves_out = drops_unknown
         self._see = see
         self._converters: dict[type, Converter] = {}
 

@@ -42,12 +42,12 @@ def figures(result: Result) -> list[Figure]:
     never = len(result.recoveries) - len(took)
     found = [
         Figure("hosts, deployments, seed", f"{result.nodes}, {result.deployments}, {result.seed}"),
-        Figure("simulated", f"{units.in_words(result.simulated_s)}{_speed(result)}"),
+        Figure("simulated", f"{units.format_duration(result.simulated_s)}{_speed(result)}"),
         Figure("faults and commands", str(len(result.happenings))),
         Figure("replica outages", f"{len(result.recoveries)}{f', {never} never recovered' if never else ''}"),
     ]
     if took:
-        values = ", ".join(units.in_words(quantile(took, share)) for share in (0.5, 0.99, 1.0))
+        values = ", ".join(units.format_duration(quantile(took, share)) for share in (0.5, 0.99, 1.0))
         found.append(Figure("recovery time: median, p99, max", values))
     lost = [sample.lost / sample.wanted for sample in result.samples if sample.wanted]
     if lost:
@@ -91,8 +91,8 @@ def _row(result: Result) -> tuple[str, ...]:
     return (
         str(len(result.findings)) if result.is_whole else "stopped",
         str(len(result.recoveries)),
-        units.in_words(quantile(took, 0.5)) if took else "",
-        units.in_words(quantile(took, 0.99)) if took else "",
+        units.format_duration(quantile(took, 0.5)) if took else "",
+        units.format_duration(quantile(took, 0.99)) if took else "",
         f"{lost:.0%}",
         units.size(mean),
     )
@@ -102,13 +102,13 @@ def headline_of_all(results: Sequence[Result]) -> str:
     """Return a one-line summary of how many runs of a sweep passed."""
     if not results:
         return "no run has finished"
-    bad = sum(not result.is_good for result in results)
+    bad = sum(not result.passed for result in results)
     return f"{bad} of {len(results)} runs failed" if bad else f"all {len(results)} runs passed"
 
 
 def failures_first(results: Sequence[Result]) -> list[Result]:
     """Sort results with failed runs first, then by settings and seed."""
-    return sorted(results, key=lambda r: (r.is_good, r.replay.removesuffix(f" --seed {r.seed}"), r.seed))
+    return sorted(results, key=lambda r: (r.passed, r.replay.removesuffix(f" --seed {r.seed}"), r.seed))
 
 
 def times_to_recover(results: Sequence[Result]) -> list[float]:
@@ -119,7 +119,7 @@ def times_to_recover(results: Sequence[Result]) -> list[float]:
 def marked_quantiles(values: Sequence[float]) -> dict[str, float]:
     """Return the median, p90 and p99 of durations in seconds, keyed by their labels in a plot."""
     found = {label: quantile(values, share) for label, share in _QUANTILES.items()}
-    return {f"{label} {units.in_words(value)}": value for label, value in found.items()}
+    return {f"{label} {units.format_duration(value)}": value for label, value in found.items()}
 
 
 def _findings(result: Result) -> str:
@@ -131,4 +131,4 @@ def _speed(result: Result) -> str:
     if not result.real_s:
         return ""
     whole_s = result.formed_s + result.simulated_s
-    return f" in {units.in_words(result.real_s)}, {units.speed(whole_s / result.real_s)}"
+    return f" in {units.format_duration(result.real_s)}, {units.speed(whole_s / result.real_s)}"

@@ -17,7 +17,7 @@ def merged_page(results: Sequence[Result]) -> str:
 
 
 def _sections(name: str, results: Sequence[Result]) -> Iterator[str]:
-    bad = [result for result in results if not result.is_good]
+    bad = [result for result in results if not result.passed]
     css_class = "bad" if bad else "good"
     yield f'<h1>{escape(name)}: <span class="{css_class}">{escape(headline_of_all(results))}</span></h1>'
     if bad:

@@ -61,7 +61,7 @@ def recoveries(results: Sequence[Result], title: str) -> Iterator[str]:
 
 
 def _sections(result: Result) -> Iterator[str]:
-    css_class = "good" if result.is_good else "bad"
+    css_class = "good" if result.passed else "bad"
     yield f'<h1>{escape(result.scenario)}: <span class="{css_class}">{escape(headline(result))}</span></h1>'
     yield f'<p class="pale">{escape(result.about)}</p>'
     facts = "".join(f"<div><span>{escape(f.name)}</span><b>{escape(f.value)}</b></div>" for f in figures(result))

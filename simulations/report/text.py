@@ -25,7 +25,7 @@ def show(renderable: RenderableType) -> None:
 
 def summary(result: Result) -> RenderableType:
     """Return the terminal report of one run: outcome, statistics, findings and replay command."""
-    style = "bold green" if result.is_good else "bold red"
+    style = "bold green" if result.passed else "bold red"
     parts: list[RenderableType] = [Text(f"{result.scenario}: {headline(result)}", style=style)]
     table = Table(show_header=False, box=None, padding=(0, 2, 0, 0), pad_edge=False)
     for figure in figures(result):
@@ -44,7 +44,7 @@ def summary(result: Result) -> RenderableType:
 
 def merged_summary(results: Sequence[Result]) -> RenderableType:
     """Return the terminal report of a sweep: one row per run with failures first, and their replay commands."""
-    bad = [result for result in results if not result.is_good]
+    bad = [result for result in results if not result.passed]
     parts: list[RenderableType] = [Text(headline_of_all(results), style="bold red" if bad else "bold green")]
     shown = Table(Column(HEADS[0], overflow="fold"), *HEADS[1:], box=None, padding=(0, 2, 0, 0), pad_edge=False)
     for row in rows(failures_first(results))[:RUNS_MAX]:

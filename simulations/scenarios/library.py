@@ -9,8 +9,8 @@ from pathlib import Path
 
 from gary.text_files import TextFileError, read_text
 from simulations import units
+from simulations.scenarios.compose_outline import outline
 from simulations.scenarios.model import Deployments, Hosts, Scenario
-from simulations.scenarios.projects import outline
 from simulations.scenarios.reader import Problem, ScenarioError, read
 
 _SHIPPED = files("simulations.scenarios") / "shipped"
@@ -58,7 +58,7 @@ def find(given: str) -> Source:
 
 
 @dataclass(frozen=True, slots=True)
-class Changes:
+class Overrides:
     """Command-line overrides of a scenario. None keeps the scenario's value; ``sets`` holds the ``--set`` pairs."""
 
     nodes: int | None = None
@@ -72,7 +72,7 @@ class Changes:
     def apply(self, source: Source) -> Scenario:
         """Return the scenario of ``source`` with these overrides applied. Raises ``ScenarioError``."""
         # Override the duration as a key of the file, so that a fault planned after the end is reported as an error.
-        lasts = () if self.for_s is None else (("for", units.exactly(self.for_s)),)
+        lasts = () if self.for_s is None else (("for", units.format_exact_duration(self.for_s)),)
         scenario = source.read((*self.sets, *lasts))
         scenario = replace(
             scenario,

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from gary.spec import Spec
 from gossip import VERSIONS
-from simulations.content.image_builder import Declared
+from simulations.content.image_builder import DeclaredImage
 from simulations.faults.base import Fault
 from simulations.units import Bytes, BytesPerSecond, Seconds, Share, Span
 
@@ -43,7 +43,7 @@ class Hosts:
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class LinkSettings:
     """The properties of a network link in a scenario (see ``simulations.network.Link``).
 
     ``delay_s`` is the range of the uniformly distributed latency. With probability ``tails``, a frame is delayed
@@ -59,16 +59,16 @@ class Way:
 
 
 @dataclass(frozen=True, slots=True)
-class Between:
+class ZoneLink:
     """The network link ``way`` between two particular ``zones``, in both directions."""
 
     zones: tuple[str, ...] = ()
-    way: Way = Way()
+    way: LinkSettings = LinkSettings()
 
 
-_IN_RACK = Way(delay_s=(0.0001, 0.0003))
-_IN_ZONE = Way(delay_s=(0.0002, 0.0006))
-_FAR = Way(delay_s=(0.0005, 0.0015))
+_IN_RACK = LinkSettings(delay_s=(0.0001, 0.0003))
+_IN_ZONE = LinkSettings(delay_s=(0.0002, 0.0006))
+_FAR = LinkSettings(delay_s=(0.0005, 0.0015))
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,10 +82,10 @@ class Topology:
 
     zones: tuple[str, ...] = ("z0", "z1", "z2")
     racks: int = 2
-    in_rack: Way = _IN_RACK
-    in_zone: Way = _IN_ZONE
-    far: Way = _FAR
-    between: tuple[Between, ...] = ()
+    in_rack: LinkSettings = _IN_RACK
+    in_zone: LinkSettings = _IN_ZONE
+    far: LinkSettings = _FAR
+    between: tuple[ZoneLink, ...] = ()
     handshake_s: Seconds = 0.005
     uplink_bytes_per_s: BytesPerSecond = 0.0
 
@@ -140,7 +140,7 @@ class Deployments:
 
 
 @dataclass(frozen=True, slots=True)
-class Where:
+class HostSelector:
     """Selects the hosts that match all given conditions, or a random ``count`` or ``share`` of them."""
 
     zone: str = ""
@@ -152,14 +152,14 @@ class Where:
 
 
 @dataclass(frozen=True, slots=True)
-class Planned:
+class PlannedFault:
     """A scheduled fault that starts at ``at_s`` and lasts ``lasts_s`` (None: until all faults are ended).
 
     It is injected ``times`` times, at intervals of ``every_s``.
     """
 
     fault: Fault
-    where: Where = Where()
+    where: HostSelector = HostSelector()
     at_s: Seconds = 0.0
     lasts_s: Seconds | None = None
     times: int = 1
@@ -167,7 +167,7 @@ class Planned:
 
 
 @dataclass(frozen=True, slots=True)
-class Chance:
+class RandomFaults:
     """The settings for random faults, which are injected from ``from_s`` for a period of ``for_s``.
 
     ``pause_s`` is the time between two faults, and ``lasts_s`` the duration of each. ``kinds`` gives the relative
@@ -220,10 +220,10 @@ class Scenario:
     engines: Engines = Engines()
     disks: Disks = Disks()
     deployments: tuple[Deployments, ...] = (Deployments(),)
-    faults: tuple[Planned, ...] = ()
-    chance: Chance = Chance()
+    faults: tuple[PlannedFault, ...] = ()
+    chance: RandomFaults = RandomFaults()
     expect: Expect = Expect()
-    images: tuple[Declared, ...] = ()
+    images: tuple[DeclaredImage, ...] = ()
 
     @property
     def nodes(self) -> int:

@@ -1,7 +1,7 @@
 """Parse and validate scenario TOML files into the classes of ``model``, reporting all errors at once.
 
 Each field is a key without its unit suffix: ``memory_bytes`` is written as ``memory = "8GB"``. A table with a ``kind``
-is a fault, and has that fault's fields as well as those of ``Planned``.
+is a fault, and has that fault's fields as well as those of ``PlannedFault``.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from gary.spec.platforms import platform
 from gary.text_files import TextFileError
 from gary.toml_files import parse_toml
 from simulations import units
-from simulations.content.image_builder import Declared
+from simulations.content.image_builder import DeclaredImage
 from simulations.faults.base import Fault
 from simulations.faults.catalogue import KINDS
 from simulations.faults.hosts import Upgrade
 from simulations.faults.images import TagMoved
 from simulations.releases.archive import releases
-from simulations.scenarios import places
-from simulations.scenarios.model import Hosts, Planned, Scenario
-from simulations.scenarios.projects import in_outline
+from simulations.scenarios import toml_lines
+from simulations.scenarios.compose_outline import parse_outline
+from simulations.scenarios.model import Hosts, PlannedFault, Scenario
 
 T = TypeVar("T")
 SIZE_CHARACTERS_MAX: Final = 1_000_000
@@ -50,8 +50,8 @@ _COUNTS_MAX: Final[Mapping[str | int, int]] = {
 }
 """Limits for the counts that the memory estimate of a run does not cover."""
 _SCALARS: Final[Mapping[Any, Callable[[object], Any]]] = {
-    str: units.word,
-    int: units.whole,
+    str: units.string,
+    int: units.non_negative_integer,
     float: units.number,
     bool: units.flag,
 }
@@ -98,7 +98,7 @@ def read(text: str, file: str, opened: Callable[[str], str], sets: Sequence[tupl
         table = parse_toml(text)
     except TextFileError as error:
         raise ScenarioError.of_file(file, error) from error
-    reader = _Reader(places.lines(text), opened)
+    reader = _Reader(toml_lines.lines(text), opened)
     for key, value in sets:
         reader.put(table, key, value)
     scenario: Scenario = reader.table(Scenario, table, ())
@@ -112,7 +112,7 @@ def _with_built(scenario: Scenario, built: set[str]) -> Scenario:
     """Declare each image that a Compose file builds as a local image for all hosts, unless it is declared already."""
     platforms = tuple(sorted({platform(f"linux/{hosts.architecture}") for hosts in scenario.hosts}))
     names = sorted(built - {image.name for image in scenario.images})
-    return replace(scenario, images=(*scenario.images, *(Declared(name, platforms=platforms) for name in names)))
+    return replace(scenario, images=(*scenario.images, *(DeclaredImage(name, platforms=platforms) for name in names)))
 
 
 def key_of(field: str) -> str:
@@ -123,7 +123,7 @@ def key_of(field: str) -> str:
 
 
 class _Reader:
-    def __init__(self, lines: dict[places.Path, int], opened: Callable[[str], str]) -> None:
+    def __init__(self, lines: dict[toml_lines.Path, int], opened: Callable[[str], str]) -> None:
         self.problems: list[Problem] = []
         self.built: set[str] = set()
         self._wrong_sections: set[str | int] = set()
@@ -131,12 +131,12 @@ class _Reader:
         self._lines = lines
         self._opened = opened
 
-    def add_problem(self, path: places.Path, message: str) -> None:
+    def add_problem(self, path: toml_lines.Path, message: str) -> None:
         if path and self._unread_sections.intersection(_COMPARED_WITH.get(path[-1], ())):
             return
         self._wrong_sections.update(path[:1])
         key = "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path).removeprefix(".")
-        self.problems.append(Problem(places.line_of(path, self._lines), key, message))
+        self.problems.append(Problem(toml_lines.line_of(path, self._lines), key, message))
 
     def put(self, table: dict[str, Any], key: str, value: str) -> None:
         """Override the dotted ``key`` in ``table``. The value is parsed as TOML, or else used as a string."""
@@ -157,7 +157,7 @@ class _Reader:
         self,
         kind: type[Any],
         given: object,
-        path: places.Path,
+        path: toml_lines.Path,
         beside: frozenset[str] = frozenset(),
         **known: Any,
     ) -> Any:
@@ -181,7 +181,7 @@ class _Reader:
             return _INVALID
         return kind(**{name: value for name, value in values.items() if value is not _INVALID})
 
-    def value(self, hint: Any, given: object, path: places.Path) -> Any:
+    def value(self, hint: Any, given: object, path: toml_lines.Path) -> Any:
         """Parse a TOML value for a field of type ``hint``. If invalid, record the error and return ``_INVALID``."""
         origin, arguments = get_origin(hint), get_args(hint)
         if origin is Annotated:
@@ -190,7 +190,7 @@ class _Reader:
             return self.value(next(argument for argument in arguments if argument is not type(None)), given, path)
         if hint is Spec:
             return self._compose(given, path)
-        if origin is tuple and arguments[0] is Planned:
+        if origin is tuple and arguments[0] is PlannedFault:
             return self._list(given, path, self._planned)
         if origin is tuple:
             return self._list(given, path, lambda item, where: self.value(arguments[0], item, where))
@@ -256,7 +256,8 @@ class _Reader:
                 self.add_problem((*path, "times"), "a repeated fault also needs the key 'every'")
             if planned.at_s > scenario.for_s:
                 self.add_problem(
-                    (*path, "at"), f"the fault starts after the scenario ends at {units.in_words(scenario.for_s)}"
+                    (*path, "at"),
+                    f"the fault starts after the scenario ends at {units.format_duration(scenario.for_s)}",
                 )
 
     # Helpers
@@ -280,16 +281,16 @@ class _Reader:
             self._hosts(image.hosts, scenario, (*path, "hosts"))
         return names
 
-    def _hosts(self, names: Sequence[str], scenario: Scenario, path: places.Path) -> None:
+    def _hosts(self, names: Sequence[str], scenario: Scenario, path: toml_lines.Path) -> None:
         for _, host in _valid_items(names):
             if not _is_numbered(host, "n", 0, scenario.nodes):
                 self.add_problem(path, f"unknown host {host!r}; expected n0 to n{scenario.nodes - 1}")
 
-    def _known(self, what: str, name: str, names: set[str], path: places.Path) -> None:
+    def _known(self, what: str, name: str, names: set[str], path: toml_lines.Path) -> None:
         if name and name not in names:
             self.add_problem(path, f"unknown {what} {name!r}; available: {', '.join(sorted(names)) or 'none'}")
 
-    def _released(self, agents: Hosts | Upgrade, path: places.Path) -> None:
+    def _released(self, agents: Hosts | Upgrade, path: toml_lines.Path) -> None:
         self._known("release", agents.release, set(releases()), (*path, "release"))
         if agents.release and agents.version != type(agents)().version:
             self.add_problem(
@@ -297,27 +298,27 @@ class _Reader:
                 "cannot be combined with 'release', because a released agent reports its own version",
             )
 
-    def _deployed(self, name: str, apps: Mapping[str, int], path: places.Path) -> None:
+    def _deployed(self, name: str, apps: Mapping[str, int], path: toml_lines.Path) -> None:
         if name and not any(
             name == title if count == 1 else _is_numbered(name, f"{title}-", 1, count) for title, count in apps.items()
         ):
             there = (title if count == 1 else f"{title}-1 to {title}-{count}" for title, count in apps.items())
             self.add_problem(path, f"unknown deployment {name!r}; available: {', '.join(there)}")
 
-    def _parsed(self, parse: Callable[[object], Any], given: object, path: places.Path) -> Any:
+    def _parsed(self, parse: Callable[[object], Any], given: object, path: toml_lines.Path) -> Any:
         try:
             return parse(given)
         except ValueError as error:
             self.add_problem(path, str(error))
             return _INVALID
 
-    def _list(self, given: object, path: places.Path, item: Callable[[object, places.Path], Any]) -> Any:
+    def _list(self, given: object, path: toml_lines.Path, item: Callable[[object, toml_lines.Path], Any]) -> Any:
         if not isinstance(given, list):
             self.add_problem(path, f"{given!r} is not a list")
             return _INVALID
         return tuple(item(element, (*path, number)) for number, element in enumerate(given))
 
-    def _mapping(self, hint: Any, given: object, path: places.Path) -> Any:
+    def _mapping(self, hint: Any, given: object, path: toml_lines.Path) -> Any:
         if not isinstance(given, dict):
             self.add_problem(path, f"{given!r} is not a table")
             return _INVALID
@@ -327,13 +328,13 @@ class _Reader:
                 self.add_problem((*path, kind), f"unknown fault kind; expected one of {', '.join(KINDS)}")
         return values
 
-    def _planned(self, given: object, path: places.Path) -> Any:
+    def _planned(self, given: object, path: toml_lines.Path) -> Any:
         if not isinstance(given, dict) or str(given.get("kind")) not in KINDS:
             what = given.get("kind") if isinstance(given, dict) else given
             self.add_problem((*path, "kind"), f"unknown fault kind {what!r}; expected one of {', '.join(KINDS)}")
             return _INVALID
         make = KINDS[given["kind"]].make
-        shared = frozenset(key_of(field.name) for field in fields(Planned)) - {"fault"}
+        shared = frozenset(key_of(field.name) for field in fields(PlannedFault)) - {"fault"}
         own = frozenset(key_of(field.name) for field in fields(make))  # type: ignore[arg-type]
         fault: Fault = self.table(
             make,
@@ -342,12 +343,12 @@ class _Reader:
             frozenset({"kind"}) | shared,
         )
         plan = {key: value for key, value in given.items() if key in shared}
-        return _INVALID if fault is _INVALID else self.table(Planned, plan, path, fault=fault)
+        return _INVALID if fault is _INVALID else self.table(PlannedFault, plan, path, fault=fault)
 
-    def _compose(self, given: object, path: places.Path) -> Any:
+    def _compose(self, given: object, path: toml_lines.Path) -> Any:
         try:
-            name = units.word(given)
-            spec, built = in_outline(name, self._opened(name))
+            name = units.string(given)
+            spec, built = parse_outline(name, self._opened(name))
         except ComposeErrors as errors:
             for error in errors.errors:
                 self.add_problem(path, str(error))
@@ -369,7 +370,7 @@ def _valid_items(items: Sequence[T]) -> Iterator[tuple[int, T]]:
 
 
 def _platform(given: object) -> str:
-    return platform(units.word(given))
+    return platform(units.string(given))
 
 
 def _is_numbered(name: str, prefix: str, first: int, count: int) -> bool:

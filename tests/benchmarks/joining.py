@@ -27,11 +27,11 @@ from gary.cli.demo.cluster import DemoAgent, DemoCluster
 from gary.cli.demo.engines import ProcessEngine
 from gary.core.certificate_requests import Keys, MakeKeys
 from gary.core.io_requests import SendJoinRequest
-from gary.core.trust.join_request import Approval, addressee, apply, encode, open_answer
+from gary.core.trust.join_request import Approval, addressee, create_join_request, encode, open_answer
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.core.trust.tokens import read
 from gary.daemon.certificates import answer
-from gary.daemon.join_transport import knock
+from gary.daemon.join_transport import send_join_request
 from gossip import load_transport
 
 TABLE_WIDTH = 100
@@ -47,7 +47,7 @@ def joins(issuer: DemoAgent, guests: int, at_once: int) -> tuple[float, list[flo
     visits = []
     for number in range(guests):
         key = KeyPair(os.urandom(32))
-        frame = encode(apply(key, made.tls_public, f"guest-{number}", vouches=True))
+        frame = encode(create_join_request(key, made.tls_public, f"guest-{number}", vouches=True))
         credentials = token.credentials(made.guest_key)
         visit = SendJoinRequest(issuer.address, token.guest, credentials, frame, addressee(node_id_of(key.public)))
         visits.append((key, visit))
@@ -55,7 +55,7 @@ def joins(issuer: DemoAgent, guests: int, at_once: int) -> tuple[float, list[flo
     async def one(key: KeyPair, visit: SendJoinRequest, room: asyncio.Semaphore) -> float:
         async with room:
             began = time.perf_counter()
-            entry = open_answer(await knock(make, visit), key)
+            entry = open_answer(await send_join_request(make, visit), key)
             assert isinstance(entry, Approval), entry
             return time.perf_counter() - began
 

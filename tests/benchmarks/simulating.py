@@ -21,11 +21,11 @@ from rich.table import Table
 
 from gary.spec import Service, Spec, to_json
 from simulations.build import build
-from simulations.compilation import compiled, default_cache, take_over
+from simulations.compilation import compiled, default_cache, exec_module
 from simulations.run import Run
-from simulations.scenarios.library import Changes, Source
+from simulations.scenarios.library import Overrides, Source
 from simulations.scenarios.model import Deployments, Hosts, Scenario
-from simulations.trials import collect_seldom
+from simulations.trials import reduce_garbage_collection
 from tests.benchmarks.measuring import resident_mb
 
 REST_S = 20.0
@@ -44,7 +44,7 @@ class Row:
 
 
 def at_rest(nodes: int) -> Row:
-    collect_seldom()
+    reduce_garbage_collection()
     scenario = Scenario(hosts=(Hosts(nodes),), deployments=())
     cluster, _ = build(scenario)
     cluster.found()
@@ -64,8 +64,8 @@ def at_rest(nodes: int) -> Row:
 
 
 def with_faults(nodes: int) -> Row:
-    collect_seldom()
-    changes = Changes(nodes=nodes, deployments=nodes // 10, for_s=120.0, seed=1, chance=True)
+    reduce_garbage_collection()
+    changes = Overrides(nodes=nodes, deployments=nodes // 10, for_s=120.0, seed=1, chance=True)
     run = Run(replace(changes.apply(Source("plain.toml", "")), deployments=(Deployments(count=nodes // 10),)))
     began = time.perf_counter()
     for _ in run.steps():
@@ -85,7 +85,7 @@ def main() -> None:
     if options.compiled:
         arguments = [argument for argument in sys.argv[1:] if argument != "--compiled"]
         here = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
-        take_over(compiled(default_cache(os.environ)), "tests.benchmarks.simulating", arguments, here)
+        exec_module(compiled(default_cache(os.environ)), "tests.benchmarks.simulating", arguments, here)
     with multiprocessing.get_context("spawn").Pool(1, maxtasksperchild=1) as pool:
         rows = [pool.apply(at_rest, (nodes,)) for nodes in map(int, options.nodes.split(","))]
         if options.faults:

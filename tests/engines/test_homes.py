@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.deployments.outages import ENGINE_PATIENCE_S
+from gary.core.deployments.outages import ENGINE_FAILOVER_S
 from tests.engines.agents import GaryCommandError
 from tests.engines.applications import application
 from tests.engines.hosts import Cluster, Host
@@ -67,7 +67,7 @@ def test_a_database_stays_at_home_through_crashes_a_bad_version_a_removal_and_a_
     assert starts(home) == 3
 
     home.engine.stop()
-    time.sleep(ENGINE_PATIENCE_S + 5.0)  # after which a slot without data would run elsewhere
+    time.sleep(ENGINE_FAILOVER_S + 5.0)  # after which a slot without data would run elsewhere
     home.engine.start()
     comes_back("its engine was stopped")
     hosts.eventually(lambda: starts(home) == 4, BACK_WITHIN_S, "it has started once more")

@@ -105,7 +105,7 @@ def test_the_application_is_built_updated_and_rolled_back_and_survives_each_host
         orders.settle(held="db/1" if host is home else "")
         orders.answer("GET", "/visits", "visit")
         if host is home:
-            orders.answer("GET", "/orders", "the database is away")
+            orders.answer("GET", "/orders", "the database is unreachable")
         else:
             order(f"without-{host}")
         orders.bring_back(host)

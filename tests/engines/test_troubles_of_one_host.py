@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.core.deployments.outages import ENGINE_PATIENCE_S
+from gary.core.deployments.outages import ENGINE_FAILOVER_S
 from tests.engines.applications import application, slots
 from tests.engines.hosts import Cluster, Host
 from tests.engines.requirement import require_other_clocks
@@ -89,7 +89,7 @@ def test_an_engine_that_hangs_costs_no_second_copy_until_its_program_ends(hosts:
     keeper.engine.hang()
     hosts.eventually(lambda: "runs on" in slot(others[0])["reason"], HANG_SEEN_TIMEOUT_S, "status says what is wrong")
     assert slot(others[0])["state"] == "healthy"
-    hosts.always(lambda: hosts.count(others) == 0, ENGINE_PATIENCE_S + STEADY_S, "nobody else starts it")
+    hosts.always(lambda: hosts.count(others) == 0, ENGINE_FAILOVER_S + STEADY_S, "nobody else starts it")
     keeper.machine.run(["kill", "-KILL", str(pid)])
     hosts.eventually_each_once(slots(1), TAKE_OVER_TIMEOUT_S, "another host replaces it", on=others)
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from crdt import Replica
 from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.epochs import taken_along
+from gary.core.deployments.epochs import facts_to_copy
 from gary.core.deployments.facts import MAPS
 from gary.core.deployments.write_permissions import permit_in
 from gary.identity import NodeId
@@ -23,7 +23,7 @@ def blank(node: NodeId) -> Document:
 def begin(copy: Copy, slots: frozenset[str] = frozenset()) -> None:
     """``copy`` goes on in an epoch that it begins itself."""
     document = blank(copy.node)
-    document.commit_all(taken_along(copy.document, document, slots))
+    document.commit_all(facts_to_copy(copy.document, document, slots))
     assert document.epoch == copy.document.epoch + 1
     copy.document = document
 
@@ -32,7 +32,7 @@ def follow(copy: Copy, leader: Copy, slots: frozenset[str] = frozenset()) -> Non
     """``copy`` goes on in the later epoch that ``leader`` is in."""
     document = blank(copy.node)
     hear(document, leader.document)
-    document.commit_all(taken_along(copy.document, document, slots))
+    document.commit_all(facts_to_copy(copy.document, document, slots))
     copy.document = document
 
 

@@ -73,7 +73,7 @@ class Member:
     is_expelled: bool = False
     expelled: tuple[NodeId, ...] = ()
     former: tuple[NodeId, ...] = ()
-    parted: list[DeploymentId] = field(default_factory=list)
+    left_deployments: list[DeploymentId] = field(default_factory=list)
     told: list[str] = field(default_factory=list)
     missing_since: float = 0.0
     observed_by: frozenset[NodeId] = frozenset()
@@ -192,14 +192,14 @@ class Member:
     def _actor(self) -> bytes:
         return bytes.fromhex(self.node) + b"talk" + next(_actors).to_bytes(4, "big")
 
-    def data_are_told(self, deployment: DeploymentId) -> None:
+    def forget_retained_data(self, deployment: DeploymentId) -> None:
         raise AssertionError(deployment)
 
-    def bury(self, deployment: DeploymentId, instances: Sequence[str]) -> None:
+    def drop_removed(self, deployment: DeploymentId, instances: Sequence[str]) -> None:
         raise AssertionError("nothing was removed")
 
-    def part_with(self, deployment: DeploymentId) -> None:
-        self.parted.append(deployment)
+    def leave_deployment(self, deployment: DeploymentId) -> None:
+        self.left_deployments.append(deployment)
 
 
 class _Role:

@@ -16,7 +16,7 @@ from types import TracebackType
 from gary.cli.client import Client
 from gary.cli.demo.cluster import free_ports
 from gary.cli.demo.engines import ProcessEngine
-from gary.cli.exits import AgentUnreachable
+from gary.cli.exit_codes import AgentUnreachable
 
 REPOSITORY = Path(__file__).parents[2]
 WAIT_S = 30.0

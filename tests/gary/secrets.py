@@ -18,7 +18,7 @@ from pathlib import Path
 
 import msgpack
 
-from gary.runtime import linux
+from gary.runtime import linux_processes
 from gary.storage.sqlite import FILE_NAME
 
 LENGTH_MIN = 12
@@ -111,7 +111,7 @@ def processes(pid: int) -> dict[str, bytes]:
 def _descendants(pid: int) -> list[int]:
     """All children of ``pid``, and theirs."""
     everybody = [int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal()]
-    parents = {each: status.parent for each in everybody if (status := linux.status(each)) is not None}
+    parents = {each: status.parent for each in everybody if (status := linux_processes.status(each)) is not None}
     found = [pid]
     for ancestor in found:  # It grows meanwhile.
         found += [each for each, parent in parents.items() if parent == ancestor]

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary import frozen_text, reasons
-from gary.cli.progress import SETTLE_S, Progress, Watch
+from gary.cli.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
 from gary.reasons import ReasonCode
 from gary.runtime.errors import RegistryTrouble
 from gossip import transport
@@ -101,6 +101,6 @@ def test_the_detail_of_a_reason_changes_neither_its_code_nor_its_exit_code(exit_
 )
 def test_deploy_keeps_waiting_by_the_reason_code_and_derives_it_for_older_agents(fields, progress):
     status = {"generation": 1, "state": "degraded", "slots": [{"slot": "web/1", "state": "failing", **fields}]}
-    watch = Watch(1, timeout_s=1000.0, now=0.0)
+    watch = DeployWatch(1, timeout_s=1000.0, now=0.0)
     watch.judge(status, 0.0)
-    assert watch.judge(status, SETTLE_S) is progress
+    assert watch.judge(status, STALL_TIMEOUT_S) is progress

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.cli.commands.join import _token
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 from gary.cli.key_file import UnusableKey, load_key
 from gary.compose import ComposeErrors, load
 from gary.config import resolve

@@ -98,7 +98,7 @@ def test_whatever_a_stranger_says_it_gets_nothing_and_nothing_changes(forgery: s
     assert len(member.disk) == written
     assert not [sent for to, sent in member.sent if to == X and isinstance(sent, TELLING)]
     assert member.counted["strangers_refused"] == (0 if forgery == "an acceptance" else 3)
-    assert member.parted == []
+    assert member.left_deployments == []
     later(members, COMPARE_S * 2)
     talk(members)
     assert not [sent for to, sent in member.sent if to == X and isinstance(sent, TELLING)]
@@ -162,12 +162,12 @@ def test_who_leaves_goes_though_nobody_exchanges_with_it_any_more() -> None:
             isinstance(message, Sync) and message.body == heads_of(members[A], HeadsPurpose.ACKNOWLEDGE)
         ),
     )
-    assert not members[C].parted
+    assert not members[C].left_deployments
     later(members, 2.0)
     heard = talk(members)
     assert any(isinstance(message, Dismissed) for message in heard)
     later(members, 2.0)
-    assert members[C].parted
+    assert members[C].left_deployments
 
 
 def test_who_was_forgotten_and_returns_is_dismissed_and_keeps_nothing_of_the_document() -> None:
@@ -183,7 +183,7 @@ def test_who_was_forgotten_and_returns_is_dismissed_and_keeps_nothing_of_the_doc
         member.present, member.missing_since = [A, B, C], member.now
         member.deployment.members_changed(C if member.node != C else A, NodeChange.CAME, member.now)
     heard = talk(members)
-    assert members[C].parted[0] == ID
+    assert members[C].left_deployments[0] == ID
     assert any(isinstance(message, Dismissed) for message in heard)
     assert {len(s.services) and s.services["web"].image for s in [members[C].document.state]} == {"shop/web:1"}
 
@@ -193,11 +193,11 @@ def test_a_dismissal_that_is_older_than_an_invitation_is_not_followed() -> None:
     mine = members[C].document.facts["members", C]
     members[C].hear(A, Dismissed(ID, mine.epoch, mine.counter - 1))
     members[C].hear(A, Dismissed(ID, mine.epoch, mine.counter))
-    assert members[C].parted == []
+    assert members[C].left_deployments == []
     later(members, COMPARE_S * 2)
     talk(members)
     members[C].hear(A, Dismissed(ID, mine.epoch, mine.counter))
-    assert members[C].parted == []
+    assert members[C].left_deployments == []
 
 
 def test_who_had_left_and_stayed_alone_is_a_member_when_the_others_are_there_again() -> None:
@@ -218,7 +218,7 @@ def test_who_had_left_and_stayed_alone_is_a_member_when_the_others_are_there_aga
     for _ in range(2):
         later(members, COMPARE_S * 1.25)
         talk(members)
-    assert not alone.parted
+    assert not alone.left_deployments
     assert is_level(members)
     assert members[A].document.state.members[C].role is Role.MEMBER
     assert members[A].document.state.effective == later_spec
@@ -234,7 +234,7 @@ def test_who_was_a_member_and_deploys_that_name_anew_where_nobody_knew_of_it_los
     talk(members)
     if is_forgotten:
         for _ in range(9):
-            members[A].write(lambda draft: draft.judge(G1, f"web/{next(_numbers)}"))
+            members[A].write(lambda draft: draft.record_failure(G1, f"web/{next(_numbers)}"))
         members[A].write(lambda draft: draft.forget(C))
     else:
         members[C].deployment.leave(members[C].now)
@@ -254,7 +254,7 @@ def test_who_was_a_member_and_deploys_that_name_anew_where_nobody_knew_of_it_los
         talk(members)
     effective = {member.document.state.effective for member in members.values()}
     assert (effective == {generation}) is is_same_operator
-    assert bool(reset.parted) is is_same_operator
+    assert bool(reset.left_deployments) is is_same_operator
     assert members[A].document.state.members[C].role in (Role.LEFT, Role.FORGOTTEN)
     changes = [member.document.replica.change_count for member in members.values()]
     later(members, COMPARE_S * 1.25)

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from gossip import connections, framing
 from gossip import dialler as dialling
-from gossip.connections import LaneEnd
+from gossip.connections import LaneConnections
 from gossip.dialler import Dial, Dialler
 from gossip.errors import BadFrame, TransportError
 from gossip.framing import Batch, Hello
@@ -165,7 +165,7 @@ class Lab:
         traffic = CheckedTraffic(CONFIG)
         self.count, self.expelled = traffic.count, traffic.expelled
         self.dialler = Dialler(asyncio.get_running_loop(), dials_max=1, look_up=look_up)
-        self.end = LaneEnd(Lane.PROBE, CONFIG, self.link, self.dialler, self.heard, traffic)
+        self.end = LaneConnections(Lane.PROBE, CONFIG, self.link, self.dialler, self.heard, traffic)
         self.end.open(Hello(SELF, b"\x01" * 8, "10.0.0.9:9", Lane.PROBE))
 
     def take(self, event: object) -> None:
@@ -220,7 +220,7 @@ class Lab:
             return False
 
     def check_bounds(self) -> None:
-        most = CONFIG.connections_max + connections.STRANGERS_MAX + connections.GUESTS_MAX
+        most = CONFIG.connections_max + connections.PENDING_HANDSHAKES_MAX + connections.GUESTS_MAX
         assert not self.link.sent_to_nobody
         assert self.end.connections <= len(self.link.open) <= most
         assert not self.link.proves or not self.expelled & self.connected().keys()

@@ -181,7 +181,7 @@ async def test_when_too_many_wait_the_oldest_are_hung_up_on() -> None:
         knocked += await it.crowd(40)
         gone = it.hung_up_on()
         assert gone == knocked[: len(gone)]
-        assert 20 <= len(gone) == it.keeper.turned_away
+        assert 20 <= len(gone) == it.keeper.shed
         assert len(knocked) <= 40 + handshake_limiter.RECOUNT_AFTER_MIN + 1
 
 
@@ -189,10 +189,10 @@ def test_a_source_that_floods_takes_no_other_s_place() -> None:
     async def test(loop: ClockAhead) -> None:
         async with door(waiting_max=40) as it:
             honest = await it.knock("127.0.0.2")
-            while it.keeper.turned_away < 100:
+            while it.keeper.shed < 100:
                 await it.crowd(100)
                 it.see_out()
-                await it.counted_after(handshake_limiter.SHUT_OUT_S, loop)
+                await it.counted_after(handshake_limiter.BLOCK_S, loop)
             assert honest not in it.hung_up_on()
             assert len(it.inside) <= 40 + handshake_limiter.RECOUNT_AFTER_MIN
 
@@ -213,7 +213,7 @@ async def test_connections_of_others_in_this_process_are_left_alone() -> None:
     async with door(waiting_max=20) as it, door(waiting_max=1000) as other:
         assert len(await other.crowd(60)) == 60
         await it.crowd(60)
-        assert it.keeper.turned_away > 0
+        assert it.keeper.shed > 0
         assert other.hung_up_on() == []
 
 
@@ -223,12 +223,12 @@ def test_who_takes_too_long_is_hung_up_on() -> None:
             slow, settled = await it.knock(), await it.knock()
             assert settled is not None
             it.settled.add(settled)
-            await it.counted_after(handshake_limiter.PATIENCE_S, loop)
+            await it.counted_after(handshake_limiter.HANDSHAKE_TIMEOUT_S, loop)
             late = await it.knock()
             assert it.hung_up_on() == []
-            loop.ahead_s += handshake_limiter.PATIENCE_S
+            loop.ahead_s += handshake_limiter.HANDSHAKE_TIMEOUT_S
             await eventually(lambda: it.hung_up_on() == [slow])
-            loop.ahead_s += handshake_limiter.PATIENCE_S
+            loop.ahead_s += handshake_limiter.HANDSHAKE_TIMEOUT_S
             await eventually(lambda: it.hung_up_on() == [slow, late])
 
     run_with_clock(test)
@@ -239,7 +239,7 @@ def test_when_too_many_have_left_whose_files_stay_open_it_is_time_to_listen_anew
         async with door(waiting_max=20) as it, contextlib.AsyncExitStack() as files:
 
             async def inspect() -> None:
-                await it.counted_after(handshake_limiter.PATIENCE_S, loop)
+                await it.counted_after(handshake_limiter.HANDSHAKE_TIMEOUT_S, loop)
 
             async def leave(many: int) -> None:
                 """Open and close ``many`` connections without the server noticing."""
@@ -289,10 +289,10 @@ def test_when_no_file_can_be_opened_any_more_those_who_wait_are_hung_up_on_all_t
         async with door(waiting_max=20) as it:
             slow = [await it.knock(), await it.knock()]
             with no_file_left_to_open():
-                await it.counted_after(handshake_limiter.PATIENCE_S, loop)
-                loop.ahead_s += handshake_limiter.PATIENCE_S
+                await it.counted_after(handshake_limiter.HANDSHAKE_TIMEOUT_S, loop)
+                loop.ahead_s += handshake_limiter.HANDSHAKE_TIMEOUT_S
                 await eventually(lambda: it.hung_up_on() == slow)
-            assert it.keeper.turned_away == 2
+            assert it.keeper.shed == 2
 
     run_with_clock(test)
 
@@ -312,13 +312,13 @@ def test_who_was_too_many_is_shut_out_until_seen_out(at: str, flooding: str, hon
     async def test(loop: ClockAhead) -> None:
         async with door(waiting_max=40, host=at) as it:
             await it.crowd(100, flooding)
-            assert it.keeper.turned_away > 20
-            loop.ahead_s += handshake_limiter.SHUT_OUT_S
+            assert it.keeper.shed > 20
+            loop.ahead_s += handshake_limiter.BLOCK_S
             await asyncio.sleep(0)
             assert await it.knock(flooding) is None
             assert not honest or await it.knock(honest)
             it.see_out()
-            await it.counted_after(handshake_limiter.SHUT_OUT_S, loop)
+            await it.counted_after(handshake_limiter.BLOCK_S, loop)
             assert await it.knock(flooding)
 
     try:

@@ -233,7 +233,7 @@ async def test_without_certificates_too_connections_that_say_no_hello_are_few() 
         host, port = split_address(alice.transport.address)
         with contextlib.ExitStack() as stack:
             socks = []
-            for _ in range(connections.STRANGERS_MAX + 10):
+            for _ in range(connections.PENDING_HANDSHAKES_MAX + 10):
                 socks.append(stack.enter_context(pynng.Pair1(polyamorous=True, **NEVER_AGAIN)))
                 await asyncio.to_thread(socks[-1].dial, f"tcp://{host}:{port}", block=True)
             await eventually(lambda: not any(sock.pipes for sock in socks[:10]))
@@ -301,7 +301,7 @@ def test_what_those_leave_behind_who_hang_up_as_the_handshake_ends_is_cleared_aw
             bob.tell(alice, b"before")
             await alice.heard.frame(b"before")
             for _ in range(2):  # A descriptor that is present at two inspections counts as leaked.
-                loop.ahead_s += handshake_limiter.PATIENCE_S
+                loop.ahead_s += handshake_limiter.HANDSHAKE_TIMEOUT_S
                 await asyncio.sleep(0.01)
             await eventually(lambda: not left_behind(alice))
             assert alice.transport.counters()["doors_reopened"] == 1

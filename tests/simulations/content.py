@@ -13,7 +13,7 @@ from simulations.host import Host
 
 def answer(cluster: Cluster, host: Host, question: IoRequest[Any]) -> Any:
     told: list[object] = []
-    cluster.couriers.ask(host, question, told.append)
+    cluster.transfer_service.ask(host, question, told.append)
     assert cluster.run_until(lambda: bool(told), 60.0)
     return told[0]
 

@@ -19,8 +19,8 @@ from gossip import Peer, Send
 from simulations.checkers import safety
 from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.frames import messages
-from simulations.checkers.idle import Steadiness
-from simulations.cluster import Cluster, said_in
+from simulations.checkers.idle import IdleActivity
+from simulations.cluster import Cluster, reply_items
 from simulations.content.placeholders import blobs_of, external, with_files
 from simulations.host import Host
 
@@ -32,8 +32,8 @@ class Safely:
     """All that watches at all times, as one. ``canaries``: bytes of documents."""
 
     def __init__(self, *canaries: bytes) -> None:
-        books = DiskRecords()
-        self._checkers = (books, *safety(books, canaries))
+        disk_log = DiskRecords()
+        self._checkers = (disk_log, *safety(disk_log, canaries))
         self.watches = tuple({kind: None for checker in self._checkers for kind in checker.watches})
 
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
@@ -82,16 +82,16 @@ def asked(cluster: Cluster, host: Host, operation: str, arguments: Mapping[str, 
     number = cluster.post(host, operation, arguments)
     if not cluster.run_until(lambda: any(reply.last for reply in host.replies[number]), 30.0, 0.01):
         raise TimeoutError(f"{operation} on {host.name} was not answered")
-    yield from said_in(host.replies.pop(number))
+    yield from reply_items(host.replies.pop(number))
 
 
 def growth(cluster: Cluster, seconds: float) -> list[str]:
     """What is wrong with a cluster in which nothing happens for so long."""
-    steadiness = Steadiness()
-    steadiness.begin(cluster)
+    idle_activity = IdleActivity()
+    idle_activity.begin(cluster)
     cluster.run(seconds)
-    steadiness.end(cluster)
-    return [finding.said for finding in steadiness.findings]
+    idle_activity.end(cluster)
+    return [finding.said for finding in idle_activity.findings]
 
 
 def app(replicas: int, *, name: str = "shop", resilience: int = 3, **service: Any) -> Spec:

@@ -17,7 +17,7 @@ from gary.api.routes import ROUTES
 from gary.core.agent import Agent
 from gary.core.effects import Effect
 from gary.core.gossip import PEERS_S
-from gary.core.trust.envelope import write_order
+from gary.core.trust.envelope import sign_command
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.storage.base import Stored
 from simulations.cluster import Cluster
@@ -150,7 +150,7 @@ def _order(operation: str, arguments: Mapping[str, Any]) -> None:
     (host, relaying), before = cluster.hosts, _disks(cluster)
     assert host.agent is not None
     [deployment] = host.agent.deployments
-    order = write_order(
+    order = sign_command(
         cluster.operator_key,
         host.agent.here.key.public,
         deployment=deployment,

@@ -25,21 +25,21 @@ from gossip.transport import GUEST
 from simulations.checkers import liveness
 from simulations.checkers.acknowledged import Acknowledged
 from simulations.checkers.bounds import Bounds
-from simulations.checkers.convergence import Wholeness
-from simulations.checkers.crashes import Answering
+from simulations.checkers.convergence import RunningSlots
+from simulations.checkers.crashes import Crashes
 from simulations.checkers.decisions import Decisions
 from simulations.checkers.disk_records import DiskRecords
 from simulations.checkers.durable_copies import DurableCopies
 from simulations.checkers.frames import FRAME_SIZE_BYTES_MAX
 from simulations.checkers.frames import messages as messages_in
-from simulations.checkers.idle import Quiet
+from simulations.checkers.idle import GossipSettled
 from simulations.checkers.membership import expelled
 from simulations.checkers.rollout import Rollout
 from simulations.checkers.writers import Writers
 from simulations.clock import Clock
 from simulations.cluster import Cluster
 from simulations.host import Host
-from simulations.operator_commands import Order, Orders
+from simulations.operator_commands import CommandLog, IssuedCommand
 from simulations.run import Run
 from simulations.scenarios.model import Hosts, Scenario
 from tests.simulations.support import Safely, app, cluster_of, growth, settled
@@ -49,13 +49,13 @@ pytestmark = pytest.mark.long
 CANARY = "canary-d4b2f7"
 
 
-def witnessed() -> tuple[Cluster, Orders, DurableCopies]:
+def witnessed() -> tuple[Cluster, CommandLog, DurableCopies]:
     """Four hosts, orders for them, and who sees on which disks these are."""
     cluster = cluster_of(4, 1)
-    books = DiskRecords()
-    bearers = DurableCopies(cluster, books)
-    cluster.watch(books)
-    return cluster, Orders(cluster, bearers), bearers
+    disk_log = DiskRecords()
+    copy_tracker = DurableCopies(cluster, disk_log)
+    cluster.watch(disk_log)
+    return cluster, CommandLog(cluster, copy_tracker), copy_tracker
 
 
 def test_liveness_sees_a_container_that_is_missing_and_one_too_many() -> None:
@@ -319,9 +319,9 @@ def test_no_update_takes_down_what_was_not_up(happened: str, monkeypatch: pytest
         "gary.core.deployments.updates.rollout.is_done",
         lambda state, slot: any(map(state.is_current, state.by_slot.get(slot, ()))),
     )
-    cluster, books = cluster_of(5, 1), DiskRecords()
-    checker = Seeing(books)
-    cluster.watch(books, checker)
+    cluster, disk_log = cluster_of(5, 1), DiskRecords()
+    checker = Seeing(disk_log)
+    cluster.watch(disk_log, checker)
     settled(cluster, app(5, update_parallelism=1))
     cluster.deploy(cluster.hosts[0], app(5, image="other", update_parallelism=1))
     cluster.run(30.0)
@@ -357,27 +357,27 @@ def test_frames_and_documents_without_bounds_are_seen(monkeypatch: pytest.Monkey
 
 def test_an_acknowledged_order_that_came_to_nothing_is_seen_unless_another_one_came_after_it() -> None:
     cluster = settled(cluster_of(4, 1), app(2))
-    orders = Orders(cluster)
+    orders = CommandLog(cluster)
     checker = Acknowledged(orders)
     now = cluster.clock.now
     orders.given += [
-        Order("deploy", "shop", {}, "n0", now - 5.0, now - 4.0),
-        Order("scale", "shop", {"services": {"web": 7}}, "n0", now - 3.0, now - 2.0),
+        IssuedCommand("deploy", "shop", {}, "n0", now - 5.0, now - 4.0),
+        IssuedCommand("scale", "shop", {"services": {"web": 7}}, "n0", now - 3.0, now - 2.0),
     ]
     assert ["scale " in said for said in checker.judge(cluster)] == [True]
-    orders.given.append(Order("scale", "shop", {"services": {"web": 2}}, "n1", now - 1.0, now - 0.9))
+    orders.given.append(IssuedCommand("scale", "shop", {"services": {"web": 2}}, "n1", now - 1.0, now - 0.9))
     assert list(checker.judge(cluster)) == []
-    orders.given.append(Order("remove", "shop", {}, "n1", now - 0.5, now))
+    orders.given.append(IssuedCommand("remove", "shop", {}, "n1", now - 0.5, now))
     assert ["remove " in said for said in checker.judge(cluster)] == [True]
 
 
 @pytest.mark.parametrize("operation", ["deploy", "scale", "remove"])
 def test_an_order_is_borne_as_long_as_one_disk_has_it_that_had_it_when_it_was_acknowledged(operation: str) -> None:
-    cluster, orders, bearers = witnessed()
+    cluster, orders, copy_tracker = witnessed()
     order = orders.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(4))})
     cluster.run(5.0)
     if operation != "deploy":
-        assert bearers.still_bear(order)
+        assert copy_tracker.still_stored(order)
         sizes = {"services": {"web": 3}} if operation == "scale" else {}
         order = orders.give(cluster.hosts[0], operation, "shop", {"app": "shop", **sizes})
         cluster.run(0.1)
@@ -385,17 +385,17 @@ def test_an_order_is_borne_as_long_as_one_disk_has_it_that_had_it_when_it_was_ac
     for host in cluster.hosts[1:]:
         host.storage.wipe()
     cluster.hosts[0].storage.damage(Table.NODE, "ids")  # Which says nothing of it.
-    assert bearers.still_bear(order)
+    assert copy_tracker.still_stored(order)
     cluster.answer(cluster.hosts[1], "expel", {"node": "n0"})
-    assert not bearers.still_bear(order)
+    assert not copy_tracker.still_stored(order)
 
 
 def test_containers_of_which_every_disk_has_lost_all_knowledge_are_nobody_s_fault_and_others_are() -> None:
     cluster = cluster_of(4, 1)
-    books = DiskRecords()
-    cluster.watch(books)
+    disk_log = DiskRecords()
+    cluster.watch(disk_log)
     settled(cluster, app(4))
-    checker = Wholeness(books)
+    checker = RunningSlots(disk_log)
     assert list(checker.judge(cluster)) == []
     first, *others = cluster.hosts
     for host in others:
@@ -412,7 +412,7 @@ def test_containers_of_which_every_disk_has_lost_all_knowledge_are_nobody_s_faul
 
 
 def test_orders_for_two_deployments_of_one_name_do_not_overrule_each_other() -> None:
-    cluster, orders, bearers = witnessed()
+    cluster, orders, copy_tracker = witnessed()
     cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
     cluster.run(15.0)
     given = [
@@ -424,13 +424,13 @@ def test_orders_for_two_deployments_of_one_name_do_not_overrule_each_other() -> 
     cluster.run(5.0)
     assert [order.is_acknowledged for order in given] == [True] * 3
     one, other, scaled = given
-    assert not bearers.are_about_the_same(one, other)
-    assert not bearers.are_about_the_same(one, scaled)
-    assert bearers.are_about_the_same(other, scaled)
+    assert not copy_tracker.share_instance(one, other)
+    assert not copy_tracker.share_instance(one, scaled)
+    assert copy_tracker.share_instance(other, scaled)
 
 
 def test_a_removal_stands_against_a_later_order_on_the_side_that_has_not_heard_of_it() -> None:
-    cluster, orders, bearers = witnessed()
+    cluster, orders, copy_tracker = witnessed()
     orders.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(4))})
     cluster.run(10.0)
     cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
@@ -442,14 +442,14 @@ def test_a_removal_stands_against_a_later_order_on_the_side_that_has_not_heard_o
     assert scaled.is_acknowledged
     cluster.heal()
     assert cluster.run_until(lambda: not cluster.running(), 60.0)
-    assert list(Acknowledged(orders, bearers).judge(cluster)) == []
+    assert list(Acknowledged(orders, copy_tracker).judge(cluster)) == []
 
 
 def test_a_deploy_that_has_gone_back_by_itself_is_done_if_it_has_asked_for_that() -> None:
     cluster = settled(cluster_of(3, 1), app(2))
     for host in cluster.hosts:
         host.engine.behave("bad", Behaviour(ends_after_s=0.3))
-    orders, back = Orders(cluster), Update(failure_action=FailureAction.ROLLBACK)
+    orders, back = CommandLog(cluster), Update(failure_action=FailureAction.ROLLBACK)
     order = orders.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(2, image="bad", update=back))})
     cluster.run(30.0)
     assert order.is_acknowledged
@@ -461,57 +461,61 @@ def test_a_deploy_that_has_gone_back_by_itself_is_done_if_it_has_asked_for_that(
 
 def test_an_order_is_answered_and_noted_and_an_error_is_no_acknowledgement() -> None:
     cluster = settled(cluster_of(4, 1), app(2))
-    orders = Orders(cluster)
+    orders = CommandLog(cluster)
     good = orders.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"web": 3}})
     bad = orders.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"nothing": 3}})
     cluster.run(5.0)
     needless = orders.give(cluster.hosts[1], "scale", "shop", {"app": "shop", "services": {"web": 3}})
     cluster.run(5.0)
-    assert [order.was_needless for order in (good, bad, needless)] == [False, False, True]
+    assert [order.was_no_op for order in (good, bad, needless)] == [False, False, True]
     assert good.is_acknowledged
-    assert bad.told_s is not None
+    assert bad.answered_s is not None
     assert not bad.is_acknowledged
 
 
 def test_an_order_by_a_clock_that_is_ahead_stands_against_a_later_one() -> None:
     cluster = settled(cluster_of(4, 1), app(2))
-    orders, now = Orders(cluster), cluster.clock.now
-    wrong = Order("scale", "shop", {"services": {"web": 7}}, "n0", now - 3.0, now - 2.0)
-    right = Order("scale", "shop", {"services": {"web": 2}}, "n1", now - 5.0, now - 4.0)
+    orders, now = CommandLog(cluster), cluster.clock.now
+    wrong = IssuedCommand("scale", "shop", {"services": {"web": 7}}, "n0", now - 3.0, now - 2.0)
+    right = IssuedCommand("scale", "shop", {"services": {"web": 2}}, "n1", now - 5.0, now - 4.0)
     orders.given += [right, wrong]
     assert ["scale " in said for said in Acknowledged(orders).judge(cluster)] == [True]
     cluster.hosts[3].wall_skew_s = 3600.0
-    right.clocks_s = orders.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"web": 2}}).clocks_s
-    assert right.clocks_s == 3600.0
+    right.clock_skew_s = orders.give(
+        cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"web": 2}}
+    ).clock_skew_s
+    assert right.clock_skew_s == 3600.0
     cluster.hosts[3].wall_skew_s = 0.0
-    assert orders.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"web": 2}}).clocks_s == 3600.0
+    assert (
+        orders.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"web": 2}}).clock_skew_s == 3600.0
+    )
     assert list(Acknowledged(orders).judge(cluster)) == []
 
 
 def test_an_order_that_changed_nothing_at_the_second_try_is_a_word_if_it_was_done_at_the_first() -> None:
-    cluster, orders, bearers = witnessed()
+    cluster, orders, copy_tracker = witnessed()
     host = cluster.hosts[0]
     orders.give(host, "deploy", "shop", {"spec": to_json(app(2))})
     cluster.run(5.0)
     done = orders.give(host, "scale", "shop", {"app": "shop", "services": {"web": 3}})
     cluster.run(5.0)
-    assert list(Acknowledged(orders, bearers).judge(cluster)) == []
-    done.was_needless = True
-    assert list(Acknowledged(orders, bearers).judge(cluster)) == []
+    assert list(Acknowledged(orders, copy_tracker).judge(cluster)) == []
+    done.was_no_op = True
+    assert list(Acknowledged(orders, copy_tracker).judge(cluster)) == []
     needless = orders.give(host, "scale", "shop", {"app": "shop", "services": {"web": 3}})
     cluster.run(5.0)
-    assert needless.was_needless
-    assert [bearers.saw_it_done(order) for order in (done, needless)] == [True, False]
+    assert needless.was_no_op
+    assert [copy_tracker.saw_change(order) for order in (done, needless)] == [True, False]
     assert ["deploy " in said for said in Acknowledged(orders).judge(cluster)] == [True]
 
 
 def test_an_order_from_a_host_that_is_no_member_is_carried_out_by_a_member() -> None:
     cluster = settled(cluster_of(8, 1), app(1, resilience=2))
     outside = next(host for host in cluster.hosts if not host.storage.load().documents)
-    orders = Orders(cluster)
+    orders = CommandLog(cluster)
     far = orders.give(outside, "scale", "shop", {"app": "shop", "services": {"web": 3}})
     unknown = orders.give(outside, "scale", "nothing", {"app": "nothing", "services": {"web": 3}})
-    assert cluster.run_until(lambda: far.told_s is not None and unknown.told_s is not None, 30.0)
+    assert cluster.run_until(lambda: far.answered_s is not None and unknown.answered_s is not None, 30.0)
     assert far.is_acknowledged
     assert sum(host.agent.counters["orders_taken"] for host in cluster.live() if host.agent) > 0
     assert unknown.is_over
@@ -524,18 +528,20 @@ def test_an_order_from_a_host_that_is_no_member_is_carried_out_by_a_member() -> 
 def test_an_order_whose_relay_has_ended_is_never_over() -> None:
     cluster = settled(cluster_of(8, 1), app(1, resilience=2))
     outside = next(host for host in cluster.hosts if not host.storage.load().documents)
-    orders = Orders(cluster)
+    orders = CommandLog(cluster)
     ended = orders.give(outside, "scale", "shop", {"app": "shop", "services": {"web": 3}})
     cluster.kill(outside)
     cluster.run(60.0)
     assert not ended.is_over
-    late = Order("scale", "shop", {}, "n0", 0.0, told_s=1.0, error=CommandError(ErrorCode.TIMEOUT, "no answer"))
+    late = IssuedCommand(
+        "scale", "shop", {}, "n0", 0.0, answered_s=1.0, error=CommandError(ErrorCode.TIMEOUT, "no answer")
+    )
     assert not late.is_over
 
 
 def test_an_exception_ends_one_agent_and_is_seen_and_the_others_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = cluster_of(4, 1)
-    checker = Answering()
+    checker = Crashes()
     cluster.driver.ended = lambda host, error: checker.ended(cluster, host, error)
     assert cluster.hosts[2].agent is not None
     victim, receive = cluster.hosts[2].agent.swim, Swim.receive
@@ -554,7 +560,7 @@ def test_an_exception_ends_one_agent_and_is_seen_and_the_others_go_on(monkeypatc
 
 def test_an_agent_that_cannot_start_is_seen_and_the_others_go_on() -> None:
     cluster = cluster_of(3, 1)
-    checker = Answering()
+    checker = Crashes()
     cluster.driver.ended = lambda host, error: checker.ended(cluster, host, error)
     host = cluster.hosts[2]
     cluster.kill(host)
@@ -571,8 +577,8 @@ def test_an_error_of_the_simulation_itself_is_a_finding_with_its_place(monkeypat
 
     run = Run(Scenario(name="calm", for_s=5.0, hosts=(Hosts(2),)))
     monkeypatch.setattr(Clock, "run_until", fail)
-    result = run.to_the_end()
-    assert not result.is_good
+    result = run.run_to_completion()
+    assert not result.passed
     assert "RuntimeError in test_checkers.py" in result.findings[0].said
 
 
@@ -625,7 +631,7 @@ def test_an_agent_that_has_news_to_tell_is_seen_until_it_has_told_it_and_one_tha
 ) -> None:
     cluster = settled(cluster_of(4, 1), app(2))
     cluster.run(10.0)
-    checker, host = Quiet(), cluster.hosts[1]
+    checker, host = GossipSettled(), cluster.hosts[1]
     assert list(checker.judge(cluster)) == []
     assert host.agent is not None
     host.agent.swim.advertise(Advertisement((), b"other words"), cluster.clock.now)

@@ -17,12 +17,12 @@ from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import Constraint, FailureAction, Mode, Order, Origin, Pin, Service, Spec, Update
 from gary.transfer.base import Image
 from simulations.cluster import Cluster
-from simulations.content.images import PLATFORM, made
+from simulations.content.images import PLATFORM, make_image
 from simulations.host import Host
 from tests.simulations.support import Tap, app, cluster_of, growth, runs, settled
 from tests.simulations.test_doctor import verdicts
 
-ONE, TWO, THREE = (made("img", version=version) for version in (1, 2, 3))
+ONE, TWO, THREE = (make_image("img", version=version) for version in (1, 2, 3))
 
 
 def id_of(pin: Pin) -> str:
@@ -35,14 +35,14 @@ def on(host: Host, *, equal: bool = True) -> tuple[Constraint, ...]:
 
 def built(cluster: Cluster, pin: Pin, replicas: int = 1, **more: Any) -> Spec:
     """An application whose image is on the first host."""
-    cluster.couriers.give(cluster.hosts[0], "img", pin)
+    cluster.transfer_service.give(cluster.hosts[0], "img", pin)
     return app(replicas, pin=pin, **more)
 
 
 def holders(cluster: Cluster, pin: Pin) -> list[Host]:
     def has(host: Host) -> bool:
-        stored = (size for (_, id), size in host.holdings.stored.items() if id == id_of(pin))
-        return id_of(pin) in host.holdings.loaded or pin.variants[0].size_bytes in stored
+        stored = (size for (_, id), size in host.content_store.stored.items() if id == id_of(pin))
+        return id_of(pin) in host.content_store.loaded or pin.variants[0].size_bytes in stored
 
     return list(filter(has, cluster.live()))
 
@@ -78,10 +78,10 @@ def test_as_many_as_resilience_says_have_the_image_and_then_nobody_asks_anything
 def test_nothing_moves_where_the_engines_have_the_image() -> None:
     cluster = cluster_of(3, 1)
     for host in cluster.hosts:
-        cluster.couriers.give(host, "img", ONE)
+        cluster.transfer_service.give(host, "img", ONE)
     settled(cluster, app(3, pin=ONE))
     assert not cluster.counters["tickets"]
-    assert not any(host.holdings.stored for host in cluster.hosts)
+    assert not any(host.content_store.stored for host in cluster.hosts)
 
 
 def test_the_image_outlives_all_that_had_it_at_first() -> None:
@@ -95,7 +95,7 @@ def test_the_image_outlives_all_that_had_it_at_first() -> None:
 def test_ten_newcomers_take_little_longer_than_one() -> None:
     def seconds(count: int) -> float:
         cluster = cluster_of(count + 1, 1)
-        spec = built(cluster, made("img", size_bytes=500_000_000), count + 1)
+        spec = built(cluster, make_image("img", size_bytes=500_000_000), count + 1)
         took = seconds_until_it_runs(cluster, spec)
         assert (cluster.counters["transfers"], cluster.counters["transfers_broken"]) == (count, 0)
         return took
@@ -106,8 +106,8 @@ def test_ten_newcomers_take_little_longer_than_one() -> None:
 def test_a_chain_goes_on_when_a_link_dies() -> None:
     cluster = cluster_of(5, 1)
     senders: list[Host] = []
-    cluster.couriers.watch(lambda sender, *_: senders.append(sender))
-    cluster.deploy(cluster.hosts[0], built(cluster, made("img", size_bytes=500_000_000), 5))
+    cluster.transfer_service.watch(lambda sender, *_: senders.append(sender))
+    cluster.deploy(cluster.hosts[0], built(cluster, make_image("img", size_bytes=500_000_000), 5))
     cluster.run(2.0)
     cluster.kill(next(host for host in senders if host is not cluster.hosts[0]))
     assert cluster.run_until(lambda: runs(cluster, 5), 60.0)
@@ -115,7 +115,7 @@ def test_a_chain_goes_on_when_a_link_dies() -> None:
 
 def test_a_long_transfer_is_waited_for_and_named() -> None:
     cluster = cluster_of(3, 1)
-    cluster.couriers.bytes_per_s = 400_000
+    cluster.transfer_service.bytes_per_s = 400_000
     cluster.deploy(cluster.hosts[0], built(cluster, ONE, constraints=on(cluster.hosts[0], equal=False)))
     cluster.run(10.0)
     assert not growth(cluster, 100.0)
@@ -128,12 +128,12 @@ def test_the_old_container_runs_until_the_new_image_is_there(order: Order) -> No
     cluster = cluster_of(2, 1)
     more: dict[str, Any] = {"constraints": on(cluster.hosts[1]), "update": Update(order=order)}
     before = settled(cluster, built(cluster, ONE, **more)).started()
-    cluster.couriers.bytes_per_s = 2e6
+    cluster.transfer_service.bytes_per_s = 2e6
     cluster.deploy(cluster.hosts[0], built(cluster, TWO, **more))
     cluster.run(20.0)
     assert (cluster.started(), reasons(cluster)) == (before, {"before its update it waits for the image img"})
     cluster.run(20.0)
-    assert [cluster.hosts[1].holdings.runs[id] for id in cluster.started()] == [id_of(TWO)]
+    assert [cluster.hosts[1].content_store.runs[id] for id in cluster.started()] == [id_of(TWO)]
 
 
 def test_an_update_to_an_image_that_nobody_has_goes_back() -> None:
@@ -147,7 +147,7 @@ def test_an_update_to_an_image_that_nobody_has_goes_back() -> None:
 
 def test_who_cannot_get_the_image_gives_way_and_says_why() -> None:
     cluster = cluster_of(2, 1)
-    cluster.hosts[0].holdings.damages = True
+    cluster.hosts[0].content_store.damages = True
     cluster.deploy(cluster.hosts[0], built(cluster, ONE, 2))
     why = f"cannot get the image img: {cluster.hosts[0].name}: what it has sent is damaged"
     assert cluster.run_until(lambda: why in reasons(cluster), 15.0)
@@ -162,21 +162,21 @@ def test_an_image_that_nobody_has_is_no_cause_to_write_and_runs_once_somebody_ha
     cluster.run(60.0)
     assert "cannot get the image img: no member in reach has it" in reasons(cluster)
     assert not growth(cluster, 70.0)
-    cluster.couriers.give(cluster.hosts[0], "img", ONE)
+    cluster.transfer_service.give(cluster.hosts[0], "img", ONE)
     assert cluster.run_until(lambda: runs(cluster, 1) and len(holders(cluster, ONE)) == 3, 60.0)
 
 
 @pytest.mark.parametrize("bad", [0, 1])
 def test_another_source_is_tried(bad: int) -> None:
     cluster = cluster_of(3, 1)
-    cluster.couriers.give(cluster.hosts[1], "img", ONE)
-    cluster.hosts[bad].holdings.damages = True
+    cluster.transfer_service.give(cluster.hosts[1], "img", ONE)
+    cluster.hosts[bad].content_store.damages = True
     assert seconds_until_it_runs(cluster, built(cluster, ONE, 3)) < 3.0
 
 
 @pytest.mark.parametrize("trouble", ["", "is_down", "is_silent"])
 def test_a_public_image_is_pulled_and_comes_from_a_fellow_when_that_does_not_work(trouble: str) -> None:
-    cluster, pin = cluster_of(2, 1), made("img", Origin.PUBLIC, size_bytes=10_000_000)
+    cluster, pin = cluster_of(2, 1), make_image("img", Origin.PUBLIC, size_bytes=10_000_000)
     cluster.registry.push("img", pin)
     cluster.registry.is_down, cluster.registry.is_silent = trouble == "is_down", trouble == "is_silent"
     assert seconds_until_it_runs(cluster, built(cluster, pin, 2)) < 2.5
@@ -187,7 +187,7 @@ def test_a_public_image_is_pulled_and_comes_from_a_fellow_when_that_does_not_wor
 def test_a_public_image_that_cannot_be_had_fails_with_what_the_registry_said(is_silent: bool) -> None:
     cluster = cluster_of(2, 1)
     cluster.registry.is_down, cluster.registry.is_silent = not is_silent, is_silent
-    cluster.deploy(cluster.hosts[0], app(1, pin=made("img", Origin.PUBLIC)))
+    cluster.deploy(cluster.hosts[0], app(1, pin=make_image("img", Origin.PUBLIC)))
     assert cluster.run_until(lambda: any("cannot get the image img: " in one for one in reasons(cluster)), 60.0)
     assert any("registry" in one for one in reasons(cluster))
 
@@ -196,10 +196,10 @@ def test_an_image_that_somebody_has_removed_comes_again() -> None:
     cluster = cluster_of(2, 1)
     other = cluster.hosts[1]
     settled(cluster, built(cluster, ONE, constraints=on(other)))
-    other.holdings.prune(())
-    other.holdings.stored.clear()
+    other.content_store.prune(())
+    other.content_store.stored.clear()
     assert seconds_until_it_runs(cluster, app(2, pin=ONE, constraints=on(other))) < 3.0
-    cluster.hosts[0].holdings.prune(())
+    cluster.hosts[0].content_store.prune(())
     assert cluster.run_until(lambda: len(holders(cluster, ONE)) == 2, 130.0)
 
 
@@ -209,14 +209,14 @@ def test_a_host_that_comes_back_alone_starts_what_it_has() -> None:
     settled(cluster, built(cluster, ONE, constraints=on(other)))
     for host in cluster.hosts:
         cluster.kill(host)
-    other.holdings.prune(())
+    other.content_store.prune(())
     cluster.start(other)
     assert cluster.run_until(lambda: runs(cluster, 1), 10.0)
 
 
 def test_a_node_leaves_only_when_enough_others_have_its_images() -> None:
     cluster = cluster_of(3, 1)
-    cluster.couriers.bytes_per_s = 4e6
+    cluster.transfer_service.bytes_per_s = 4e6
     cluster.deploy(cluster.hosts[0], built(cluster, ONE, 0, resilience=2))
     assert cluster.command(cluster.hosts[0], "leave", {}, 60.0).error is None
     assert set(holders(cluster, ONE)) >= set(cluster.hosts[1:])
@@ -224,7 +224,7 @@ def test_a_node_leaves_only_when_enough_others_have_its_images() -> None:
 
 def test_a_member_that_is_not_needed_stays_until_its_image_is_elsewhere() -> None:
     cluster = cluster_of(2, 1)
-    cluster.couriers.bytes_per_s = 1e6
+    cluster.transfer_service.bytes_per_s = 1e6
     seconds_until_it_runs(cluster, built(cluster, ONE, resilience=1, constraints=on(cluster.hosts[1])))
     agent = cluster.hosts[0].agent
     assert agent is not None
@@ -238,7 +238,7 @@ def test_the_image_before_stays_older_ones_go_and_all_go_with_the_application() 
     assert [len(holders(cluster, pin)) for pin in (ONE, TWO, THREE)] == [1, 3, 3]
     cluster.answer(cluster.hosts[0], "remove", {"app": "shop"})
     cluster.run(15.0)
-    assert not any(host.holdings.loaded or host.holdings.stored for host in cluster.hosts[1:])
+    assert not any(host.content_store.loaded or host.content_store.stored for host in cluster.hosts[1:])
 
 
 def test_what_a_deploy_has_staged_stays_for_a_while() -> None:
@@ -250,7 +250,7 @@ def test_what_a_deploy_has_staged_stays_for_a_while() -> None:
         return agent.here.take_effects()
 
     cluster.act(host, stage)
-    host.holdings.bring(deployment, id_of(TWO))
+    host.content_store.bring(deployment, id_of(TWO))
     settled(cluster, built(cluster, ONE))
     assert holders(cluster, TWO)
     cluster.run(STAGED_S + QUIET_S)
@@ -259,33 +259,33 @@ def test_what_a_deploy_has_staged_stays_for_a_while() -> None:
 
 def test_what_was_left_before_a_restart_goes() -> None:
     cluster = cluster_of(1, 1)
-    cluster.hosts[0].holdings.bring("ab" * 16, id_of(ONE))
+    cluster.hosts[0].content_store.bring("ab" * 16, id_of(ONE))
     cluster.restart(cluster.hosts[0])
     assert cluster.run_until(lambda: not holders(cluster, ONE), 90.0)
 
 
 def test_a_host_of_another_platform_declines_and_says_so() -> None:
     cluster = cluster_of(2, 1)
-    cluster.deploy(cluster.hosts[0], built(cluster, made("img", platforms=["linux/arm64"])))
+    cluster.deploy(cluster.hosts[0], built(cluster, make_image("img", platforms=["linux/arm64"])))
     cluster.run(5.0)
     assert "its platform is linux/amd64, and the image is for linux/arm64" in str(status(cluster)["missing"])
 
 
 def test_each_host_runs_its_own_variant_and_keeps_a_copy_of_all() -> None:
-    cluster, pin = Cluster(2, 1), made("img", platforms=[PLATFORM, "linux/arm64"])
+    cluster, pin = Cluster(2, 1), make_image("img", platforms=[PLATFORM, "linux/arm64"])
     arm = cluster.add(replace(DEFAULT_CAPACITY, architecture="aarch64"))
     cluster.join_all()
     cluster.run(5.0)
-    cluster.hosts[0].holdings.loaded.update(variant.id for variant in pin.variants)
+    cluster.hosts[0].content_store.loaded.update(variant.id for variant in pin.variants)
     settled(cluster, app(3, pin=pin))
-    assert arm.holdings.loaded == {pin.variants[1].id}
+    assert arm.content_store.loaded == {pin.variants[1].id}
     assert len(status(cluster)["images"][0]["held_by"]) == 3
 
 
 def test_only_a_fellow_gets_a_ticket_and_only_for_what_the_document_names() -> None:
     cluster = cluster_of(3, 1)
     first = cluster.hosts[0]
-    cluster.couriers.give(first, "other", TWO)
+    cluster.transfer_service.give(first, "other", TWO)
     settled(cluster, built(cluster, ONE, resilience=2, constraints=on(first)))
     assert first.agent is not None
     (deployment,), (_, fellow) = first.agent.deployments, holders(cluster, ONE)
@@ -324,15 +324,15 @@ def test_another_takes_a_copy_when_a_member_has_lost_its_own_and_cannot_get_it_a
     spec = built(cluster, ONE, resilience=2, constraints=on(cluster.hosts[0]))
     settled(cluster, replace(spec, services=(Service("all", "other", mode=Mode.GLOBAL), *spec.services)))
     cluster.run(40.0)
-    (_, loser), ask = holders(cluster, ONE), cluster.couriers.ask
+    (_, loser), ask = holders(cluster, ONE), cluster.transfer_service.ask
 
     def failing(host: Host, question: Any, tell: Any) -> None:
         if host is loser and isinstance(question, Fetch):
             question = replace(question, sources=())
         ask(host, question, tell)
 
-    monkeypatch.setattr(cluster.couriers, "ask", failing)
-    loser.holdings.stored.clear()
+    monkeypatch.setattr(cluster.transfer_service, "ask", failing)
+    loser.content_store.stored.clear()
     assert cluster.run_until(lambda: len(holders(cluster, ONE)) == 2, 180.0)
     assert loser not in holders(cluster, ONE)
     cluster.run(60.0)
@@ -343,7 +343,7 @@ def test_another_takes_a_copy_when_a_member_has_lost_its_own_and_cannot_get_it_a
 
 def test_the_doctor_says_what_cannot_be_fetched_and_why() -> None:
     cluster = cluster_of(2, 1)
-    cluster.hosts[0].holdings.damages = True
+    cluster.hosts[0].content_store.damages = True
     cluster.deploy(cluster.hosts[0], built(cluster, ONE, constraints=on(cluster.hosts[0])))
     cluster.run(20.0)
     why = f"shop: cannot get the image img: {cluster.hosts[0].name}: what it has sent is damaged"

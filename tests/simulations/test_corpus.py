@@ -6,7 +6,7 @@ import pytest
 
 import simulations
 from simulations.run import Run
-from simulations.scenarios.library import Changes, find
+from simulations.scenarios.library import Overrides, find
 from tests.simulations.support import SEEDS
 
 pytestmark = pytest.mark.long
@@ -16,7 +16,7 @@ CORPUS = sorted((Path(simulations.__file__).parent / "corpus").glob("*.toml"))
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("file", CORPUS, ids=lambda file: file.stem)
 def test_what_once_went_wrong_goes_well(file: Path, seed: int) -> None:
-    run = Run(Changes(seed=seed).apply(find(str(file))))
+    run = Run(Overrides(seed=seed).apply(find(str(file))))
     for _ in run.steps():
         pass
     assert [finding.said for finding in run.report().findings] == []

@@ -11,10 +11,10 @@ from gary.errors import ErrorCode
 from gary.runtime.memory import Behaviour
 from gary.spec import Mount, MountType, Partition, Service, Spec, to_json
 from gary.storage.memory import MemoryStorage
-from simulations.checkers.data_loss import Histories
+from simulations.checkers.data_loss import DataLoss
 from simulations.cluster import Cluster
 from simulations.host import Host
-from simulations.operator_commands import Orders
+from simulations.operator_commands import CommandLog
 from tests.simulations.support import SEEDS, app, cluster_of, runs, settled
 
 seeds = pytest.mark.parametrize("seed", SEEDS)
@@ -408,7 +408,7 @@ def test_a_bad_version_that_was_deployed_where_nobody_knew_of_the_application_ta
     seed: int,
 ) -> None:
     cluster = cluster_of(6, seed)
-    histories = Histories(cluster, Orders(cluster))
+    histories = DataLoss(cluster, CommandLog(cluster))
     cluster.watch(histories)
     others = cluster.hosts[3:]
     cluster.partition(cluster.hosts[:3], others)
@@ -436,7 +436,7 @@ def test_who_has_data_of_a_removed_application_is_waited_for_though_gossip_has_f
     cluster.answer(others[1], "deploy", {"spec": to_json(DATABASE)})
     cluster.run(10.0)
     for host in cluster.hosts:
-        cluster.driver.pass_over(host, 8 * 86400.0)
+        cluster.driver.skip_time(host, 8 * 86400.0)
     cluster.run(60.0)
     assert not cluster.running()
     if is_released:
@@ -453,7 +453,7 @@ def test_who_has_data_of_a_removed_application_is_waited_for_though_gossip_has_f
 def test_an_application_that_was_removed_over_a_week_ago_is_deployed_where_its_data_are(seed: int) -> None:
     cluster, home, others = removed_and_away(seed)
     for host in cluster.hosts:
-        cluster.driver.pass_over(host, 8 * 86400.0)
+        cluster.driver.skip_time(host, 8 * 86400.0)
     cluster.run(10.0)
     cluster.answer(others[1], "deploy", {"spec": to_json(DATABASE)})
     cluster.run(60.0)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from gary.cli.progress import SETTLE_S, Progress, Watch
+from gary.cli.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
 from gary.compose import load
 from gary.runtime.memory import Behaviour
 from simulations.cluster import Cluster
@@ -53,9 +53,9 @@ def web(cluster: Cluster) -> tuple[str, bool, str]:
 def verdict(cluster: Cluster) -> Progress:
     """What ``gary deploy`` would make of it if it stayed like this."""
     status = cluster.answer(cluster.live()[0], "status", {"app": "shop"})
-    watch = Watch(status["generation"], 300.0, 0.0)
+    watch = DeployWatch(status["generation"], 300.0, 0.0)
     watch.judge(status, 0.0)
-    return watch.judge(status, SETTLE_S)
+    return watch.judge(status, STALL_TIMEOUT_S)
 
 
 def kill_host_of(cluster: Cluster, slot: str) -> None:

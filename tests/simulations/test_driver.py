@@ -14,7 +14,7 @@ from gary.core.effects import Effect, Observe, SetAlarm
 from gossip import CancelTimer, Lane, Send, SetTimer
 from simulations.host import Host
 from simulations.run import Run
-from simulations.scenarios.model import Chance, Deployments, Hosts, Scenario
+from simulations.scenarios.model import Deployments, Hosts, RandomFaults, Scenario
 from tests.engines.requirement import require_c_compiler
 from tests.simulations.support import app, cluster_of, settled
 
@@ -123,7 +123,7 @@ def test_all_kinds_of_faults_are_survived_and_once_they_are_over_all_is_whole(se
         for_s=90.0,
         hosts=(Hosts(12),),
         deployments=(Deployments(count=3, within_s=3.0),),
-        chance=Chance(for_s=75.0, from_s=10.0, lasts_s=(1.0, 15.0)),
+        chance=RandomFaults(for_s=75.0, from_s=10.0, lasts_s=(1.0, 15.0)),
     )
     run = Run(scenario)
     for _ in run.steps():
@@ -141,7 +141,7 @@ def test_a_hundred_hosts_have_a_bad_day() -> None:
         for_s=60.0,
         hosts=(Hosts(100),),
         deployments=(Deployments(count=10, within_s=3.0),),
-        chance=Chance(for_s=45.0, from_s=10.0),
+        chance=RandomFaults(for_s=45.0, from_s=10.0),
     )
     run = Run(scenario)
     for _ in run.steps():

@@ -14,7 +14,7 @@ from simulations.cluster import Cluster
 from simulations.faults.catalogue import KINDS
 from simulations.host import Host
 from simulations.run import Run
-from simulations.scenarios.model import Chance, Hosts, Scenario
+from simulations.scenarios.model import Hosts, RandomFaults, Scenario
 from tests.simulations.support import SEEDS, Safely, app, cluster_of, growth, has_all, is_whole, runs, settled
 
 pytestmark = pytest.mark.long
@@ -229,7 +229,7 @@ def test_on_a_bad_day_with_an_epoch_every_few_changes_all_recovers(seed: int) ->
         for_s=200.0,
         epoch_changes=10,
         hosts=(Hosts(7),),
-        chance=Chance(
+        chance=RandomFaults(
             for_s=180.0,
             from_s=10.0,
             lasts_s=(1.0, 15.0),

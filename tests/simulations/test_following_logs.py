@@ -10,7 +10,7 @@ from gary.core.effects import Effect, ReadLogs
 from gary.errors import CommandError, ErrorCode
 from gary.runtime.base import LogChunk
 from gary.storage.base import Write
-from simulations.cluster import Cluster, said_in
+from simulations.cluster import Cluster, reply_items
 from simulations.host import Host
 from tests.simulations.support import app, cluster_of, is_whole, runs, settled
 
@@ -46,7 +46,7 @@ def following(count: int, replicas: int, **arguments: object) -> tuple[Cluster, 
 
 def heard(cluster: Cluster, command: int) -> set[str]:
     """The containers of which a line has come."""
-    return {str(item["line"]) for item in said_in(cluster.hosts[0].replies[command]) if "line" in item}
+    return {str(item["line"]) for item in reply_items(cluster.hosts[0].replies[command]) if "line" in item}
 
 
 def is_over(cluster: Cluster, command: int) -> bool:
@@ -73,7 +73,7 @@ def test_who_follows_logs_hears_every_container_that_an_update_or_a_scaling_star
 def test_who_follows_one_slot_hears_nothing_of_others() -> None:
     cluster, _, command = following(3, 2, service="web", index="2")
     settled(cluster, app(3, image="next"))
-    slots = {item["slot"] for item in said_in(cluster.hosts[0].replies[command])}
+    slots = {item["slot"] for item in reply_items(cluster.hosts[0].replies[command])}
     assert slots == {"web/2"}
     assert len(heard(cluster, command)) == 2
 
@@ -86,7 +86,7 @@ def test_of_a_container_that_runs_again_the_new_run_is_read() -> None:
     assert cluster.run_until(lambda: len(speakers.read) > 1, 30.0)
     assert speakers.read == [(container, None), (container, None)]
     cluster.run(1.0)
-    lines = [item["line"] for item in said_in(host.replies[command])]
+    lines = [item["line"] for item in reply_items(host.replies[command])]
     assert lines == [container, container], "the first run was read twice"
 
 
@@ -121,5 +121,5 @@ def test_following_at_a_node_that_lets_go_of_the_deployment_ends_with_the_reason
     command = cluster.post(idle, "logs", {"app": "shop", "follow": True})
     assert cluster.run_until(lambda: any(reply.last for reply in idle.replies[command]), 90.0)
     with pytest.raises(CommandError, match="let go of the deployment") as caught:
-        list(said_in(idle.replies[command]))
+        list(reply_items(idle.replies[command]))
     assert caught.value.code is ErrorCode.UNAVAILABLE

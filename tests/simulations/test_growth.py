@@ -8,12 +8,12 @@ from gossip import SwimConfig
 from simulations import churn, growth
 from simulations.churn import Churn, Traffic
 from simulations.commands import run
-from simulations.growth import Growth, Spread
+from simulations.growth import Growth, PropagationTimes
 
-SOON = Spread(2.0, 3.0, 3.5)
+SOON = PropagationTimes(2.0, 3.0, 3.5)
 SMALL = Growth(100, 260.0, 4.0, SOON, SOON, SOON, 300.0)
 LARGE = replace(SMALL, agents=10_000)
-LATE = Spread(2.0, 12.0, 12.0)
+LATE = PropagationTimes(2.0, 12.0, 12.0)
 TRAFFIC = Traffic(500.0, 400, 2000, 80_000)
 WELL = Churn(2000, 60, TRAFFIC, TRAFFIC, SOON, SOON, SOON, 0.2, 0.1, 0, 0)
 
@@ -27,7 +27,7 @@ def test_idle_traffic_does_not_grow_with_the_cluster_and_times_grow_as_its_logar
 
 def test_a_small_cluster_that_members_leave_and_join_all_the_time_keeps_up_at_little_expense() -> None:
     result = churn.churn(40, duration_s=20, replaced_per_minute=0.3)
-    assert (result.replaced, result.false_deaths, result.astray) == (8, 0, 0)
+    assert (result.replaced, result.false_deaths, result.diverged) == (8, 0, 0)
     assert result.sent.mean < 900
     assert result.newcomer.all_s < 2.0
 
@@ -63,7 +63,7 @@ def test_a_cluster_that_costs_more_as_it_grows_is_found_out(wrong: Growth, word:
         (replace(WELL, sent=replace(TRAFFIC, mean=601.0)), "sent"),
         (replace(WELL, received=replace(TRAFFIC, p99=4001)), "received"),
         (replace(WELL, false_deaths=1), "mistake"),
-        (replace(WELL, astray=1), "view"),
+        (replace(WELL, diverged=1), "view"),
     ],
 )
 def test_a_cluster_that_churn_is_too_much_for_is_found_out(wrong: Churn, word: str) -> None:

@@ -9,13 +9,13 @@ from gary.core.effects import StartContainer
 from gary.identity import Slot
 from gary.runtime.base import Labels, StartRequest
 from gary.spec import Mount, MountType, Partition, Service
-from simulations.checkers.data_loss import Histories
+from simulations.checkers.data_loss import DataLoss
 from simulations.cluster import Cluster
 from simulations.faults import engines, hosts, operators
 from simulations.faults.base import Fault
-from simulations.operator_commands import Order, Orders
+from simulations.operator_commands import CommandLog, IssuedCommand
 from simulations.run import Run
-from simulations.scenarios.model import Deployments, Hosts, Planned, Scenario, Where
+from simulations.scenarios.model import Deployments, Hosts, HostSelector, PlannedFault, Scenario
 from tests.simulations.support import app, cluster_of, runs, settled
 
 VOLUME = Mount(MountType.VOLUME, "data", "/data")
@@ -27,8 +27,8 @@ class Engines:
 
     def __init__(self) -> None:
         self.cluster = Cluster(4, 1)
-        self.orders = Orders(self.cluster)
-        self.histories = Histories(self.cluster, self.orders)
+        self.orders = CommandLog(self.cluster)
+        self.histories = DataLoss(self.cluster, self.orders)
 
     def start(self, slot: str, host: int, mount: Mount = VOLUME, partition: Partition = Partition.HOLD) -> str:
         """What is found then."""
@@ -51,12 +51,14 @@ class Engines:
         """An operator says so on the first host, and it is done."""
         self.cluster.run(1.0)
         now = self.cluster.clock.now
-        self.orders.given.append(Order(operation, str(arguments.get("app", "")), arguments, "n0", now, told_s=now))
+        self.orders.given.append(
+            IssuedCommand(operation, str(arguments.get("app", "")), arguments, "n0", now, answered_s=now)
+        )
 
 
 def test_a_database_that_starts_without_its_data_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = cluster_of(4, 1)
-    histories = Histories(cluster, Orders(cluster))
+    histories = DataLoss(cluster, CommandLog(cluster))
     settled(cluster, app(1, mounts=(VOLUME,), partition=Partition.HOLD))
     (home,) = cluster.running()["web/1"]
     # From now on no agent knows of any data, nor that a slot has to wait for a node that is away.
@@ -151,7 +153,7 @@ def test_a_cache_and_what_every_host_has_of_its_own_may_start_anywhere() -> None
 
 def test_both_sides_of_a_broken_network_may_start_what_is_new_and_one_of_them_goes_on() -> None:
     cluster = cluster_of(4, 1)
-    histories = Histories(cluster, Orders(cluster))
+    histories = DataLoss(cluster, CommandLog(cluster))
     cluster.watch(histories)
     cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
     cluster.run(15.0)
@@ -180,15 +182,15 @@ def test_whatever_happens_to_hosts_engines_and_versions_data_are_found_again() -
         hosts.HostReplaced(),
     )
     # One holder may be a witness, which has no container that could crash.
-    struck = [Where(holding="app", count=2 if isinstance(kind, engines.CrashLoop) else 1) for kind in kinds]
+    affected = [HostSelector(holding="app", count=2 if isinstance(kind, engines.CrashLoop) else 1) for kind in kinds]
     run = Run(
         Scenario(
             for_s=100.0,
             hosts=(Hosts(6),),
             deployments=(Deployments(replicas=2, volume="data"),),
-            faults=tuple(Planned(kind, struck[n], 10.0 + 12.0 * n, 6.0) for n, kind in enumerate(kinds)),
+            faults=tuple(PlannedFault(kind, affected[n], 10.0 + 12.0 * n, 6.0) for n, kind in enumerate(kinds)),
         )
     )
-    result = run.to_the_end()
+    result = run.run_to_completion()
     assert [finding.said for finding in result.findings] == []
     assert len(result.happenings) == len(kinds)

@@ -8,11 +8,11 @@ from gary.core.content.io_requests import Fetch
 from gary.spec import to_json
 from gary.transfer.base import Image
 from simulations.checkers.disk_records import DiskRecords
-from simulations.checkers.images import ContentScope, Copies, SameImage, Supply
+from simulations.checkers.images import ContentScope, Copies, ImageWait, SameImage
 from simulations.cluster import Cluster
-from simulations.content.image_builder import Declared, ImageBuilder
-from simulations.content.images import PLATFORM, made
-from simulations.operator_commands import Orders
+from simulations.content.image_builder import DeclaredImage, ImageBuilder
+from simulations.content.images import PLATFORM, make_image
+from simulations.operator_commands import CommandLog
 from simulations.run import Run
 from simulations.scenarios.library import Source, find
 from simulations.scenarios.reader import ScenarioError
@@ -30,14 +30,14 @@ def cluster() -> Cluster:
 
 
 def deploy(cluster: Cluster) -> None:
-    orders = Orders(cluster, workshop=ImageBuilder(cluster, [Declared("img")]))
+    orders = CommandLog(cluster, builder=ImageBuilder(cluster, [DeclaredImage("img")]))
     order = orders.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(3))})
     cluster.run(10.0)
     assert order.is_acknowledged
 
 
 def test_applications_heal_and_are_updated_without_their_registry() -> None:
-    result = Run(find("registry-loss").read()).to_the_end()
+    result = Run(find("registry-loss").read()).run_to_completion()
     assert result.findings == []
     assert all(result.counters[name] for name in ("uploads", "transfers", "images_pulled", "registry_failed"))
     assert "images_lost" not in result.counters
@@ -45,9 +45,9 @@ def test_applications_heal_and_are_updated_without_their_registry() -> None:
 
 @pytest.mark.parametrize("is_excused", [False, True])
 def test_members_that_do_not_get_what_a_fellow_has_are_found(cluster: Cluster, is_excused: bool) -> None:
-    supply = Supply()
-    cluster.couriers.watch(lambda sender, host, id, blob: host.holdings.stored.clear())
-    cluster.hosts[0].holdings.damages = is_excused
+    supply = ImageWait()
+    cluster.transfer_service.watch(lambda sender, host, id, blob: host.content_store.stored.clear())
+    cluster.hosts[0].content_store.damages = is_excused
     deploy(cluster)
     for _ in range(90):
         cluster.run(1.0)
@@ -59,30 +59,30 @@ def test_members_that_do_not_get_what_a_fellow_has_are_found(cluster: Cluster, i
 
 def test_replicas_of_a_tag_that_means_two_images_are_found_unless_it_is_pinned(cluster: Cluster) -> None:
     for version, host in enumerate(cluster.hosts, 2):
-        cluster.couriers.give(host, "img", made("img", version=version))
+        cluster.transfer_service.give(host, "img", make_image("img", version=version))
     settled(cluster, app(3))
     assert ["than other replicas do" in said for said in SameImage().judge(cluster)] == [True, True]
     deploy(cluster)
     cluster.run(30.0)
     assert list(SameImage().judge(cluster)) == []
     for host in cluster.hosts:
-        host.holdings.runs = dict.fromkeys(host.holdings.runs, "another")
+        host.content_store.runs = dict.fromkeys(host.content_store.runs, "another")
     assert ["than was pinned" in said for said in SameImage().judge(cluster)] == [True] * 3
 
 
 def test_a_stranger_that_gets_an_image_and_keeps_it_is_found(cluster: Cluster) -> None:
-    books = DiskRecords()
-    cluster.watch(books)
-    scope = ContentScope(cluster, books)
+    disk_log = DiskRecords()
+    cluster.watch(disk_log)
+    scope = ContentScope(cluster, disk_log)
     deploy(cluster)
     assert scope.findings == []
-    (id,) = books.hosts
+    (id,) = disk_log.hosts
     stranger = cluster.add()
     cluster.start(stranger)
     cluster.run(1.0)
     assert cluster.join(stranger, cluster.hosts[0]).error is None
-    member = next(host for host in cluster.hosts if host.holdings.loaded)
-    image = Image("img", made("img"), PLATFORM)
+    member = next(host for host in cluster.hosts if host.content_store.loaded)
+    image = Image("img", make_image("img"), PLATFORM)
     assert answer(cluster, stranger, Fetch(id, image, (source_of(cluster, member, id, image),))) is None
     assert [finding.said.endswith("to n4, whom no member has named") for finding in scope.findings] == [True]
     assert list(scope.judge(cluster)) == [f"n4 keeps content of {id[:6]}, and is no member"]

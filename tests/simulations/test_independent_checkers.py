@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import simulations
-from gary.core.deployments.home_nodes import companions
+from gary.core.deployments.home_nodes import slots_on_same_host
 from gary.core.deployments.state import State
 from gary.identity import Generation
 from gary.spec import Constraint, Mode, Mount, MountType, Partition, Service, Spec
@@ -33,7 +33,7 @@ DECODERS = {
 }
 """The only functions of the product that checkers may import. They convert data or build names."""
 LOOKUPS = {"spec", "effective", "name", "value", "service", "promise", "promises_of", "by_slot"}
-IDENTITY_OF_VERSIONS = {"fingerprints", "is_current", "gone_back"}
+IDENTITY_OF_VERSIONS = {"fingerprints", "is_current", "rolled_back"}
 """Checkers follow updates by these. ``Promises`` and ``Acknowledged`` check the outcome against images and commands."""
 DECIDED_BY_STATE = {name for name in vars(State) if not name.startswith("_")} - {
     *(field.name for field in fields(State)),
@@ -88,7 +88,7 @@ def test_a_product_that_wants_one_replica_too_few_fails_the_run(monkeypatch):
     scenario = (
         'for = "5s"\nhosts = [{ count = 3 }]\ndeployments = [{ replicas = 4 }]\nexpect = { whole-within = "5s" }\n'
     )
-    result = Run(Source("four.toml", scenario).read()).to_the_end()
+    result = Run(Source("four.toml", scenario).read()).run_to_completion()
     assert [finding.said.startswith("web/4 runs 0 times") for finding in result.findings] == [True]
 
 
@@ -117,4 +117,4 @@ def specs_with_shared_volumes(draw):
 def test_the_checkers_and_the_product_agree_on_which_slots_share_a_host(spec):
     state = State(specs={Generation("a" * 32, 1, "b" * 32): spec})
     for slot in replica_slots(spec):
-        assert sorted(colocated_slots(spec, slot)) == sorted(companions(state, slot))
+        assert sorted(colocated_slots(spec, slot)) == sorted(slots_on_same_host(state, slot))

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from gary.spec import Constraint, Dependency, Mount, MountType, Partition, Payload, Service, Spec, to_json
-from gary.spec.data import EMPTY, UNKNOWN
+from gary.spec.host_data import EMPTY, UNKNOWN
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import app, cluster_of, is_whole

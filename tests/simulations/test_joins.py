@@ -3,7 +3,7 @@
 import random
 
 from gary.storage.base import DeleteRecord, Table
-from simulations.faults.operators import desks
+from simulations.faults.operators import command_hosts
 from simulations.joins import Joins
 from tests.simulations.support import cluster_of
 
@@ -33,4 +33,4 @@ def test_operators_give_no_orders_at_a_host_that_has_lost_its_cluster() -> None:
     cluster.answer(out, "leave")
     cluster.run(1.0)
     cluster.start(out)
-    assert desks(cluster) == [host for host in cluster.hosts if host is not out]
+    assert command_hosts(cluster) == [host for host in cluster.hosts if host is not out]

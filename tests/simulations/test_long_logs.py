@@ -10,7 +10,7 @@ from gary.core.effects import Effect
 from gary.runtime.base import LogChunk
 from gary.storage.base import Write
 from gossip import Send
-from simulations.cluster import Cluster, said_in
+from simulations.cluster import Cluster, reply_items
 from simulations.host import Host
 from tests.simulations.support import app, cluster_of, settled
 
@@ -63,7 +63,7 @@ def test_the_reader_is_told_once_of_a_keeper_that_does_not_answer(follow: bool) 
     cluster.cut(away)
     command = cluster.post(here, "logs", {"app": "shop", "follow": follow})
     cluster.run(15.0)
-    assert [item["line"] for item in said_in(here.replies[command])] == [
+    assert [item["line"] for item in reply_items(here.replies[command])] == [
         "hello",
         f"gary: lines are left out: {away.name} does not answer; see 'gary nodes'",
     ]

@@ -49,7 +49,7 @@ def test_networks_secrets_files_pins_and_homes_work_until_the_upgrade_ends_and_a
     cluster = cluster_with("", SECOND, "", SECOND)
     watch, desk = Safely(), cluster.hosts[at]
     cluster.watch(watch)
-    cluster.couriers.give(desk, "img", ONE)
+    cluster.transfer_service.give(desk, "img", ONE)
     settled(cluster, SHOP, desk)
     assert cluster.run_until(lambda: all_reach(cluster), 5.0)
 

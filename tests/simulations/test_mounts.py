@@ -10,7 +10,7 @@ from gary.core.content.io_requests import KeepFiles
 from gary.core.effects import Reply, StartContainer
 from gary.core.io_requests import RequestIo
 from gary.spec import to_json
-from simulations.checkers.mounts import Uptake
+from simulations.checkers.mounts import SecretValues
 from simulations.content.files import IN_MEMORY, ON_DISK, Files
 from simulations.content.placeholders import external, small
 from simulations.host import Host
@@ -22,7 +22,7 @@ SMALL = 'hosts = [{ count = 1 }]\ndeployments = [{ replicas = 1, files = true, v
 
 def running() -> tuple[Run, Host]:
     run = Run(Source("small.toml", SMALL).read(), until_s=10.0)
-    assert run.to_the_end().findings == []
+    assert run.run_to_completion().findings == []
     assert run.cluster.running() == {"web/1": ["n0"]}
     return run, run.cluster.hosts[0]
 
@@ -33,7 +33,7 @@ def said(run: Run) -> list[str]:
 
 def test_values_change_while_hosts_reboot_and_each_container_gets_its_own() -> None:
     run = Run(find("changing-secrets").read())
-    assert run.to_the_end().findings == []
+    assert run.run_to_completion().findings == []
     changed = {order.app for order in run.orders.given[3:] if order.is_acknowledged}
     assert changed > {"secret.token"}
 
@@ -94,4 +94,4 @@ def test_a_changed_secret_that_is_not_taken_up_is_found(monkeypatch: pytest.Monk
     monkeypatch.setattr("gary.core.deployments.secret_propagation.SecretPropagation.consider", lambda *arguments: None)
     run.cluster.deploy(host, external("token", "next"))
     run.cluster.run(5.0)
-    assert list(Uptake().judge(run.cluster)) == ["app has another value of token than was set"]
+    assert list(SecretValues().judge(run.cluster)) == ["app has another value of token than was set"]

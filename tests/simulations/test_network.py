@@ -154,7 +154,7 @@ def test_an_uplink_takes_its_time_and_drops_what_would_wait_too_long() -> None:
 @pytest.mark.parametrize(
     ("cut", "there", "back"),
     [
-        (lambda network: network.deafen("h0", "h1"), False, True),
+        (lambda network: network.block_one_way("h0", "h1"), False, True),
         (lambda network: network.partition({"h0": 1}), False, False),
         (lambda network: network.impair(Impairment(lambda a, b: a == "h0", None)), False, True),
     ],
@@ -176,9 +176,9 @@ def test_cuts_go_one_way_or_both_and_end(cut: Callable[[Network], object], there
 
 def test_an_impairment_ends_when_it_is_mended_and_others_stay() -> None:
     wire = Wire()
-    mend = wire.network.impair(Impairment(lambda a, b: True, None))
+    undo = wire.network.impair(Impairment(lambda a, b: True, None))
     wire.network.impair(Impairment(lambda a, b: b == "h2", None))
-    mend()
+    undo()
     wire.send(b"one")
     wire.send(b"two", to="h2")
     wire.clock.run_until(1.0)

@@ -9,7 +9,7 @@ import pytest
 
 from gary.core.path_search import HIDDEN
 from gary.spec import Constraint, Mode, Mount, MountType, NewDirectory, Partition, Spec, to_json
-from gary.spec.data import EMPTY
+from gary.spec.host_data import EMPTY
 from simulations.cluster import Cluster
 from simulations.host import Host
 from tests.simulations.support import app, cluster_of, is_whole

@@ -114,7 +114,7 @@ def test_a_node_in_between_sees_nothing_of_what_it_passes_on_and_keeps_nothing(s
     assert not relaying.agent.deployments
     assert not {word for word in CANARIES.values() if word.encode() in memory(relaying.agent)}
     assert not [form for form in FORMS if form in memory(relaying.agent)]
-    assert (relaying.holdings.stored, relaying.files.laid) == ({}, {})
+    assert (relaying.content_store.stored, relaying.files.laid) == ({}, {})
     member = next(host.agent for host in cluster.live() if host.files.laid)
     assert any(form in memory(member) for form in FORMS)
     assert all(word.encode() in memory(member) for word in CANARIES.values()), "the search finds what is there"

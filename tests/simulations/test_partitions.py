@@ -188,7 +188,7 @@ def test_a_host_that_was_off_during_the_removal_removes_its_containers_when_it_r
 def test_a_link_that_works_one_way_moves_no_slot(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     before = cluster.started()
-    cluster.network.deafen(cluster.hosts[1].address, cluster.hosts[2].address)
+    cluster.network.block_one_way(cluster.hosts[1].address, cluster.hosts[2].address)
     cluster.run(60.0)
     assert cluster.started() == before
     cluster.heal()
@@ -240,7 +240,7 @@ DAY_S = 86400.0
 
 def pass_days(cluster: Cluster, days: float) -> None:
     for host in cluster.hosts:
-        cluster.driver.pass_over(host, days * DAY_S)
+        cluster.driver.skip_time(host, days * DAY_S)
 
 
 @seeds

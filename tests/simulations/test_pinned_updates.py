@@ -16,7 +16,7 @@ from tests.simulations.test_content import ONE, TWO, built, id_of, status
 
 def running(cluster: Cluster) -> list[str]:
     started = cluster.started()
-    return [image for host in cluster.hosts for id, image in host.holdings.runs.items() if id in started]
+    return [image for host in cluster.hosts for id, image in host.content_store.runs.items() if id in started]
 
 
 def behave(cluster: Cluster, behaviour: Behaviour) -> None:

@@ -102,7 +102,7 @@ def test_the_rollout_checker_finds_a_drained_replica_that_did_not_wait_for_its_t
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     def waits_for(state: State, view: object, mine: Promise) -> tuple[str, ...]:
-        has_first_moved = any(map(state.is_current, state.standing["web/1"]))
+        has_first_moved = any(map(state.is_current, state.active_promises["web/1"]))
         return () if mine.slot == "web/1" or (mine.slot == "web/2" and has_first_moved) else ("web/1",)
 
     traffic, safely = traffic_of(), Safely()

@@ -26,11 +26,11 @@ def deploy(cluster: Cluster, payload: Payload, *, read_only: bool = True, **more
 
 def bring(cluster: Cluster, payload: Payload) -> None:
     host, id = next((host, id) for host in cluster.live() if host.agent for id in host.agent.deployments)
-    host.holdings.stored[id, payload.digest] = payload.size_bytes
+    host.content_store.stored[id, payload.digest] = payload.size_bytes
 
 
 def holders(cluster: Cluster) -> list[Host]:
-    return [host for host in cluster.live() if ONE.size_bytes in host.holdings.stored.values()]
+    return [host for host in cluster.live() if ONE.size_bytes in host.content_store.stored.values()]
 
 
 def laid(cluster: Cluster) -> list[str]:
@@ -79,7 +79,7 @@ def test_a_home_starts_after_a_reboot_although_nobody_has_its_seed() -> None:
     (home,) = [host for host in cluster.hosts if host.files.own]
     cluster.kill(home)
     for host in cluster.hosts:
-        host.holdings.stored.clear()
+        host.content_store.stored.clear()
     cluster.start(home)
     assert cluster.run_until(lambda: runs(cluster, 1, [home]), 60.0)
     assert len(home.files.laid) == 1

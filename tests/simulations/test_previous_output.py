@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from gary.cli import failures
-from gary.cli.exits import NotConverged
-from gary.cli.progress import wait_until_whole
+from gary.cli import failed_container_logs
+from gary.cli.deploy_wait import wait_until_converged
+from gary.cli.exit_codes import NotConverged
 from gary.core.failure_logs import SLOTS_MAX
 from gary.core.trust.keys import KeyPair
 from gary.errors import CommandError, ErrorCode
@@ -59,7 +59,7 @@ class Shop:
         answer = self.cluster.deploy(self.at, spec).item
         client: Any = self
         with pytest.raises(NotConverged) as raised:
-            wait_until_whole(
+            wait_until_converged(
                 client,
                 "shop",
                 answer["generation"],
@@ -89,7 +89,7 @@ def test_a_deploy_that_rolls_back_prints_what_the_failed_container_wrote(
     assert "rolled back" in told
     assert "web/1 (generation 2) failed on" in told
     assert f"  | {expected}\n" in told
-    assert bool(failures.failing_checks(shop.call("status"))) == (image == "sick")
+    assert bool(failed_container_logs.failing_checks(shop.call("status"))) == (image == "sick")
     settled(shop.cluster, app(1, image="fixed", healthcheck=CHECK, update=update))
     assert shop.call("status")["failures"] == []
     assert len(shop.previous()) == 1
@@ -179,7 +179,7 @@ def test_older_and_silent_members_are_named() -> None:
     cluster.kill(lost)
     warnings: list[str] = []
     with pytest.raises(CommandError, match="no output of a failed container is kept for shop"):
-        failures.previous(shop.stream("logs", previous=True), "shop", warnings.append)
+        failed_container_logs.previous(shop.stream("logs", previous=True), "shop", warnings.append)
     assert sorted(line.removeprefix("warning: no previous output from ") for line in warnings) == [
         f"{old.name}: its Gary is older than 0.3.0 and keeps no output of failed containers",
         f"{lost.name}: it does not answer",
@@ -198,5 +198,5 @@ def test_an_older_holder_does_not_give_the_current_output_instead() -> None:
     cluster.run(20.0)
     shop.at = new
     with pytest.raises(CommandError) as raised:
-        failures.previous(shop.stream("logs", previous=True), "shop", print)
+        failed_container_logs.previous(shop.stream("logs", previous=True), "shop", print)
     assert "needs Gary 0.3.0" in raised.value.hint

@@ -19,7 +19,7 @@ from simulations.cluster import Cluster
 from simulations.releases.archive import make, read, releases, unpack
 from simulations.releases.translation import Translation
 from simulations.run import Run
-from simulations.scenarios.library import Changes, find
+from simulations.scenarios.library import Overrides, find
 from simulations.scenarios.model import Scenario
 from tests.simulations.support import app, runs, settled
 
@@ -98,19 +98,19 @@ def translation(**options: Any) -> Translation:
 
 def test_values_are_made_anew_of_the_fields_and_members_that_both_versions_know() -> None:
     thing = Thing("lamp", (Place(1, Colour.RED),))
-    assert translation(leaves_out=False)({"a": [thing]}) == {"a": [Item((Spot(Hue.RED, 1),), "lamp")]}
+    assert translation(drops_unknown=False)({"a": [thing]}) == {"a": [Item((Spot(Hue.RED, 1),), "lamp")]}
 
 
 def test_what_the_other_version_does_not_know_is_left_out_or_an_error() -> None:
     thing = Thing("lamp", (Place(1, Colour.GREEN),))
-    assert translation(leaves_out=True)([{Colour.GREEN: 1, Colour.RED: 2}, thing]) == [
+    assert translation(drops_unknown=True)([{Colour.GREEN: 1, Colour.RED: 2}, thing]) == [
         {Hue.RED: 2},
         Item((Spot(row=1),), "lamp"),
     ]
     with pytest.raises(LookupError, match=r"nothing like <Colour\.GREEN"):
-        translation(leaves_out=False)(thing)
+        translation(drops_unknown=False)(thing)
     with pytest.raises(LookupError, match=r"nothing like <Colour\.GREEN"):
-        translation(leaves_out=True)(Colour.GREEN)
+        translation(drops_unknown=True)(Colour.GREEN)
 
 
 # Clusters of several versions
@@ -155,7 +155,7 @@ def test_a_host_of_a_release_that_was_off_when_it_was_expelled_believes_the_fare
 
 def mixed_versions() -> Scenario:
     """The scenario that ships, with fewer hosts, and only its first minute."""
-    return replace(Changes(nodes=8, deployments=2, seed=1).apply(find("mixed-versions")), for_s=60.0)
+    return replace(Overrides(nodes=8, deployments=2, seed=1).apply(find("mixed-versions")), for_s=60.0)
 
 
 def from_the_first_release() -> Scenario:
@@ -180,7 +180,7 @@ def from_the_second_release() -> Scenario:
     ],
 )
 def test_while_hosts_are_upgraded_all_checks_hold(scenario: Callable[[], Scenario]) -> None:
-    assert Run(scenario()).to_the_end().findings == []
+    assert Run(scenario()).run_to_completion().findings == []
 
 
 Fields = list[Any]
@@ -225,5 +225,5 @@ def test_who_writes_what_released_versions_cannot_read_is_found(
 
     monkeypatch.setattr(document, "Draft", Draft)
     monkeypatch.setattr(document, "read", read_document)
-    found = Run(from_the_first_release(), until_s=60.0).to_the_end().findings
+    found = Run(from_the_first_release(), until_s=60.0).run_to_completion().findings
     assert {finding.check for finding in found} == {"vacancy"}

@@ -13,16 +13,16 @@ from gary.core.client.local_artifacts import LocalArtifacts, content_out
 from gary.errors import CommandError
 from gary.runtime.memory import DEFAULT_CAPACITY
 from gary.spec import Origin, Pin, PullPolicy, Spec, to_json
-from gary.transfer.base import Blob, Login
+from gary.transfer.base import Blob, RegistryCredentials
 from simulations.cluster import Cluster
-from simulations.content.images import LOGIN, made
+from simulations.content.images import LOGIN, make_image
 from simulations.host import Host
 from tests.simulations import test_upgrading_gary as upgrading
 from tests.simulations.support import app, cluster_of, runs, settled
 from tests.simulations.test_content import on
 
 SHOP = app(2, resilience=2)
-BUILT: dict[str, Any] = {"at_hand": {"img": made("img")}, "built": frozenset({"img"})}
+BUILT: dict[str, Any] = {"at_hand": {"img": make_image("img")}, "built": frozenset({"img"})}
 BLOB = Blob("sha256:" + "b" * 64, 1000)
 
 
@@ -50,7 +50,7 @@ def pinned(cluster: Cluster) -> Pin | None:
 
 
 def pushed(cluster: Cluster, origin: Origin, **more: Any) -> Pin:
-    cluster.registry.push("img", made("img", origin, **more))
+    cluster.registry.push("img", make_image("img", origin, **more))
     return cluster.registry.tags["img"]
 
 
@@ -97,17 +97,17 @@ def test_a_private_image_is_pulled_once_for_each_platform_of_the_cluster() -> No
 
 def test_a_refused_login_deploys_nothing() -> None:
     cluster = cluster_of(2, 1)
-    cluster.registry.push("team/img", made("team/img", Origin.PRIVATE))
+    cluster.registry.push("team/img", make_image("team/img", Origin.PRIVATE))
     spec = replace(SHOP, services=(replace(SHOP.services[0], image="team/img"),))
     with pytest.raises(CommandError, match="docker login"):
-        deploy(cluster, cluster.hosts[0], spec, logins={"team/img": Login({"password": "wrong"})})
+        deploy(cluster, cluster.hosts[0], spec, logins={"team/img": RegistryCredentials({"password": "wrong"})})
     assert not members(cluster)
 
 
 def test_an_outsider_is_told_neither_spec_nor_login_and_no_member_keeps_it(monkeypatch: pytest.MonkeyPatch) -> None:
     def logins() -> int:
         gc.collect()
-        return sum(type(one) is Login for one in gc.get_objects())
+        return sum(type(one) is RegistryCredentials for one in gc.get_objects())
 
     cluster = settled(cluster_of(4, 1), SHOP)
     pin, post, told = pushed(cluster, Origin.PRIVATE), cluster.post, []
@@ -139,7 +139,7 @@ def test_only_what_the_member_lacks_is_uploaded() -> None:
     assert cluster.counters["uploads"] == 2
     assert deploy(cluster, outsider(cluster), **BUILT)["images"] == [{"name": "img", "origin": "local"}]
     assert cluster.counters["uploads"] == 2
-    assert pinned(cluster) == made("img")
+    assert pinned(cluster) == make_image("img")
     assert runs(cluster, 2)
 
 
@@ -152,9 +152,9 @@ def test_nothing_is_uploaded_that_was_not_offered() -> None:
 def test_a_local_image_is_found_at_a_fellow_and_no_registry_is_asked() -> None:
     cluster = settled(cluster_of(2, 1), SHOP)
     cluster.registry.is_silent = True
-    cluster.couriers.give(cluster.hosts[1], "img", made("img"))
+    cluster.transfer_service.give(cluster.hosts[1], "img", make_image("img"))
     deploy(cluster, cluster.hosts[0])
-    assert pinned(cluster) == made("img")
+    assert pinned(cluster) == make_image("img")
     assert not cluster.counters["registry_failed"]
 
 
@@ -184,7 +184,7 @@ def test_before_the_upgrade_has_ended_nothing_is_pinned_and_nothing_can_be_uploa
 def test_without_a_registry_the_first_pin_is_what_runs_whatever_the_tag_means_elsewhere(keeper: int) -> None:
     cluster = cluster_of(2, 1)
     spec, other = app(1, constraints=on(cluster.hosts[keeper])), cluster.hosts[1 - keeper]
-    cluster.couriers.give(other, "img", pushed(cluster, Origin.PUBLIC))
+    cluster.transfer_service.give(other, "img", pushed(cluster, Origin.PUBLIC))
     running = pushed(cluster, Origin.PUBLIC, version=2)
     before = settled(cluster, spec).started()
     cluster.registry.is_down = True

@@ -40,7 +40,7 @@ def return_after_removal(seed, prompt_member, behaviour):
     cluster.deploy(first, app(2, image="next", **DATABASE))
     cluster.run(15.0)
     for host in cluster.hosts:
-        cluster.driver.pass_over(host, FORGET_AFTER_S)
+        cluster.driver.skip_time(host, FORGET_AFTER_S)
     cluster.run(5.0)
     assert state_at(first).members[node].role is Role.FORGOTTEN
 

@@ -11,8 +11,8 @@ from simulations import units
 from simulations.faults.catalogue import KINDS
 from simulations.faults.hosts import PowerLoss
 from simulations.faults.network import Loss
-from simulations.scenarios import model, places
-from simulations.scenarios.library import Changes, Source, find, names
+from simulations.scenarios import model, toml_lines
+from simulations.scenarios.library import Overrides, Source, find, names
 from simulations.scenarios.model import Scenario
 from simulations.scenarios.reader import Problem, ScenarioError, key_of, read
 
@@ -138,9 +138,9 @@ def test_any_text_is_a_scenario_or_an_error_with_a_line(text: str) -> None:
 
 def test_the_line_of_a_key_is_found_in_tables_arrays_and_values_of_many_lines() -> None:
     text = 'a = [\n 1,\n]\n[b.c]\nd = """\nx\n"""\n[[e]]\n[[e]]\nf.g = 1\n[e.h]\ni = 2\n'
-    found = places.lines(text)
+    found = toml_lines.lines(text)
     assert (found["a",], found["b", "c", "d"], found["e", 1, "f", "g"], found["e", 1, "h", "i"]) == (1, 5, 10, 12)
-    assert places.line_of(("e", 1, "f", "other"), found) == 10
+    assert toml_lines.line_of(("e", 1, "f", "other"), found) == 10
 
 
 @pytest.mark.parametrize("name", names())
@@ -187,15 +187,15 @@ def test_a_scenario_that_is_not_there_is_told(given_: str) -> None:
 
 def test_the_command_line_changes_a_scenario() -> None:
     source = Source("mine.toml", WHOLE)
-    changed = Changes(nodes=50, deployments=7, for_s=10.0, seed=3, chance=True).apply(Source("x.toml", "seed = 1\n"))
+    changed = Overrides(nodes=50, deployments=7, for_s=10.0, seed=3, chance=True).apply(Source("x.toml", "seed = 1\n"))
     assert (changed.nodes, changed.deployments[0].count, changed.for_s, changed.seed) == (50, 7, 10.0, 3)
     assert changed.chance.for_s > 0
-    assert [group.count for group in Changes(nodes=50).apply(source).hosts] == [30, 20]
-    assert Changes(sets=(("hosts.0.count", "9"), ("for", "2m"))).apply(source).hosts[0].count == 9
+    assert [group.count for group in Overrides(nodes=50).apply(source).hosts] == [30, 20]
+    assert Overrides(sets=(("hosts.0.count", "9"), ("for", "2m"))).apply(source).hosts[0].count == 9
     with pytest.raises(ScenarioError, match="after the end, 1m"):
-        Changes(for_s=60.0).apply(source)
+        Overrides(for_s=60.0).apply(source)
     with pytest.raises(ScenarioError, match="no such place"):
-        Changes(sets=(("hosts.7.count", "9"),)).apply(source)
+        Overrides(sets=(("hosts.7.count", "9"),)).apply(source)
 
 
 @pytest.mark.parametrize(
@@ -207,12 +207,12 @@ def test_durations_are_read_as_people_write_them(text: str, seconds: float) -> N
 
 @given(st.integers(1, 86_400))
 def test_a_duration_in_words_is_read_again(seconds: int) -> None:
-    assert units.duration_s(units.in_words(float(seconds))) == seconds
+    assert units.duration_s(units.format_duration(float(seconds))) == seconds
 
 
 @given(st.floats(0.0, 1e9))
 def test_a_duration_on_a_command_line_is_read_again_as_it_was(seconds: float) -> None:
-    assert units.duration_s(units.exactly(seconds)) == seconds
+    assert units.duration_s(units.format_exact_duration(seconds)) == seconds
 
 
 def test_no_two_fields_of_a_table_are_written_as_one_key() -> None:

@@ -41,7 +41,7 @@ from gary.core.messages import (
     encode,
 )
 from gary.core.requests import RemoteResponder
-from gary.core.trust.envelope import AnswerSealer, BadEnvelope, open_order
+from gary.core.trust.envelope import AnswerSealer, BadEnvelope, open_command
 from gary.errors import CommandError, ErrorCode
 from gary.identity import Generation
 from gary.spec import Service, Spec, to_json
@@ -215,7 +215,7 @@ class Liar:
 
     def _take(self, orders: SignedCommands, envelope: bytes, responder: RemoteResponder) -> None:
         try:
-            order = open_order(envelope, self._here.key)
+            order = open_command(envelope, self._here.key)
         except BadEnvelope:  # It is for an honest node.
             self._carry_out(orders, envelope, responder)
             return
@@ -367,7 +367,7 @@ def test_a_call_shows_only_what_is_needed_and_who_was_not_invited_gets_nothing(s
     id = cluster.answer(cluster.hosts[0], "status", {"app": spec.name})["id"]
     outside = [host for host in cluster.hosts if id not in host.storage.load().documents]
     assert len(outside) == 6
-    assert not [host for host in outside if host.holdings.stored or host.files.laid]
+    assert not [host for host in outside if host.content_store.stored or host.files.laid]
     calls = [call for host in outside for call in tap.to(host) if isinstance(call, CallForVolunteers)]
     assert calls
     for call in calls:

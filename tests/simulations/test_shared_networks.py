@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from gary.core.agent import Agent
-from gary.core.deployments.addresses import guest_slot
+from gary.core.deployments.addresses import shared_slot
 from gary.core.deployments.membership_proofs import proof_of_instance
 from gary.core.effects import Effect
 from gary.core.messages import OrphanQuery
@@ -39,7 +39,7 @@ def address(cluster: Cluster, application: str, slot: str, network: str = "edge"
         if application not in held or network not in held:
             continue
         if slot in [promise.slot for promise in held[application].state.promises_of(host.node)]:
-            known = slot if network == application else guest_slot(held[application].id, slot)
+            known = slot if network == application else shared_slot(held[application].id, slot)
             return held[network].state.allocation.addresses(DEFAULT_NETWORK).get((host.node, known), "")
     return ""
 

@@ -16,7 +16,7 @@ from rich.console import Console
 from gary import __version__
 from simulations import outputs, plots
 from simulations.commands import COMMANDS, run
-from simulations.commands.run import refusal
+from simulations.commands.run import memory_error
 from simulations.estimate import memory_bytes
 from simulations.faults.disks import DiskFull
 from simulations.faults.hosts import PowerLoss
@@ -25,11 +25,11 @@ from simulations.report.figures import failures_first, rows
 from simulations.report.merged import merged_page
 from simulations.report.page import LINES_MAX, page
 from simulations.report.text import merged_summary, show, summary
-from simulations.result import Finding, Happening, Promise, Recovery, Result, Sample, from_json
+from simulations.result import Finding, Promise, Recovery, Result, Sample, TimelineEvent, from_json
 from simulations.run import Run
-from simulations.scenarios.library import Changes, find
-from simulations.scenarios.model import Deployments, Expect, Hosts, Planned, Scenario, Where
-from simulations.trace import Head, Mark, TraceError, decode
+from simulations.scenarios.library import Overrides, find
+from simulations.scenarios.model import Deployments, Expect, Hosts, HostSelector, PlannedFault, Scenario
+from simulations.trace import Checkpoint, TraceError, TraceHeader, decode
 
 pytestmark = pytest.mark.long
 
@@ -90,7 +90,7 @@ def test_a_run_tells_what_happened_and_that_all_is_well(tmp_path: Path, capsys: 
     assert run([str(scenario), "--json", "--report", str(report)]) == 0
     result = from_json(capsys.readouterr().out)
     assert (result.scenario, result.nodes, result.deployments) == ("mine", 6, 1)
-    assert result.is_good
+    assert result.passed
     assert [happening.kind for happening in result.happenings] == ["power-loss"]
     assert result.recoveries
     assert all(recovery.took_s is not None for recovery in result.recoveries)
@@ -100,8 +100,8 @@ def test_a_run_tells_what_happened_and_that_all_is_well(tmp_path: Path, capsys: 
 
 
 def test_slots_of_which_no_member_is_left_are_wanted_and_lost_until_one_is_back_or_it_is_removed() -> None:
-    loss = Planned(PowerLoss(), Where(holding="app"), at_s=10.0, lasts_s=15.0)
-    remove = Planned(Remove("app"), at_s=50.0)
+    loss = PlannedFault(PowerLoss(), HostSelector(holding="app"), at_s=10.0, lasts_s=15.0)
+    remove = PlannedFault(Remove("app"), at_s=50.0)
     result = played(Scenario(for_s=60.0, hosts=(Hosts(count=9),), faults=(loss, remove))).report()
     dark = [sample for sample in result.samples if 11.0 < sample.at_s < 24.0]
     assert {(sample.wanted, sample.lost) for sample in dark} == {(3, 3)}
@@ -111,7 +111,7 @@ def test_slots_of_which_no_member_is_left_are_wanted_and_lost_until_one_is_back_
 
 
 def test_who_is_expelled_is_no_part_of_the_truth_that_others_see() -> None:
-    expel = Planned(Expel(), Where(count=1), at_s=2.0)
+    expel = PlannedFault(Expel(), HostSelector(count=1), at_s=2.0)
     result = played(Scenario(for_s=10.0, hosts=(Hosts(count=6),), faults=(expel,))).report()
     assert [happening.kind for happening in result.happenings] == ["expel"]
     assert result.samples[-1].converged == 1.0
@@ -182,7 +182,7 @@ def test_a_place_that_became_unfit_meanwhile_costs_no_result(
     monkeypatch.setattr(outputs, "page", lambda text: Path(text))
     assert run([*SMALL, "--json", "--report", str(place), "--record", str(tmp_path / "run.trace")]) == 2
     out, err = capsys.readouterr()
-    assert from_json(out).is_good
+    assert from_json(out).passed
     assert f"report: {place} could not be written: Is a directory" in err
     assert (tmp_path / "run.trace").exists()
 
@@ -194,8 +194,8 @@ def test_equal_seeds_give_equal_results_and_others_do_not() -> None:
 
 
 def test_a_fault_that_was_planned_and_breaks_nothing_is_a_finding() -> None:
-    quiet = Planned(DiskFull(), Where(count=1), at_s=14.0, lasts_s=0.5)
-    nobody = Planned(PowerLoss(), Where(hosts=("n99",)), at_s=2.0, times=2, every_s=3.0)
+    quiet = PlannedFault(DiskFull(), HostSelector(count=1), at_s=14.0, lasts_s=0.5)
+    nobody = PlannedFault(PowerLoss(), HostSelector(hosts=("n99",)), at_s=2.0, times=2, every_s=3.0)
     result = played(Scenario(for_s=15.0, hosts=(Hosts(4),), faults=(quiet, nobody))).report()
     said = [finding.said for finding in result.findings if finding.check == "faults"]
     assert any("changed nothing" in sentence for sentence in said)
@@ -203,7 +203,7 @@ def test_a_fault_that_was_planned_and_breaks_nothing_is_a_finding() -> None:
 
 
 def test_what_was_expected_and_did_not_come_is_a_finding() -> None:
-    loss = Planned(PowerLoss(), Where(holding="app", count=2), at_s=10.0, lasts_s=15.0)
+    loss = PlannedFault(PowerLoss(), HostSelector(holding="app", count=2), at_s=10.0, lasts_s=15.0)
     expect = Expect(kept=1.0, recovery_s=0.2, sent_bytes_per_s=1.0)
     result = played(Scenario(for_s=30.0, hosts=(Hosts(6),), faults=(loss,), expect=expect)).report()
     assert {finding.check for finding in result.findings} >= {"kept", "recovery", "traffic"}
@@ -228,7 +228,7 @@ def test_a_deployment_that_fits_nowhere_is_a_finding() -> None:
 
 
 def test_a_finding_says_when_it_was_since_the_cluster_was_formed() -> None:
-    loss = Planned(PowerLoss(), Where(holding="app", count=1), at_s=10.0, lasts_s=15.0)
+    loss = PlannedFault(PowerLoss(), HostSelector(holding="app", count=1), at_s=10.0, lasts_s=15.0)
     playing = played(Scenario(for_s=30.0, hosts=(Hosts(6),), faults=(loss,), expect=Expect(recovery_s=0.2, kept=1.0)))
     checker = playing.checkers.safety[0]
     checker.found(playing.cluster, "seen at the end")
@@ -312,8 +312,8 @@ def test_a_damaged_trace_is_refused_with_the_line(
     line: int, damage: tuple[str, str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     trace = tmp_path / "run.trace"
-    head = Head(__version__, find("steady"), Changes(nodes=6))
-    lines = [head.encode(), *(Mark(float(at_s), "00").encode() for at_s in range(9))]
+    head = TraceHeader(__version__, find("steady"), Overrides(nodes=6))
+    lines = [head.encode(), *(Checkpoint(float(at_s), "00").encode() for at_s in range(9))]
     assert damage[0] in lines[line - 1]
     lines[line - 1] = lines[line - 1].replace(*damage)
     trace.write_text("\n".join(lines))
@@ -351,7 +351,7 @@ def test_a_sweep_runs_on_a_dask_cluster_as_well(tmp_path: Path, capsys: pytest.C
     arguments = ["sweep", str(scenario), "--seeds", "1-3", "--into", str(into), "--workers", "2", "--json"]
     assert run([*arguments, "--backend", "dask"]) == 0
     traces = [from_json(line).trace for line in capsys.readouterr().out.splitlines()]
-    assert traces == [played(Changes(seed=seed).apply(find(str(scenario)))).cluster.trace for seed in (1, 2, 3)]
+    assert traces == [played(Overrides(seed=seed).apply(find(str(scenario)))).cluster.trace for seed in (1, 2, 3)]
 
 
 def test_runs_of_other_scenarios_in_the_same_place_are_not_mixed_up(tmp_path: Path) -> None:
@@ -401,7 +401,7 @@ def made_up(name: str = "x", findings: int = 0, samples: int = 30) -> Result:
         replay=f"gary simulate {name} --seed 1",
         samples=[Sample(float(n), 5, 1.0, 3, 3, 0, 0, 100.0, 200.0, 3, 500.0, 600, 0) for n in range(samples)],
         recoveries=[Recovery("app", "web/1", 5.0, 2.5), Recovery("app", "web/2", 6.0, None)],
-        happenings=[Happening(float(n), "loss", f"frames <{n}>", n + 1.0) for n in range(LINES_MAX + 5)],
+        happenings=[TimelineEvent(float(n), "loss", f"frames <{n}>", n + 1.0) for n in range(LINES_MAX + 5)],
         promises=[
             Promise("n1", "app", "web/1", "healthy", 1.0, 5.0),
             Promise("n2", "app", "web/1", "healthy", 7.0, None),
@@ -474,20 +474,20 @@ def test_traffic_at_rest_is_even_though_agents_speak_once_a_second() -> None:
 
 
 def test_orders_are_told_with_the_deployment_that_they_are_about() -> None:
-    scale = Planned(Scale(replicas=2), at_s=5.0)
+    scale = PlannedFault(Scale(replicas=2), at_s=5.0)
     result = played(Scenario(for_s=10.0, hosts=(Hosts(4),), faults=(scale,))).report()
     assert [happening.about for happening in result.happenings] == ["a deployment gets another size: app"]
 
 
 def test_an_impossible_size_is_said_before_the_run_with_an_estimate() -> None:
     huge = Scenario(hosts=(Hosts(1_000_000),), deployments=(Deployments(),))
-    assert "nodes would take about" in refusal(huge)
-    assert refusal(Scenario()) == ""
+    assert "nodes would take about" in memory_error(huge)
+    assert memory_error(Scenario()) == ""
     assert memory_bytes(huge) > memory_bytes(Scenario())
 
 
 def test_a_run_that_is_stopped_reports_so_far() -> None:
     result = played(Scenario(for_s=60.0, hosts=(Hosts(4),)), until_s=5.0).report()
-    assert not result.is_good
+    assert not result.passed
     assert result.samples
     assert "stopped before its end" in shown(summary(result))

@@ -15,18 +15,18 @@ from gary.runtime.errors import RegistryTrouble
 from gary.spec import Origin
 from gary.transfer.base import Blob, Image, Source
 from simulations.cluster import Cluster
-from simulations.content.images import LOGIN, PLATFORM, made
+from simulations.content.images import LOGIN, PLATFORM, make_image
 from tests.simulations.content import answer, source_of
 
 SIZE_BYTES = 400_000_000
-IMAGE = Image("img", made("img", size_bytes=SIZE_BYTES), PLATFORM)
+IMAGE = Image("img", make_image("img", size_bytes=SIZE_BYTES), PLATFORM)
 
 
 @pytest.fixture
 def cluster() -> Cluster:
     cluster = Cluster(3, 1)
     cluster.form()
-    cluster.couriers.give(cluster.hosts[0], "img", IMAGE.pin)
+    cluster.transfer_service.give(cluster.hosts[0], "img", IMAGE.pin)
     return cluster
 
 
@@ -44,7 +44,7 @@ def fetch(cluster: Cluster, *sources: Source) -> Any:
         (lambda cluster: cluster.cut(cluster.hosts[0]), "nothing has come"),
         (lambda cluster: cluster.kill(cluster.hosts[0]), "nothing has come"),
         (lambda cluster: cluster.restart(cluster.hosts[0]), "the ticket is refused"),
-        (lambda cluster: setattr(cluster.hosts[0].holdings, "damages", True), "damaged"),
+        (lambda cluster: setattr(cluster.hosts[0].content_store, "damages", True), "damaged"),
         (lambda cluster: setattr(cluster.hosts[2].storage, "failing", "full"), "no space left"),
     ],
 )
@@ -57,13 +57,13 @@ def test_a_transfer_breaks_off_and_goes_on_where_it_was(
     assert not presence.is_loaded
     assert 0 < presence.stored_bytes < SIZE_BYTES
     cluster.hosts[2].storage.failing = None
-    cluster.couriers.give(cluster.hosts[1], "img", IMAGE.pin)
+    cluster.transfer_service.give(cluster.hosts[1], "img", IMAGE.pin)
     assert fetch(cluster, source(cluster, 1)) is None
     assert cluster.counters["content_bytes"] == SIZE_BYTES
 
 
 def test_what_still_arrives_is_passed_on(cluster: Cluster) -> None:
-    cluster.couriers.ask(cluster.hosts[1], Fetch("id", IMAGE, (source(cluster, 0),)), lambda answer: None)
+    cluster.transfer_service.ask(cluster.hosts[1], Fetch("id", IMAGE, (source(cluster, 0),)), lambda answer: None)
     began = cluster.clock.now
     assert answer(cluster, cluster.hosts[2], Fetch("id", IMAGE, (source(cluster, 1),))) is None
     assert 4.0 <= cluster.clock.now - began < 4.5
@@ -76,7 +76,7 @@ def test_a_ticket_is_good_for_what_it_names_alone(cluster: Cluster) -> None:
     with pytest.raises(CommandError, match="the ticket is refused"):
         cluster.upload(cluster.hosts[1], other.ticket, blob)
     cluster.upload(cluster.hosts[1], answer(cluster, first, IssueTicket("id", (blob,), to_upload=True)), blob)
-    assert cluster.couriers.holders(cluster.hosts, blob.digest) == [first]
+    assert cluster.transfer_service.holders(cluster.hosts, blob.digest) == [first]
 
 
 def test_only_what_gary_has_brought_is_removed(cluster: Cluster) -> None:
@@ -85,15 +85,15 @@ def test_only_what_gary_has_brought_is_removed(cluster: Cluster) -> None:
     assert answer(cluster, cluster.hosts[2], Find("id", IMAGE)) == Presence(True, True, SIZE_BYTES)
     for host in cluster.hosts:
         answer(cluster, host, Keep({}))
-    assert cluster.couriers.holders(cluster.hosts, IMAGE.pin.variants[0].id) == cluster.hosts[:1]
+    assert cluster.transfer_service.holders(cluster.hosts, IMAGE.pin.variants[0].id) == cluster.hosts[:1]
 
 
 def test_a_private_image_is_pulled_with_a_login_by_its_digest_wherever_its_tag_has_moved(cluster: Cluster) -> None:
-    host, first = cluster.hosts[1], made("img", Origin.PRIVATE)
+    host, first = cluster.hosts[1], make_image("img", Origin.PRIVATE)
     cluster.registry.push("img", first)
     assert RegistryTrouble.LOGIN_REFUSED in answer(cluster, host, QueryRegistry("img")).reason
     image = replace(IMAGE, pin=answer(cluster, host, QueryRegistry("img", LOGIN)))
-    cluster.registry.push("img", made("img", Origin.PRIVATE, version=2))
+    cluster.registry.push("img", make_image("img", Origin.PRIVATE, version=2))
     assert answer(cluster, host, Pull("id", image, LOGIN)) == first
     cluster.registry.is_silent = True
     assert RegistryTrouble.OUT_OF_REACH in answer(cluster, host, Pull("id", image, LOGIN)).reason

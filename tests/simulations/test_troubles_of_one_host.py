@@ -2,7 +2,7 @@
 
 import pytest
 
-from gary.core.deployments.outages import ENGINE_PATIENCE_S
+from gary.core.deployments.outages import ENGINE_FAILOVER_S
 from gary.core.deployments.recruitment import FAILED_S
 from gary.core.deployments.state import PromiseState
 from gary.runtime import docker
@@ -225,7 +225,7 @@ def test_an_engine_that_is_away_takes_no_slot_of_a_global_service_from_its_node(
 def test_an_engine_that_stays_away_gives_its_slots_to_others_and_doubles_nothing_when_it_returns(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), app(10))
     host = cluster.hosts[2]
-    host.sees_programs = False
+    host.sees_processes = False
     host.engine.go_down()
     rest = [other for other in cluster.hosts if other is not host]
     assert cluster.run_until(lambda: has_all(cluster, 10, rest), 60.0)
@@ -271,7 +271,7 @@ def test_an_engine_that_ends_with_its_containers_and_stays_away_gives_its_slots_
     host = cluster.hosts[2]
     host.engine.lose_power(cluster.clock.now)
     host.engine.go_down()
-    assert cluster.run_until(lambda: runs(cluster, 10), ENGINE_PATIENCE_S + 10.0)
+    assert cluster.run_until(lambda: runs(cluster, 10), ENGINE_FAILOVER_S + 10.0)
 
 
 @seeds
@@ -279,7 +279,7 @@ def test_who_leaves_while_its_engine_hangs_hands_over_what_runs_on(seed: int) ->
     cluster = settled(cluster_of(5, seed), app(5))
     host = cluster.hosts[2]
     host.engine.go_down()
-    cluster.run(ENGINE_PATIENCE_S + 10.0)
+    cluster.run(ENGINE_FAILOVER_S + 10.0)
     assert runs(cluster, 5)
     assert cluster.command(host, "leave", {"timeout_s": 60.0}, wait_s=90.0).error is None
     rest = [other for other in cluster.hosts if other is not host]

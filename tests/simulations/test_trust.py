@@ -518,7 +518,7 @@ def test_that_somebody_keeps_a_secret_counts_only_from_who_was_asked(seed: int) 
     assert len(secrets) == 2
     for name in secrets:
         said = Entrusted(bytes.fromhex(name.removeprefix("secret/")))
-        agent.here.trust.succession.entrusted("f" * 32, said)
+        agent.here.trust.ca_rotation.entrusted("f" * 32, said)
     cluster.run(1.0)
     assert root_of(host) == old
 

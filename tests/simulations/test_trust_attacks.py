@@ -17,7 +17,7 @@ from gary.core.advertisements import encode_profile
 from gary.core.agent import Agent
 from gary.core.effects import Effect, Persist, Reply, RequestIo
 from gary.core.messages import CertificateExchange, CompareLedger, Entrust, Entrusted, LedgerStatements, Message, encode
-from gary.core.trust.join_request import Approval, JoinRequest, Rejection, apply
+from gary.core.trust.join_request import Approval, JoinRequest, Rejection, create_join_request
 from gary.core.trust.join_request import encode as encode_entry
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.core.trust.statements import Expulsion, OperatorAdmission, Root, Rotation, sign
@@ -79,7 +79,7 @@ def is_harmless(effects: list[Effect]) -> bool:
 
 
 ENTRIES: list[Any] = [
-    apply(STRANGER, b"tls", "x", vouches=True),
+    create_join_request(STRANGER, b"tls", "x", vouches=True),
     JoinRequest(STRANGER.public, b"tls", THIEF.sign(b"tls"), True, "x"),
     JoinRequest(b"no key".ljust(32), b"tls", THIEF.sign(b"tls"), True, "x"),
     Approval(b"c" * 16, b"s" * 32, Root(STRANGER.public, "<root>"), (), STRANGER.public, "<leaf>", b""),
@@ -163,7 +163,7 @@ def test_a_member_gets_a_certificate_for_itself_alone() -> None:
     cluster = pair()
     host, member = cluster.hosts
     assert member.agent is not None
-    other = encode_entry(apply(STRANGER, b"tls", "x", vouches=True))
+    other = encode_entry(create_join_request(STRANGER, b"tls", "x", vouches=True))
     effects = say(host, member.node, payload(host, member.node, CertificateExchange(other)), cluster.clock.now)
     assert is_harmless(effects)
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from gary.cli.progress import SETTLE_S, Progress, Watch
+from gary.cli.deploy_wait import STALL_TIMEOUT_S, DeployWatch, Progress
 from gary.core.effects import Effect, StartContainer
 from gary.runtime.base import ContainerState, Health, StartRequest
 from gary.runtime.memory import Behaviour
@@ -111,9 +111,9 @@ class Shop:
     def verdict(self) -> Progress:
         """What ``gary deploy`` would make of it if it stayed like this."""
         status = self.status()
-        watch = Watch(status["generation"], 300.0, 0.0)
+        watch = DeployWatch(status["generation"], 300.0, 0.0)
         watch.judge(status, 0.0)
-        return watch.judge(status, SETTLE_S)
+        return watch.judge(status, STALL_TIMEOUT_S)
 
     def is_at_rest(self) -> bool:
         assert growth(self.cluster, 30.0) + liveness(self.cluster) == []

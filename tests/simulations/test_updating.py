@@ -323,7 +323,7 @@ def test_who_leaves_and_is_told_to_be_no_member_any_more_first_stops_what_it_ran
         deployment.write(draft, now)
         return agent.here.take_effects()
 
-    leaver.agent.here.part_with(id)
+    leaver.agent.here.leave_deployment(id)
     cluster.act(other, strike_off)
     cluster.run(0.5)
     assert leaver.engine.present(cluster.clock.now)

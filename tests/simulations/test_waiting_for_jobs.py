@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 import typer
 
-from gary.cli.exits import reports_errors
+from gary.cli.deploy_wait import STALL_TIMEOUT_S, wait_until_converged
+from gary.cli.exit_codes import reports_errors
 from gary.cli.output.slots import problem_lines, slot_line
-from gary.cli.progress import SETTLE_S, wait_until_whole
 from gary.compose import load
 from gary.runtime.memory import Behaviour
 from simulations.cluster import Cluster
@@ -42,7 +42,7 @@ class Operator:
         """The exit code."""
         cluster, spec = self.cluster, load(None, {}, text=f"{{name: shop, services: {{{services}}}}}")
         assert cluster.deploy(cluster.live()[0], spec).error is None
-        wait, generation = reports_errors(wait_until_whole), self.call("status")["generation"]
+        wait, generation = reports_errors(wait_until_converged), self.call("status")["generation"]
         try:
             wait(self, "shop", generation, 300.0, clock=lambda: cluster.clock.now, sleep=cluster.run)
         except typer.Exit as ended:
@@ -59,7 +59,7 @@ class Operator:
 
 @pytest.mark.parametrize(("services", "count"), [(JOB, 2), (EVERYWHERE, 3)])
 def test_a_deploy_waits_for_jobs_that_take_long(services: str, count: int) -> None:
-    operator = Operator(2 * SETTLE_S)
+    operator = Operator(2 * STALL_TIMEOUT_S)
     assert operator.deploy(services) == 0
     assert operator.shown() == ["completed"] * count
     assert {(slot["state"], slot["reason"]) for slot in operator.call("status")["slots"]} == {("healthy", "completed")}
@@ -76,7 +76,7 @@ def test_a_deploy_ends_with_the_code_of_a_job_and_the_next_one_tries_again(servi
 def test_a_changed_job_runs_again_and_is_waited_for() -> None:
     operator = Operator()
     assert operator.deploy(ONCE) == 0
-    operator.let_jobs_end(2 * SETTLE_S, 7)
+    operator.let_jobs_end(2 * STALL_TIMEOUT_S, 7)
     assert operator.deploy(ONCE.replace("image: job", "image: job, command: more")) == 7
     assert operator.shown() == ["failed"]
 

@@ -12,7 +12,7 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exits import reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.options import example
 from gary.config import DECLINABLE, LOG_FORMATS, LOG_LEVELS, PROFILES, encode, resolve
 from gary.interpreter import module_command

@@ -13,7 +13,7 @@ import typer
 
 from gary.cli.application_names import applications
 from gary.cli.client import Client, brief_status
-from gary.cli.exits import reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.key_file import default_key_file
 from gary.cli.options import example
 from gary.config import default_socket

@@ -19,7 +19,7 @@ from gary.cli.deploy_steps import (
     wait_for_replication,
     warn_about_networks,
 )
-from gary.cli.exits import NotConverged, reports_errors
+from gary.cli.exit_codes import NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_stderr, progress_message
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from gary.cli.client import Answer, UnixConnection
-from gary.cli.exits import FAILED, AgentUnreachable, reports_errors
+from gary.cli.exit_codes import FAILED, AgentUnreachable, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, progress_message, show
 from gary.errors import ConfigError
@@ -72,7 +72,7 @@ def _facts_without_agent(error: AgentUnreachable, environment: Mapping[str, str]
     from gary.config import resolve
     from gary.core.commands.doctor.facts import HostFacts, SocketFacts
     from gary.core.engines import EngineFacts
-    from gary.daemon.inspection import inspect_disk
+    from gary.daemon.host_diagnostics import inspect_disk
 
     socket = SocketFacts(False, error.message, error.hint)
     try:

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from gary.cli.durations import parse_duration_s
-from gary.cli.exits import reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr, show
 

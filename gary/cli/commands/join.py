@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from gary.cli.commands.nodes import warn_about_duplicate_name
-from gary.cli.exits import BadInput, reports_errors
+from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, progress_message
 from gary.config import DEFAULT_PORT, join_address, split_address

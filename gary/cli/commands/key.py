@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exits import reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.key_file import default_key_file, load_key
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json

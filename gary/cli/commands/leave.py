@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exits import NotConverged, reports_errors
+from gary.cli.exit_codes import NotConverged, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr
 from gary.reasons import describe

@@ -12,7 +12,7 @@ import typer
 
 from gary.cli.application_names import application, applications_with_service, hint_if_service_name
 from gary.cli.client import Client
-from gary.cli.exits import BadInput, reports_errors
+from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, Follow, client, example, split_source
 from gary.cli.terminal import print_json, print_stderr
 from gary.errors import CommandError, ErrorCode
@@ -77,16 +77,19 @@ def logs(
 
 def _print_previous(agent: Client, source: str, tail: int | None, prefixes: Prefixes, *, as_json: bool) -> None:
     """Print the logs of failed containers on stdout, and the time and reason of each failure on stderr."""
-    from gary.cli import failures
+    from gary.cli import failed_container_logs
 
-    found = failures.previous(_log_items(agent, source, tail=tail, previous=True), source, print_stderr)
+    found = failed_container_logs.previous(_log_items(agent, source, tail=tail, previous=True), source, print_stderr)
     for failure in found:
-        print_stderr(failures.heading(failure))
-        for line in failures.lines(failure):
+        print_stderr(failed_container_logs.heading(failure))
+        for line in failed_container_logs.lines(failure):
             if as_json:
                 print_json(line)
             else:
-                print(prefixes.of(failures.printable(line["slot"])) + failures.text(line), flush=True)
+                print(
+                    prefixes.of(failed_container_logs.printable(line["slot"])) + failed_container_logs.text(line),
+                    flush=True,
+                )
 
 
 def _log_items(agent: Client, source: str, **options: object) -> Iterator[Answer]:

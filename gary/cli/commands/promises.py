@@ -5,7 +5,7 @@ from __future__ import annotations
 import typer
 
 from gary.cli.application_names import query_application
-from gary.cli.exits import reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, OptionalApp, client, example
 from gary.cli.terminal import print_json, progress_message, show
 

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from gary.cli.commands.status import status
-from gary.cli.exits import reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr, show
 

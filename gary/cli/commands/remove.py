@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from gary.cli.client import Client
-from gary.cli.exits import reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.options import App, AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr, progress_message
 from gary.errors import CommandError, ErrorCode

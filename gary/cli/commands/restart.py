@@ -16,7 +16,7 @@ from gary.cli.deploy_steps import (
     print_changes,
     wait_and_report,
 )
-from gary.cli.exits import BadInput, reports_errors
+from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example, split_source
 from gary.cli.terminal import progress_message
 

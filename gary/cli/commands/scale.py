@@ -15,7 +15,7 @@ from gary.cli.deploy_steps import (
     print_changes,
     wait_and_report,
 )
-from gary.cli.exits import reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.options import App, AsJson, client, example, split_replicas
 from gary.cli.terminal import progress_message
 

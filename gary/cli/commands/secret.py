@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
-from gary.cli.exits import BadInput, reports_errors
+from gary.cli.exit_codes import BadInput, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr, progress_message, show
 from gary.errors import CommandError, ErrorCode

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from gary.cli.exits import reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.options import example
 
 GROUP = "gary.commands"

@@ -9,7 +9,7 @@ import typer
 from gary.cli.application_names import application, hint_if_service_name
 from gary.cli.client import brief_status
 from gary.cli.deploy_steps import warn_about_networks
-from gary.cli.exits import reports_errors
+from gary.cli.exit_codes import reports_errors
 from gary.cli.options import AsJson, OptionalApp, client, example
 from gary.cli.terminal import print_json, print_stderr, show
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import typer
 
-from gary.cli.exits import AgentUnreachable, reports_errors
+from gary.cli.exit_codes import AgentUnreachable, reports_errors
 from gary.cli.options import AsJson, client, example
 from gary.cli.terminal import print_json, print_stderr
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from gary.cli.client import Client
 from gary.cli.demo.engines import Engine
-from gary.cli.exits import AgentUnreachable
+from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.key_file import FILE_NAME
 from gary.errors import GaryError
 from gary.interpreter import module_command

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from gary.cli.exits import TRANSIENT_ERRORS, AgentUnreachable, BadInput, reports_errors
+from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, BadInput, reports_errors
 from gary.cli.options import AsJson, example
 from gary.cli.terminal import print_json, print_stderr
 from gary.errors import CommandError

@@ -116,9 +116,9 @@ class ProcessEngine:
         return ["--runtime", "process"]
 
     def count(self, node: str, state_dir: Path) -> int:
-        from gary.runtime import records
+        from gary.runtime import process_records
 
-        return len(records.ids(_processes_dir(state_dir)))
+        return len(process_records.ids(_processes_dir(state_dir)))
 
     def destroy(self, node: str, state_dir: Path) -> None:
         asyncio.run(_stop_processes(_processes_dir(state_dir)))

@@ -10,11 +10,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 from gary.cli.mounts.secret_values import value
 from gary.cli.output.sizes import format_size
 from gary.compose import Build, values
-from gary.compose.errors import Problems, Wrong
+from gary.compose.errors import InvalidValue, Problems
 
 LIMIT_VARIABLE: Final = "GARY_BUILD_CONTEXT_MAX"
 _LIMIT_DEFAULT: Final = "2g"
@@ -51,11 +51,11 @@ def _check(build: Build) -> None:
     for path in (context, *(Path(source) for _, source in build.contexts)):
         if path.is_absolute() and not path.is_dir():
             problem = "is not a directory" if path.exists() else "does not exist"
-            raise Wrong(
+            raise InvalidValue(
                 build.place, f"the build context {path} {problem}", "Specify a directory, relative to the Compose file"
             )
     if file and not file.is_file():
-        raise Wrong(
+        raise InvalidValue(
             build.place,
             f"the file {file} does not exist",
             "Create the Dockerfile, or set build.dockerfile to another path",
@@ -68,14 +68,16 @@ def _check(build: Build) -> None:
     try:
         rules = read_rules(_ignore_text(ignore, build) if ignore.is_file() else "")
     except re.error as error:
-        raise Wrong(build.place, f"the file {ignore} has an invalid pattern: {error.msg}", "Fix the pattern") from error
+        raise InvalidValue(
+            build.place, f"the file {ignore} has an invalid pattern: {error.msg}", "Fix the pattern"
+        ) from error
     limit, total, parts = _limit_bytes(), 0, Counter[str]()
     for name, size_bytes in files(context, rules):
         parts[name.partition("/")[0]] += size_bytes
         total += size_bytes
         if total > limit:
             ((largest, largest_bytes),) = parts.most_common(1)
-            raise Wrong(
+            raise InvalidValue(
                 build.place,
                 f"the build context {context} is larger than {format_size(limit)}; {largest} takes at least "
                 f"{format_size(largest_bytes)}",
@@ -91,7 +93,7 @@ def _ignore_text(file: Path, build: Build) -> str:
     text = file.read_bytes().decode("utf-8-sig", "replace")
     if "\0" in text or ("\r" in text.strip() and "\n" not in text):
         reason = f"the file {file} is UTF-16 or has CR line endings, so Docker would not apply its patterns"
-        raise Wrong(build.place, reason, "Save it as UTF-8, with LF or CRLF line endings")
+        raise InvalidValue(build.place, reason, "Save it as UTF-8, with LF or CRLF line endings")
     return text
 
 

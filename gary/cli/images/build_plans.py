@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 
 from gary.cli.client import Answer
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 from gary.compose import Application, Build
 from gary.compose.errors import problem
 from gary.core.capabilities import Capabilities

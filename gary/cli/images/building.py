@@ -20,7 +20,7 @@ from gary.cli.images.build_plans import build_error
 from gary.cli.images.docker import Docker
 from gary.cli.terminal import print_stderr, stderr_is_terminal
 from gary.compose import Build
-from gary.compose.builds import OF_SERVICE
+from gary.compose.builds import SERVICE_CONTEXT_PREFIX
 from gary.core.capabilities import Capabilities
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Spec, Variant
@@ -85,7 +85,7 @@ def command(build: Build, platform: str, name: str, images: Mapping[str, str], *
     for option in build.options:
         if has_buildx or option.key not in _BUILDX_ONLY_KEYS:
             arguments.append(option.flag if option.value is None else f"{option.flag}={option.value}")
-    of_services = {OF_SERVICE + service: f"docker-image://{image}" for service, image in images.items()}
+    of_services = {SERVICE_CONTEXT_PREFIX + service: f"docker-image://{image}" for service, image in images.items()}
     arguments += [f"--build-context={key}={of_services.get(source, source)}" for key, source in build.contexts]
     for index, (id, declared) in enumerate(build.secrets):
         source = f"src={declared.path}" if declared.path else f"env={_SECRET_VARIABLE}{index}"

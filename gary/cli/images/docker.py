@@ -19,7 +19,7 @@ from gary.cli.terminal import print_stderr
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Pin, Variant
 from gary.transfer import api_versions
-from gary.transfer.archives import ArchiveError, survey
+from gary.transfer.archives import ArchiveError, summarize_archive
 from gary.transfer.image_identity import exact_name, id_in, pin_of
 
 ANSWER_TIMEOUT_S: Final = 15.0
@@ -94,7 +94,7 @@ class Docker:
             else:
                 # With the containerd image store, only an export reveals the config digests.
                 with self._export(inspected["Id"]) as stream:
-                    pin = survey(stream, inspected["Id"]).pin(name, inspected)
+                    pin = summarize_archive(stream, inspected["Id"]).pin(name, inspected)
         except (ValueError, LookupError, ArchiveError) as error:
             message = f"cannot parse Docker's data for image {name}: {error}"
             raise CommandError(ErrorCode.UNAVAILABLE, message, "build or pull the image again") from error

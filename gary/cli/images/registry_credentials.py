@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from gary.cli.terminal import print_stderr
 from gary.text_files import read_text
-from gary.transfer.base import Login
+from gary.transfer.base import RegistryCredentials
 
 HELPER_TIMEOUT_S: Final = 60.0
 """The timeout for a Docker credential helper. It is long because the helper may prompt for a passphrase."""
@@ -24,7 +24,7 @@ DEFAULT_REGISTRY: Final = "https://index.docker.io/v1/"
 _FIELDS: Final = ("username", "password", "identitytoken", "registrytoken")
 
 
-def read_credentials(images: Collection[str]) -> dict[str, Login]:
+def read_credentials(images: Collection[str]) -> dict[str, RegistryCredentials]:
     """Return the registry credentials for each image that has some.
 
     Unreadable credentials cause only a warning, because the image may be public.
@@ -36,7 +36,7 @@ def read_credentials(images: Collection[str]) -> dict[str, Login]:
     for registry in sorted(set(map(registry_of, images))):
         try:
             if fields := _fields(_mapping(json.loads(read_text(file).strip() or "{}")), registry):
-                found[registry] = Login({**fields, "serveraddress": registry})
+                found[registry] = RegistryCredentials({**fields, "serveraddress": registry})
         except (OSError, ValueError, subprocess.TimeoutExpired) as error:
             print_stderr(f"warning: cannot get the credentials for registry {_host(registry)} from {file}: {error}")
     return {image: found[registry_of(image)] for image in images if registry_of(image) in found}

@@ -6,16 +6,16 @@ import time
 from collections.abc import Callable
 
 from gary.cli.client import Answer, Client
-from gary.cli.exits import NotConverged
-from gary.cli.output.images import replication_line, under_replicated
-from gary.cli.progress import (
+from gary.cli.deploy_wait import (
     POLL_INTERVAL_S,
-    SETTLE_S,
-    Watch,
+    STALL_TIMEOUT_S,
+    DeployWatch,
     status_or_error,
     status_unavailable_error,
     transferred_bytes,
 )
+from gary.cli.exit_codes import NotConverged
+from gary.cli.output.images import replication_line, under_replicated
 from gary.cli.terminal import PROGRESS_DELAY_S, print_stderr, wrap_line
 from gary.errors import GaryError
 
@@ -34,7 +34,7 @@ def wait_for_copies(
     earlier if copying makes no progress.
     """
     app, started = str(deployed.get("name")), clock()
-    watch = Watch(deployed.get("generation"), timeout_s, started, deployed.get("stamp"))
+    watch = DeployWatch(deployed.get("generation"), timeout_s, started, deployed.get("stamp"))
     printed: list[str] = []
     stored: list[object] = []
     progressed_at = started
@@ -55,7 +55,7 @@ def wait_for_copies(
                 for line in (line for line in lines if line not in printed):
                     print_stderr(wrap_line(line))
                 printed = lines
-        if clock() - started >= timeout_s or clock() - progressed_at >= SETTLE_S:
+        if clock() - started >= timeout_s or clock() - progressed_at >= STALL_TIMEOUT_S:
             break
         sleep(POLL_INTERVAL_S)
     if isinstance(status, GaryError):

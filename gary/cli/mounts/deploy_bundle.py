@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from gary.cli.client import Answer, Client
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.mounts.relative_mounts import RelativeMounts
 from gary.cli.mounts.secret_values import with_values
@@ -17,9 +17,9 @@ from gary.cli.terminal import progress_message
 from gary.compose import Application
 from gary.formats import FIRST
 from gary.spec import Mount, NewDirectory, Partition, Payload, Service, Spec, sources, to_json
-from gary.spec.data import UNKNOWN
-from gary.spec.files import written
+from gary.spec.files import shown_path
 from gary.spec.formats import NEW_DIRECTORIES_SINCE
+from gary.spec.host_data import UNKNOWN
 from gary.spec.revisions import revised
 from gary.transfer.base import Blob
 
@@ -42,7 +42,7 @@ class DeployBundle:
         """
         answer = {**answer, "has_large_files": True} if self.blobs else answer
         paths = sorted(self.notes.keys() - set(answer.get("host_paths", ())))
-        notes = [f"{written(path)} {note}" if path else note for path in paths for note in self.notes[path]]
+        notes = [f"{shown_path(path)} {note}" if path else note for path in paths for note in self.notes[path]]
         return {**answer, "notes": [*notes, *answer.get("notes", ())]} if notes else answer
 
 
@@ -112,7 +112,7 @@ def _pack_mounts(spec: Spec, mounts: RelativeMounts, planned: Callable[[Spec], A
     if paths := sorted(mounts.obstacles.keys() - at_hosts):
         problems = tuple(_upload_error(path, mounts.obstacles[path]) for path in paths)
         hint = "or copy the files to the hosts and mount them by absolute path"
-        raise BadInput(f"cannot upload {', '.join(map(written, paths))}; nothing was deployed", problems, hint)
+        raise BadInput(f"cannot upload {', '.join(map(shown_path, paths))}; nothing was deployed", problems, hint)
     return spec
 
 
@@ -127,10 +127,10 @@ def _upload_error(path: str, obstacle: CannotUpload) -> str:
     if obstacle.is_too_large:
         limit = format_size(upload_limit_bytes())
         return (
-            f"{written(path)} is larger than the upload limit of {limit}. Mount a smaller directory, or raise the "
+            f"{shown_path(path)} is larger than the upload limit of {limit}. Mount a smaller directory, or raise the "
             f"limit, as in {LIMIT_VARIABLE}=20g"
         )
-    return f"{written(path)} {obstacle}. Deploy as a user who can read it, while nothing is writing to it"
+    return f"{shown_path(path)} {obstacle}. Deploy as a user who can read it, while nothing is writing to it"
 
 
 def _relative_mounts(spec: Spec) -> list[Mount]:

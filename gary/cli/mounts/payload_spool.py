@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import IO, Final
 
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 from gary.spec import Payload, Service, Spec, encode
 from gary.spec.limits import INLINE_BYTES_MAX, SIZE_BYTES_MAX
 from gary.transfer.base import Blob

@@ -12,10 +12,10 @@ from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.mounts.tar_archives import CannotUpload, Tree, packed, survey
 from gary.cli.output.sizes import format_size
 from gary.cli.terminal import progress_message
-from gary.mounts.content_hashes import imprint
+from gary.mounts.content_hashes import content_hash_of
 from gary.spec import Mount, MountType, Payload, Service, Spec
-from gary.spec.data import UNKNOWN, is_seeded, lies_in
-from gary.spec.files import written
+from gary.spec.files import shown_path
+from gary.spec.host_data import UNKNOWN, has_initial_contents, is_within
 
 _NAMED_MAX = 3
 
@@ -34,7 +34,7 @@ class RelativeMounts:
             mount.source: mount.beside
             for service in spec.services
             for mount in service.mounts
-            if is_seeded(service, mount)
+            if has_initial_contents(service, mount)
         }
         self._payloads: dict[object, Payload] = {}
         self._content_hashes: dict[str, str] = {}
@@ -66,15 +66,15 @@ class RelativeMounts:
             return mount
         if _is_special(mount.source):
             return self._use_host_path(mount, "is a socket, FIFO or device")
-        if is_seeded(service, mount):
+        if has_initial_contents(service, mount):
             if mount.source not in self._content_hashes:
-                self._content_hashes[mount.source] = imprint(Path(mount.source), self._size_bytes_max)
+                self._content_hashes[mount.source] = content_hash_of(Path(mount.source), self._size_bytes_max)
             return replace(mount, imprint=self._content_hashes[mount.source])
         if not mount.read_only:
             return mount.of_the_host()
-        if outer := [beside for source, beside in self._written.items() if lies_in(mount.source, source)]:
+        if outer := [beside for source, beside in self._written.items() if is_within(mount.source, source)]:
             self.plans[mount.beside] = (
-                f"is inside the writable mount {written(outer[0])}, so it shows the data that a service writes there"
+                f"is inside the writable mount {shown_path(outer[0])}, so it shows the data that a service writes there"
             )
             return mount
         if _is_missing(mount.source):
@@ -91,11 +91,11 @@ class RelativeMounts:
         key = mount.source, *sorted(mount_points.items())
         if key in self._payloads or mount.beside in self.obstacles:
             return self._payloads.get(key)
-        data = [source for source in self._written if mount.read_only and lies_in(source, mount.source)]
+        data = [source for source in self._written if mount.read_only and is_within(source, mount.source)]
         try:
             tree = survey(Path(mount.source), self._size_bytes_max, data)
-            with progress_message(f"packing {written(mount.beside)} ({_size_summary(tree)})"):
-                self._payloads[key] = self._artifacts.add_archive(written(mount.beside), packed(tree, mount_points))
+            with progress_message(f"packing {shown_path(mount.beside)} ({_size_summary(tree)})"):
+                self._payloads[key] = self._artifacts.add_archive(shown_path(mount.beside), packed(tree, mount_points))
         except CannotUpload as obstacle:
             if mount.read_only:
                 self.obstacles[mount.beside] = obstacle
@@ -133,7 +133,7 @@ def _mount_points(service: Service, outer: Mount) -> dict[str, bool]:
         for mount in service.mounts
     } | {file.target: False for file in service.files}
     top = posixpath.normpath(outer.target)
-    return {posixpath.relpath(path, top): targets[path] for path in targets if path != top and lies_in(path, top)}
+    return {posixpath.relpath(path, top): targets[path] for path in targets if path != top and is_within(path, top)}
 
 
 def _is_non_directory(path: str) -> bool:

@@ -8,12 +8,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 from gary.cli.mounts.payload_spool import PayloadSpool
 from gary.cli.output.sizes import format_size
 from gary.compose import Application
-from gary.compose.errors import Problems, Wrong
-from gary.compose.files import Declared
+from gary.compose.errors import InvalidValue, Problems
+from gary.compose.secrets_and_configs import Declared
 from gary.spec import File, Spec
 from gary.spec.revisions import revised
 
@@ -47,13 +47,13 @@ def with_values(application: Application, artifacts: PayloadSpool) -> Spec:
 
 
 def value(declared: Declared) -> bytes:
-    """Return the value of a secret or config from its file, variable or inline content. Raises ``Wrong``."""
+    """Return the value of a secret or config from its file, variable or inline content. Raises ``InvalidValue``."""
     if declared.path:
         return _read_file(Path(declared.path), declared)
     if declared.value is None:
         # Do not print the variable's name: with "environment: $NAME" it would be the secret value.
         hint = "Set the variable or add it to .env, and write its name without $"
-        raise Wrong(declared.place, "refers to an environment variable that is not set", hint)
+        raise InvalidValue(declared.place, "refers to an environment variable that is not set", hint)
     return declared.value.encode(errors="surrogateescape")
 
 
@@ -62,14 +62,16 @@ def _read_file(path: Path, declared: Declared) -> bytes:
     try:
         mode = path.stat().st_mode
         if stat.S_ISDIR(mode):
-            raise Wrong(declared.place, f"{path} is a directory", instead)
+            raise InvalidValue(declared.place, f"{path} is a directory", instead)
         if not stat.S_ISREG(mode) and str(path) != os.devnull:
-            raise Wrong(declared.place, f"{path} is not a regular file", "Specify a regular file, or use 'environment'")
+            raise InvalidValue(
+                declared.place, f"{path} is not a regular file", "Specify a regular file, or use 'environment'"
+            )
         with path.open("rb") as file:
             data = file.read(VALUE_BYTES_MAX + 1)
     except OSError as error:
         reason = f"the file {path} cannot be read: {error.strerror}"
-        raise Wrong(declared.place, reason, "The file must be on the machine that runs 'gary deploy'") from error
+        raise InvalidValue(declared.place, reason, "The file must be on the machine that runs 'gary deploy'") from error
     if len(data) > VALUE_BYTES_MAX:
-        raise Wrong(declared.place, f"the file {path} is larger than {format_size(VALUE_BYTES_MAX)}", instead)
+        raise InvalidValue(declared.place, f"the file {path} is larger than {format_size(VALUE_BYTES_MAX)}", instead)
     return data

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 from gary.compose import values
 
 LIMIT_VARIABLE: Final = "GARY_FILES_MAX"

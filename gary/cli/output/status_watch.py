@@ -11,7 +11,7 @@ from rich.live import Live
 from rich.text import Text
 
 from gary.cli.client import Answer
-from gary.cli.exits import AgentUnreachable
+from gary.cli.exit_codes import AgentUnreachable
 from gary.cli.output.deploy_progress import progress_page
 from gary.cli.output.status import status_page
 from gary.cli.terminal import print_json, show

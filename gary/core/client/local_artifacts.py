@@ -11,7 +11,7 @@ from gary.formats import PINS, last_version_without
 from gary.identity import NodeId
 from gary.spec import Pin, SpecError, limits, pin_from_json, pin_to_json
 from gary.spec.readers import Record, instance_of, integer, list_of, map_of, matching, text
-from gary.transfer.base import Blob, Content, Image, Login, Ticket
+from gary.transfer.base import Blob, Content, Image, RegistryCredentials, Ticket
 
 Upload = Callable[[NodeId, Ticket, Content], None]
 """Uploads the content to a node's transfer worker, and returns when it is complete. Raises ``CommandError``."""
@@ -28,7 +28,7 @@ class LocalArtifacts:
 
     upload: Upload
     progress: Callable[[str], None]
-    logins: Mapping[str, Login] = field(default_factory=dict)
+    logins: Mapping[str, RegistryCredentials] = field(default_factory=dict)
     at_hand: Mapping[str, Pin] = field(default_factory=dict)
     built: frozenset[str] = frozenset()
     blobs: tuple[Blob, ...] = ()
@@ -42,7 +42,7 @@ class LocalArtifacts:
             "blobs": [content_out(blob) for blob in self.blobs],
         }
 
-    def check_can_stay(self) -> None:
+    def check_no_upload_needed(self) -> None:
         """Raise ``CommandError`` if the deploy needs an upload. Called when the cluster is too old for uploads."""
         if self.built or self.blobs:
             raise not_upgraded(self.built)

@@ -30,11 +30,11 @@ if TYPE_CHECKING:
     from gary.core.trust.keys import KeyPair
 
 HELLO_WAIT_S = 3.0
-ORDER_WAIT_S = 30.0
+COMMAND_TIMEOUT_S = 30.0
 DEPLOY = "deploy"
 RESOLVE = "resolve"
 """``DEPLOY`` and ``RESOLVE`` are the only operations that work on a deployment that does not exist yet."""
-CLUSTER_ORDERS = ("expel", "rotate", "admit")
+CLUSTER_COMMANDS = ("expel", "rotate", "admit")
 TRY_NEXT_NODE_ON = (ErrorCode.UNAVAILABLE, ErrorCode.NOT_FOUND, ErrorCode.ELSEWHERE)
 """Errors after which the next node is tried. For example, a node may not have received a new CA key yet."""
 
@@ -134,7 +134,7 @@ class Operator:
             same = [holder for holder in found.get("holders", ()) if holder.get("node") == resolved.get("node")]
             found = {**found, "holders": same} if same else found
         else:
-            cargo.check_can_stay()
+            cargo.check_no_upload_needed()
         spec, notes, present = self._with_networks(spec, is_planned=bool(arguments.get("dry_run")))
         *_, answer = self._run_deploy_step(found, DEPLOY, app, name, {**arguments, "spec": spec})
         pinned = {entry["image"]: entry["pin"]["origin"] for entry in spec["services"].values() if "pin" in entry}
@@ -155,7 +155,7 @@ class Operator:
             yield from self._ask(operation, arguments)
             return
         except CommandError as error:
-            if error.code is not ErrorCode.ELSEWHERE or operation not in CLUSTER_ORDERS:
+            if error.code is not ErrorCode.ELSEWHERE or operation not in CLUSTER_COMMANDS:
                 raise
             found = error.details
         yield from self._send_to_any(found, operation, "", "", arguments)
@@ -346,7 +346,7 @@ class Operator:
                 return error  # After any error here, the node has not proved that it is a member.
         has_begun = False
         try:
-            for item in self._send(holder, operation, deployment, arguments, ORDER_WAIT_S):
+            for item in self._send(holder, operation, deployment, arguments, COMMAND_TIMEOUT_S):
                 has_begun = True
                 yield item
         except CommandError as error:
@@ -378,10 +378,10 @@ class Operator:
     def _send(
         self, holder: Holder, operation: str, deployment: str, arguments: Mapping[str, Any], wait_s: float
     ) -> Iterator[Mapping[str, Any]]:
-        from gary.core.trust.envelope import BadEnvelope, write_order
+        from gary.core.trust.envelope import BadEnvelope, sign_command
 
         try:
-            sent = write_order(
+            sent = sign_command(
                 self.key,
                 holder.key,
                 deployment=deployment,

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 
 from gary.core.advertisements import PROTOCOL
-from gary.core.commands import views
+from gary.core.commands import status_output
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.node_names import NAMED_MAX, listed
-from gary.core.commands.release_data import check_that_nothing_stays_behind, release, slots_at_home
+from gary.core.commands.release_data import check_no_data_left_behind, release, slots_with_data_on
 from gary.core.commands.scatter_gather import gather
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.placement import AvailableResources
@@ -108,7 +108,7 @@ class ClusterCommands:
         if token is None:
             here.join(peer)
         else:
-            here.trust.applicant.enter(token, addresses, self._on_admitted, self._on_rejected, self._on_unreachable)
+            here.trust.join_client.enter(token, addresses, self._on_admitted, self._on_rejected, self._on_unreachable)
 
     def _token(self, command: Command) -> Token | None:
         given = command.arguments.get("token")
@@ -139,7 +139,7 @@ class ClusterCommands:
         is_peer = token is None and any(m.address == peer and m.status is not Status.LEFT for m in here.swim.members())
         # An unreachable peer may have a new address. Without a token, only a node of the same cluster accepts the join.
         seeks_peer = token is None and any(node not in here.cluster.alive for node in here.enrolment.peers)
-        obstacle = None if is_peer or seeks_peer else here.why_not_join()
+        obstacle = None if is_peer or seeks_peer else here.join_error()
         if obstacle is not None:
             raise obstacle
 
@@ -237,12 +237,12 @@ class ClusterCommands:
         Without ``--abandon-data``, raise ``CommandError`` instead if there are any such replicas.
         """
         here = self._node
-        if not command.says("abandon_data"):
-            check_that_nothing_stays_behind(here.deployments.values(), here.node)
+        if not command.has_flag("abandon_data"):
+            check_no_data_left_behind(here.deployments.values(), here.node)
             return
         for deployment in here.deployments.values():
             draft = deployment.document.draft()
-            for slot in slots_at_home(deployment, here.node):
+            for slot in slots_with_data_on(deployment, here.node):
                 release(draft, deployment.state, slot)
                 here.events.tell(
                     "leave", "the replica's data is left behind on this host", deployment=deployment.name, slot=slot
@@ -279,7 +279,7 @@ class ClusterCommands:
         if here.deployments:
             slots, documents = len(self._promises()), len(here.deployments)
             if not slots and any(
-                item.is_held for id in here.deployments for item in here.supply.stock(id).items.values()
+                item.is_held for id in here.deployments for item in here.supply.content_of(id).items.values()
             ):
                 return f"{_count(documents, 'deployment')} with images to hand over"
             return f"{_count(slots, 'replica')} and {_count(documents, 'deployment')} to hand over"
@@ -324,9 +324,9 @@ class ClusterCommands:
         own = {here.node: {"declined": deployment.recruitment.missing_report(slots)}}
 
         def answered(answers: Mapping[NodeId, Json]) -> None:
-            reports = {**own, **{node: views.reported(answer) for node, answer in answers.items()}}
+            reports = {**own, **{node: status_output.validate_report(answer) for node, answer in answers.items()}}
             for slot in slots:
-                refusals = sorted(views.refusals(slot, reports).items())
+                refusals = sorted(status_output.refusals(slot, reports).items())
                 if refusals:
                     done(f"; no node can take {slot}: {', '.join(f'{reason} ({count})' for reason, count in refusals)}")
                     return

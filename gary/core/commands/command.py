@@ -47,7 +47,7 @@ class Command:
         name = spec.get("name") if isinstance(spec, dict) else self.arguments.get("app")
         return name if isinstance(name, str) and _is_text(name) else ""
 
-    def says(self, key: str) -> bool:
+    def has_flag(self, key: str) -> bool:
         """Whether the boolean argument ``key`` is true."""
         return self.arguments.get(key) is True
 

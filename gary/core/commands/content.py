@@ -37,10 +37,10 @@ class ContentCommands:
         keys = command.arguments.get("keys")
         if not isinstance(keys, list):
             raise CommandError(ErrorCode.BAD_REQUEST, "missing or invalid argument 'keys': expected a list")
-        stock = self._node.supply.stock(deployment.id)
-        if command.says("recount"):
-            stock.doubt_copies()
-        items = {key: item for key, item in stock.items.items() if key in keys}
+        content = self._node.supply.content_of(deployment.id)
+        if command.has_flag("recount"):
+            content.recount_copies()
+        items = {key: item for key, item in content.items.items() if key in keys}
         answer: Json = {}
 
         def seen(key: str) -> None:
@@ -55,7 +55,7 @@ class ContentCommands:
 
     def ticket(self, command: Command, deployment: Deployment) -> None:
         """Reply with a ticket that lets the requesting peer download one image or file from this node."""
-        item = self._node.supply.stock(deployment.id).items.get(command.text("key"))
+        item = self._node.supply.content_of(deployment.id).items.get(command.text("key"))
         if item is None or not item.can_be_fetched:
             raise CommandError(ErrorCode.NOT_FOUND, "this node does not have the requested image or file")
         before = item.enqueue(command.asker)
@@ -70,13 +70,13 @@ class ContentCommands:
         )
 
 
-def report(stock: DeploymentContent) -> Json:
+def report(content: DeploymentContent) -> Json:
     """Return the state of this node's images and large files for a status report.
 
     Also refreshes the progress of running downloads, for the next report.
     """
     by_key: Json = {}
-    for key, item in stock.items.items():
+    for key, item in content.items.items():
         stored_bytes = 0 if item.presence is None else item.presence.stored_bytes
         by_key[key] = {"held": item.is_held, "stored_bytes": stored_bytes, "reason": item.trouble}
         if item.presence is not None and item.presence.engine_id:

@@ -11,18 +11,18 @@ from gary.core.commands.node_names import listed
 from gary.core.deployments.placement import (
     AvailableResources,
     case_mismatches,
+    is_suitable,
     objection,
     refusal,
     requirement,
-    suits,
     unmet_constraint,
 )
 from gary.spec import Mode, Partition, Service, Spec
-from gary.spec.data import FILE, TREE, is_seeded
-from gary.spec.files import written
+from gary.spec.files import shown_path
+from gary.spec.host_data import FILE, TREE, has_initial_contents
 
 
-def room_at_best(profile: Profile, kept: Iterable[Service]) -> AvailableResources:
+def max_free_capacity(profile: Profile, kept: Iterable[Service]) -> AvailableResources:
     """Return the most free capacity that a node could have if one replica of each service in ``kept`` were stopped.
 
     Nodes round down the capacity that they advertise. This rounds it up again, to avoid false warnings.
@@ -39,7 +39,7 @@ def room_at_best(profile: Profile, kept: Iterable[Service]) -> AvailableResource
     )
 
 
-def too_many(spec: Spec, rooms: Sequence[AvailableResources]) -> list[str]:
+def capacity_warnings(spec: Spec, rooms: Sequence[AvailableResources]) -> list[str]:
     """Return a warning for each service whose replicas would not fit even if it had all the capacity in ``rooms``.
 
     For a global service, warn about each node that matches its constraints but cannot run it.
@@ -93,7 +93,7 @@ def _limit(service: Service, room: AvailableResources) -> tuple[int, str]:
     return min(limits)
 
 
-def immovable(spec: Spec, rooms: Sequence[AvailableResources]) -> list[str]:
+def failover_warnings(spec: Spec, rooms: Sequence[AvailableResources]) -> list[str]:
     """Return a warning for each service that cannot fail over to another host if its host goes down."""
     new = {directory.path for directory in spec.new_directories}
     bindings = {service.name: _why_bound_to_host(service, rooms, new) for service in _replicated(spec)}
@@ -115,7 +115,7 @@ def _why_bound_to_host(service: Service, rooms: Sequence[AvailableResources], ne
     fitting = [room.name for room in rooms if unmet_constraint(service.constraints, room) is None]
     if service.constraints and len(fitting) == 1:
         return f"only {fitting[0]} matches its placement constraints"
-    taking = [room.name for room in rooms if suits(service, room, is_kept=False)]
+    taking = [room.name for room in rooms if is_suitable(service, room, is_running_there=False)]
     return f"only {taking[0]} can run it" if len(taking) == 1 < len(fitting) else ""
 
 
@@ -125,9 +125,9 @@ def _why_bound_by_data(service: Service, new: Set[str]) -> str:
     Many Compose files mount configuration without ``:ro``, and Gary has to treat such a mount as data.
     """
     sources = specs.sources(service)
-    uploaded = {mount.source: mount for mount in service.mounts if is_seeded(service, mount)}
+    uploaded = {mount.source: mount for mount in service.mounts if has_initial_contents(service, mount)}
     files, trees = (
-        [written(mount.beside) for _, mount in sorted(uploaded.items()) if mount.imprint.startswith(kind)]
+        [shown_path(mount.beside) for _, mount in sorted(uploaded.items()) if mount.imprint.startswith(kind)]
         for kind in (FILE, TREE)
     )
     data = [source for source in sources if source not in uploaded or not uploaded[source].imprint.startswith(FILE)]

@@ -9,22 +9,28 @@ from functools import partial
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import deploy_warnings, networks, updates, views
+from gary.core.commands import deploy_warnings, networks, status_output, updates
 from gary.core.commands.command import Command, Json
 from gary.core.commands.lookup import DeploymentLookup
-from gary.core.commands.mounts.carry_over import former_sources, seeds_of, with_host_paths, with_sources
+from gary.core.commands.mounts.carry_over import former_sources, with_host_paths, with_sources, writable_relative_mounts
 from gary.core.commands.mounts.host_paths import host_paths_to_search, with_new_directories
-from gary.core.commands.mounts.initial_contents import Hosts, Seeding, seeded, tell_of_host_paths, to_search
-from gary.core.commands.mounts.path_search import Found, PathSearch
+from gary.core.commands.mounts.initial_contents import (
+    Hosts,
+    MountPlan,
+    plan_initial_contents,
+    relative_mounts_to_search,
+    report_host_paths,
+)
+from gary.core.commands.mounts.path_search import PathSearch, PathSearchResult
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.node_names import listed
-from gary.core.commands.operators import credential_in
+from gary.core.commands.operators import parse_credential
 from gary.core.commands.preconditions import check_not_expelled
-from gary.core.commands.release_data import notes_on
+from gary.core.commands.release_data import unshared_data_notes
 from gary.core.deployments.assignment import resilience
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.home_nodes import HEARSAY, HOMES_SINCE
+from gary.core.deployments.home_nodes import GUESSED_TURN, HOMES_SINCE
 from gary.core.deployments.new_directories import without_used_directories
 from gary.core.deployments.pending_deploy import PendingDeploy
 from gary.core.deployments.state import Move, Promise, State
@@ -34,10 +40,10 @@ from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, Generation, NodeId, next_clock, service_of
 from gary.reasons import ReasonCode
 from gary.spec import Mode, Mount, Spec, SpecError
-from gary.spec.data import FILE, TREE
-from gary.spec.files import written
+from gary.spec.files import shown_path
 from gary.spec.formats import NEW_DIRECTORIES_SINCE
-from gary.spec.pinning import with_followers, with_pins_of
+from gary.spec.host_data import FILE, TREE
+from gary.spec.pinning import with_pins_of, with_restart_dependents
 from gary.spec.revisions import with_versions_of
 
 DURABLE_WAIT_S = 20.0
@@ -68,7 +74,9 @@ class DeploymentCommands:
         """Update a deployment, for an operator whose signed command was relayed through another node."""
         self._deploy(self._spec(command, deployment), deployment, command)
 
-    def _deploy(self, given: Spec, deployment: Deployment | None, command: Command, found: Found | None = None) -> None:
+    def _deploy(
+        self, given: Spec, deployment: Deployment | None, command: Command, found: PathSearchResult | None = None
+    ) -> None:
         """Plan the bind mounts of the spec, then create or update the deployment.
 
         ``found`` is what the hosts have at the mounted paths. If it is None and those paths matter, the hosts are
@@ -77,25 +85,25 @@ class DeploymentCommands:
         id, spec = self._lookup.id_of(given.name), given
         state = State() if deployment is None else deployment.state
         if deployment is not None:
-            check_succession(deployment, spec, command)
+            check_name_available(deployment, spec, command)
             spec = with_sources(spec, former_sources(state, spec), state.spec)
             spec = with_host_paths(state, spec, partial(self._with_carried_over, state))
-        is_dry_run, may_create = command.says("dry_run"), self._node.upgrade.settled >= NEW_DIRECTORIES_SINCE
+        is_dry_run, may_create = command.has_flag("dry_run"), self._node.upgrade.settled >= NEW_DIRECTORIES_SINCE
         absolute = host_paths_to_search(state, spec, is_dry_run=is_dry_run) if may_create else []
-        if found is None and (mounts := to_search(state.spec, spec) + absolute):
+        if found is None and (mounts := relative_mounts_to_search(state.spec, spec) + absolute):
             _check_contents_included(mounts, command)
             done = partial(self._on_search_done, given, state.effective, command)
             PathSearch(self._node, id, spec, mounts, done).begin(self._nodes_to_search(state, mounts))
             return
-        seeding = Seeding()
-        if seeds_of(spec):
-            spec, seeding = seeded(state, spec, found or Found(), self._hosts(id, command))
+        seeding = MountPlan()
+        if writable_relative_mounts(spec):
+            spec, seeding = plan_initial_contents(state, spec, found or PathSearchResult(), self._hosts(id, command))
         if absolute and found is not None:
             hosts = self._hosts(id, command)
             spec = with_new_directories(state, spec, found, hosts, seeding, is_dry_run=is_dry_run)
         else:
             spec = replace(spec, new_directories=())
-        tell_of_host_paths(state, given, spec, seeding)
+        report_host_paths(state, given, spec, seeding)
         if deployment is None:
             self._create(id, self._with_carried_over(state, spec), command, seeding)
         else:
@@ -123,12 +131,12 @@ class DeploymentCommands:
 
         A path that is new to the deployment could be on any host. For known paths, only its members are searched.
         """
-        cluster, known = self._node.cluster, seeds_of(state.spec)
+        cluster, known = self._node.cluster, writable_relative_mounts(state.spec)
         nodes = state.holders if all(mount.beside in known for mount in mounts) else sorted(cluster.alive)
         others = (node for node in nodes if node != self._node.node and node in cluster.alive)
         return [node for node in others if cluster.reads(node) >= HOMES_SINCE]
 
-    def _on_search_done(self, spec: Spec, before: Generation | None, command: Command, found: Found) -> None:
+    def _on_search_done(self, spec: Spec, before: Generation | None, command: Command, found: PathSearchResult) -> None:
         if command.responder.is_cancelled:
             return
         try:
@@ -149,11 +157,11 @@ class DeploymentCommands:
         rooms = {node: room for node in cluster.alive if (room := cluster.room(node)) is not None}
         have_homes = bool(cluster.owners(id) or here.retained_data.of(id))
         others = {node: cluster.room(node) for node in (*cluster.alive, *cluster.away()) if node not in rooms}
-        given_at = "" if command.operator else here.node
-        return Hosts(rooms, cluster.display_name, cluster.away(), given_at, have_homes, others)
+        client_node = "" if command.operator else here.node
+        return Hosts(rooms, cluster.display_name, cluster.away(), client_node, have_homes, others)
 
     def _spec(self, command: Command, deployment: Deployment | None = None) -> Spec:
-        spec = spec_in(command, deployment)
+        spec = parse_spec(command, deployment)
         nodes = len(self._node.cluster.alive)
         if any(service.mode is Mode.GLOBAL for service in spec.services) and nodes > MEMBERS_MAX:
             message = f"cannot deploy a global service to {nodes} nodes: a deployment can span at most {MEMBERS_MAX}"
@@ -161,7 +169,7 @@ class DeploymentCommands:
                 ErrorCode.REFUSED, message, "use a replicated service, or constraints that match fewer nodes"
             )
         for network in spec.networks:
-            if network.external_name and not network.key and not command.says("dry_run"):
+            if network.external_name and not network.key and not command.has_flag("dry_run"):
                 message = f"invalid spec: missing the key of the shared network {network.external_name!r}"
                 hint = f"use 'gary deploy', or get the key from /v1/deployments/{network.external_name}/network"
                 raise CommandError(ErrorCode.BAD_REQUEST, message, hint)
@@ -182,7 +190,7 @@ class DeploymentCommands:
             spec = specs.scaled(deployment.state.spec, counts)
         except SpecError as error:
             raise CommandError(ErrorCode.BAD_REQUEST, str(error), "'gary status' lists the services") from error
-        self._write(deployment, spec, command, Seeding())
+        self._write(deployment, spec, command, MountPlan())
 
     def restart(self, command: Command, deployment: Deployment) -> None:
         """Replace the containers of one service, or of all services except finished jobs, like a rolling update."""
@@ -203,15 +211,15 @@ class DeploymentCommands:
             raise CommandError(ErrorCode.CONFLICT, f"cannot restart {state.name}: it has no running services", hint)
         with _refusing_bad_specs():
             spec = specs.restarted(
-                state.spec, with_followers(state.spec, names), self._node.random_hex(MARK_SIZE_BYTES)
+                state.spec, with_restart_dependents(state.spec, names), self._node.random_hex(MARK_SIZE_BYTES)
             )
             specs.encode(spec)
-        self._write(deployment, spec, command, Seeding())
+        self._write(deployment, spec, command, MountPlan())
 
     def remove(self, command: Command, deployment: Deployment) -> None:
         check_not_expelled(self._node)
         name, state = deployment.name, deployment.state
-        present = len(views.present_guests(state, deployment.view()))
+        present = len(status_output.attached_containers(state, deployment.view()))
         if present:
             containers = f"{present} container{'s' if present > 1 else ''}"
             message = f"cannot remove network {name!r}: it is in use by {containers}"
@@ -240,7 +248,7 @@ class DeploymentCommands:
 
     # Writing a new generation. It is sent to other nodes only after it is on disk.
 
-    def _create(self, id: DeploymentId, spec: Spec, command: Command, seeding: Seeding) -> None:
+    def _create(self, id: DeploymentId, spec: Spec, command: Command, seeding: MountPlan) -> None:
         """Create a new deployment, with this node as its first member."""
         here, now = self._node, self._node.clock.now
         self._check_downgrade_possible(spec, formats.FIRST, command)
@@ -249,7 +257,7 @@ class DeploymentCommands:
         planned["warnings"] = self._warnings(spec, None, command)
         planned["notes"] += self._notes_on_unreachable_data(id)
         _add_mount_notes(seeding, planned)
-        if command.says("dry_run"):
+        if command.has_flag("dry_run"):
             command.responder.end(planned)
             return
         check_not_expelled(self._node)
@@ -257,7 +265,7 @@ class DeploymentCommands:
             raise CommandError(
                 ErrorCode.REFUSED, "cannot deploy: this node is leaving the cluster", "deploy through another node"
             )
-        operator = credential_in(command) if command.arguments.get("operator") else None
+        operator = parse_credential(command) if command.arguments.get("operator") else None
         document = self._first_document(id, spec, operator, seeding)
         change = document.replica.heads()[0]
         deployment = here.adopt(id, document)
@@ -282,13 +290,15 @@ class DeploymentCommands:
         for node in sorted(cluster.alive):
             if (profile := cluster.profile(node)) is not None:
                 kept = () if state is None else map(state.promised, state.promises_of(node))
-                rooms.append(deploy_warnings.room_at_best(profile, filter(None, kept)))
-        warnings = deploy_warnings.too_many(spec, rooms) if len(rooms) == len(cluster.alive) else []
+                rooms.append(deploy_warnings.max_free_capacity(profile, filter(None, kept)))
+        warnings = deploy_warnings.capacity_warnings(spec, rooms) if len(rooms) == len(cluster.alive) else []
         if command.operation != "scale":
             warnings += updates.warnings(None if state is None else state.spec, spec)
-        return warnings + (deploy_warnings.immovable(spec, rooms) if command.operation == "deploy" else [])
+        return warnings + (deploy_warnings.failover_warnings(spec, rooms) if command.operation == "deploy" else [])
 
-    def _first_document(self, id: DeploymentId, spec: Spec, operator: Credential | None, seeding: Seeding) -> Document:
+    def _first_document(
+        self, id: DeploymentId, spec: Spec, operator: Credential | None, seeding: MountPlan
+    ) -> Document:
         """Create the document of a new deployment, with its first spec and this node as the only member.
 
         ``operator``, if given, is granted access to the deployment.
@@ -297,7 +307,7 @@ class DeploymentCommands:
         document = here.blank_document()
         draft = document.draft()
         for instance in here.tombstones.instances(id):
-            draft.remove(instance, is_hearsay=True)
+            draft.remove(instance, is_second_hand=True)
         generation = Generation(here.random_hex(INSTANCE_SIZE_BYTES), next_clock(here.clock.wall_s(), 0), here.node)
         if here.upgrade.settled > formats.FIRST:
             draft.raise_format(here.upgrade.settled)
@@ -323,7 +333,7 @@ class DeploymentCommands:
             )
         ]
 
-    def _write(self, deployment: Deployment, spec: Spec, command: Command, seeding: Seeding) -> None:
+    def _write(self, deployment: Deployment, spec: Spec, command: Command, seeding: MountPlan) -> None:
         """Save ``spec`` as the deployment's next generation (version), unless nothing changed or this is a dry run."""
         here, state, now, responder = self._node, deployment.state, self._node.clock.now, command.responder
         assert state.spec is not None
@@ -338,7 +348,7 @@ class DeploymentCommands:
         planned["replicas_before"] = {service.name: service.replicas for service in state.spec.services}
         _add_mount_notes(seeding, planned)
         self._check_downgrade_possible(spec, state.format, command)
-        if command.says("dry_run") or not is_new:
+        if command.has_flag("dry_run") or not is_new:
             responder.end(planned)
             return
         check_not_expelled(self._node)
@@ -360,13 +370,13 @@ class DeploymentCommands:
         _record_home_nodes(seeding, draft)
         change = deployment.write(draft, now)
         here.events.tell("deploy", f"generation {number} was deployed by {here.settings.name}", deployment=spec.name)
-        self._answer_when_durable(deployment, change, {**planned, "stamp": views.stamp(generation)}, responder)
+        self._answer_when_durable(deployment, change, {**planned, "stamp": status_output.stamp(generation)}, responder)
         deployment.evaluate(now)
 
     def _check_downgrade_possible(self, spec: Spec, format: int, command: Command) -> None:
         """Raise ``CommandError`` if ``spec`` would prevent a downgrade of Gary, unless ``--no-way-back`` was given."""
         usable = max(format, self._node.upgrade.settled)
-        if specs.needed_format(spec) <= usable or command.says("no_way_back"):
+        if specs.needed_format(spec) <= usable or command.has_flag("no_way_back"):
             return
         entries, older = ", ".join(specs.needs(spec, usable)), formats.last_version_without(usable + 1)
         message = f"cannot use {entries}: not supported by Gary {older}, and the upgrade is not finished"
@@ -382,7 +392,7 @@ class DeploymentCommands:
             return max(1, resilience(deployment.state, deployment.view()))
 
         def late(now: float) -> None:
-            deployment.replication.wait_no_longer(durable)
+            deployment.replication.cancel_wait(durable)
             message = f"the change is not saved on {enough()} nodes yet; this node keeps trying"
             hint = f"'gary status {deployment.name}' shows what is missing"
             if deployment.replication.failure:
@@ -398,7 +408,7 @@ class DeploymentCommands:
         deployment.replication.when_durable(change, enough, durable)
 
 
-def spec_in(command: Command, deployment: Deployment | None = None) -> Spec:
+def parse_spec(command: Command, deployment: Deployment | None = None) -> Spec:
     """Parse the spec in the command's arguments.
 
     Raises ``CommandError`` if the spec is invalid, or if ``deployment`` is given and has a different name.
@@ -416,7 +426,7 @@ def spec_in(command: Command, deployment: Deployment | None = None) -> Spec:
     return spec
 
 
-def check_succession(deployment: Deployment, spec: Spec, command: Command) -> None:
+def check_name_available(deployment: Deployment, spec: Spec, command: Command) -> None:
     """Raise ``CommandError`` if the name of ``spec`` is taken by a shared network or an unrelated application.
 
     An application is unrelated if it has no service name in common with ``spec``. ``--replace`` overrides that.
@@ -429,7 +439,7 @@ def check_succession(deployment: Deployment, spec: Spec, command: Command) -> No
         hint = "choose another name; 'gary ps' and 'gary network ls' list the names in use"
         raise CommandError(ErrorCode.NAME_TAKEN, message, hint)
     shared = {service.name for service in old.services} & {service.name for service in spec.services}
-    if not shared and not command.says("replace"):
+    if not shared and not command.has_flag("replace"):
         running = ", ".join(service.name for service in old.services)
         message = f"the name {spec.name!r} is taken by another application (its services: {running})"
         hint = "choose another name with --name; or add --replace, which stops and removes those services"
@@ -439,8 +449,8 @@ def check_succession(deployment: Deployment, spec: Spec, command: Command) -> No
 def _check_contents_included(mounts: Sequence[Mount], command: Command) -> None:
     """Raise ``CommandError`` if a bind mount has content on the user's machine that the deploy does not include."""
     for mount in mounts:
-        if mount.payload is None and mount.imprint.startswith((FILE, TREE)) and not command.says("dry_run"):
-            message = f"invalid spec: missing the contents of the bind mount {written(mount.beside)}"
+        if mount.payload is None and mount.imprint.startswith((FILE, TREE)) and not command.has_flag("dry_run"):
+            message = f"invalid spec: missing the contents of the bind mount {shown_path(mount.beside)}"
             raise CommandError(ErrorCode.BAD_REQUEST, message, "run 'gary deploy' again to upload the contents")
 
 
@@ -453,7 +463,7 @@ def _differs(old: Spec, new: Spec) -> bool:
     return replace(new, new_directories=old.new_directories) != old or not allowed.issubset(old.new_directories)
 
 
-def _add_mount_notes(seeding: Seeding, planned: Json) -> None:
+def _add_mount_notes(seeding: MountPlan, planned: Json) -> None:
     planned["notes"] += seeding.notes
     planned["warnings"] += seeding.warnings
     if seeding.needless:
@@ -462,9 +472,9 @@ def _add_mount_notes(seeding: Seeding, planned: Json) -> None:
         planned["host_paths"] = seeding.host_paths
 
 
-def _record_home_nodes(seeding: Seeding, draft: Draft) -> None:
+def _record_home_nodes(seeding: MountPlan, draft: Draft) -> None:
     for slot, node in sorted(seeding.homes.items()):
-        draft.move(Move(slot, HEARSAY, node))
+        draft.move(Move(slot, GUESSED_TURN, node))
 
 
 def _has_completed(state: State, promise: Promise) -> bool:
@@ -493,6 +503,6 @@ def _planned(name: str, id: DeploymentId, old: Spec | None, new: Spec) -> Json:
         "generation": 1,
         "created": old is None,
         "changes": changes,
-        "notes": notes_on(old, new),
+        "notes": unshared_data_notes(old, new),
         "durable_on": [],
     }

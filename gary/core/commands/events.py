@@ -57,7 +57,7 @@ class Events:
             found = own + [event for node, answer in answers.items() for event in _events_in(node, answer)]
             for event in sorted(found, key=lambda event: float(event["at"])):
                 command.responder.item(event)
-            if not command.says("follow"):
+            if not command.has_flag("follow"):
                 command.responder.end({})
                 return
             stream = self._streams.begin(command.responder, sources=1)
@@ -71,7 +71,7 @@ class Events:
     def local_events(self, command: Command) -> None:
         """Send a peer this node's past events, or with ``follow`` its new ones, omitting those the peer may not see."""
         app = str(command.arguments.get("app") or "")
-        if command.says("follow"):
+        if command.has_flag("follow"):
             self._follow(command.responder, command.asker, app)
             command.responder.item({})
         else:

@@ -28,16 +28,16 @@ def names(state: State) -> set[str]:
 
 def has_completed(state: State, promise: Promise) -> bool:
     """Whether the replica's container has exited successfully and will not be restarted."""
-    ending = state.ending(promise)
-    return promise.reason_code is ReasonCode.COMPLETED if ending is None else not ending.reason
+    status = state.terminal_status_of(promise)
+    return promise.reason_code is ReasonCode.COMPLETED if status is None else not status.reason
 
 
-def needs_no_keeper(state: State, assignment: SlotAssignment) -> bool:
+def is_completed_and_unassigned(state: State, assignment: SlotAssignment) -> bool:
     """Whether the slot is unassigned only because it has completed, and it has no data on an unreachable host."""
-    ending = state.last_endings.get(assignment.slot)
-    if ending is None or assignment.holder is not None or assignment.held or state.has_data(assignment.slot):
+    status = state.last_terminal_statuses.get(assignment.slot)
+    if status is None or assignment.holder is not None or assignment.held or state.has_data(assignment.slot):
         return False
-    return state.has_completed(assignment.slot, ending.node)
+    return state.has_completed(assignment.slot, status.node)
 
 
 def exited(state: State, situation: Iterable[SlotAssignment]) -> list[Slot]:
@@ -47,7 +47,7 @@ def exited(state: State, situation: Iterable[SlotAssignment]) -> list[Slot]:
         assignment.slot
         for assignment in situation
         if service_of(assignment.slot) not in declared
-        if needs_no_keeper(state, assignment)
+        if is_completed_and_unassigned(state, assignment)
         or (assignment.holder is not None and has_completed(state, assignment.holder))
     ]
 
@@ -64,7 +64,7 @@ def hint(state: State, promise: Promise) -> str:
 def progress(state: State, assignment: SlotAssignment, jobs: set[str]) -> Json:
     """Return the ``job`` and ``exit_code`` status fields of a slot, if any. ``jobs`` names the job services."""
     promise = assignment.holder
-    if needs_no_keeper(state, assignment) or (promise is not None and has_completed(state, promise)):
+    if is_completed_and_unassigned(state, assignment) or (promise is not None and has_completed(state, promise)):
         return {"job": "completed", "exit_code": 0}
     if promise is None or service_of(promise.slot) not in jobs:
         return {}
@@ -73,4 +73,7 @@ def progress(state: State, assignment: SlotAssignment, jobs: set[str]) -> Json:
     # A failure from an earlier generation is about to be retried.
     if promise.state is not PromiseState.FAILING or promise.generation != state.effective:
         return {}
-    return {"job": "failed" if state.ending(promise) else "failing", "exit_code": exit_code_of(promise.reason)}
+    return {
+        "job": "failed" if state.terminal_status_of(promise) else "failing",
+        "exit_code": exit_code_of(promise.reason),
+    }

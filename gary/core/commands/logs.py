@@ -68,10 +68,10 @@ class Logs:
         self._outputs: dict[int, _Output] = {}
 
     def logs(self, command: Command, deployment: Deployment) -> None:
-        if command.says("previous"):
+        if command.has_flag("previous"):
             self._previous(command, deployment)
             return
-        kept = (promise for promises in deployment.state.standing.values() for promise in promises)
+        kept = (promise for promises in deployment.state.active_promises.values() for promise in promises)
         if not any(
             promise.node in self._node.cluster.alive and _is_asked_for(promise.slot, command) for promise in kept
         ):
@@ -84,7 +84,7 @@ class Logs:
 
     def local_logs(self, command: Command, deployment: Deployment) -> None:
         """Stream the logs of this node's containers to another member of the deployment."""
-        if command.says("follow"):
+        if command.has_flag("follow"):
             command.responder.item({})
         self._begin(command, deployment, is_everywhere=False)
 
@@ -95,7 +95,7 @@ class Logs:
         stream.is_paced = True
         responder = command.responder
         # Batches arrive so fast that a reader without flow control would lose most of them.
-        if command.says(BATCHES) and isinstance(responder, RemoteResponder) and responder.is_paced:
+        if command.has_flag(BATCHES) and isinstance(responder, RemoteResponder) and responder.is_paced:
             stream.packer = Packer()
             # An empty batch keeps the request from timing out if the engine is slow.
             responder.item(stream.packer.take())
@@ -114,7 +114,7 @@ class Logs:
             self._streams.cancel(responder)
             self.cancel(responder)
             return
-        if is_there and reading.command.says("follow"):
+        if is_there and reading.command.has_flag("follow"):
             self._node.clock.after(POLL_S, lambda now: self._poll(reading))
         else:
             self._streams.close(reading.stream)
@@ -156,7 +156,7 @@ class Logs:
             runs[container.id] = container.started_at_s
             reading.stream.open += 1
             self._outputs[number] = _Output(reading.stream, slot)
-            here.emit([ReadLogs(number, runtime, container.id, command.says("follow"), tail, since_s)])
+            here.emit([ReadLogs(number, runtime, container.id, command.has_flag("follow"), tail, since_s)])
 
     def _ask_members(self, reading: _LogSession, state: State) -> None:
         """Request container logs from the other members. A member that was asked before sends only new lines."""
@@ -181,7 +181,7 @@ class Logs:
             return
         name = self._node.cluster.display_name(node)
         notice = f"gary: some log lines are missing: {name} is not responding; see 'gary nodes'"
-        for slot, promises in sorted(deployment.state.standing.items()):
+        for slot, promises in sorted(deployment.state.active_promises.items()):
             if _is_asked_for(slot, reading.command) and any(promise.node == node for promise in promises):
                 reading.missed.add(node)
                 self._streams.put(reading.stream, {"slot": slot, "node_name": name, "stream": "stderr", "line": notice})

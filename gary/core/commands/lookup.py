@@ -11,7 +11,7 @@ from gary.core.deployments.removal import Removal
 from gary.errors import CommandError, ErrorCode
 from gary.identity import PSEUDONYM_MARK, DeploymentId, NodeId, service_of
 
-INTRODUCTIONS_S = 5.0
+ADVERTISEMENT_WAIT_S = 5.0
 """How long a command waits for newly started nodes to advertise their deployments."""
 
 
@@ -31,7 +31,7 @@ class DeploymentLookup:
         if found is None and id not in self._node.deployments:
             raise self.elsewhere(app, id)
         if found is None:
-            raise no_such(app)
+            raise no_such_deployment(app)
         return found
 
     def to_deploy(self, name: str) -> Deployment | None:
@@ -57,7 +57,7 @@ class DeploymentLookup:
         others = self._others(id)
         if id in self._node.deployments or any(node in cluster.alive for node in others):
             return False
-        is_starting = cluster.is_expecting_others(self._node.clock.now, INTRODUCTIONS_S)
+        is_starting = cluster.is_expecting_others(self._node.clock.now, ADVERTISEMENT_WAIT_S)
         return is_starting or any(cluster.profile(node) is None for node in cluster.alive)
 
     def held(self, id: DeploymentId) -> Deployment | None:
@@ -95,7 +95,7 @@ class DeploymentLookup:
         others = self._others(id)
         alive = [node for node in others if node in here.cluster.alive]
         if not others or (not alive and here.tombstones.instances(id)):
-            return no_such(app)
+            return no_such_deployment(app)
         if not alive:
             names = ", ".join(here.cluster.display_name(node) for node in others)
             message = f"{_named(app)} is stored only on unreachable nodes: {names}"
@@ -109,21 +109,21 @@ class DeploymentLookup:
             "the 'gary' CLI forwards commands automatically; other clients must send the command to one of those "
             "nodes in an encrypted envelope, relayed by this node"
         )
-        return CommandError(ErrorCode.ELSEWHERE, message, hint, self.whereabouts(id))
+        return CommandError(ErrorCode.ELSEWHERE, message, hint, self.locate(id))
 
-    def whereabouts(self, id: DeploymentId) -> Json:
-        """Return the live nodes that advertise the deployment, in the format of ``addressees``.
+    def locate(self, id: DeploymentId) -> Json:
+        """Return the live nodes that advertise the deployment, in the format of ``command_recipients``.
 
         ``removed`` is true if this node knows that the deployment was removed. Those nodes may not know it yet.
         """
-        holders = addressees(self._node, self._others(id))
+        holders = command_recipients(self._node, self._others(id))
         return {"deployment": id, "holders": holders, "removed": id in self._node.tombstones}
 
     def _others(self, id: DeploymentId) -> list[NodeId]:
         return [node for node in self._node.cluster.responsible(id) if node != self._node.node]
 
 
-def addressees(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Json]:
+def command_recipients(here: CommandedNode, nodes: Iterable[NodeId]) -> list[Json]:
     """Return the live ``nodes``, each with the public key and boot epoch needed to encrypt a command to it.
 
     Nodes with a newer Gary come first, since they may support more operations. Otherwise the order is random.
@@ -150,7 +150,7 @@ def _progress(removal: Removal) -> list[Json]:
     return [{"service": service, "waits_for": removal.awaited(service)} for service in services]
 
 
-def no_such(app: str) -> CommandError:
+def no_such_deployment(app: str) -> CommandError:
     called = "" if app.startswith(PSEUDONYM_MARK) else f" {app!r}"
     return CommandError(ErrorCode.NOT_FOUND, f"no such deployment{called}", "'gary ps' lists the deployments")
 

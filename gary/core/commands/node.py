@@ -93,7 +93,7 @@ class CommandedNode(Protocol):
     def settle(self, format: int) -> None:
         """Finish the cluster's upgrade to the data format version ``format``."""
 
-    def why_not_join(self) -> CommandError | None:
+    def join_error(self) -> CommandError | None:
         """Return the error that prevents this node from joining another cluster, or None if it can join."""
 
     def join(self, address: str) -> None:

@@ -17,7 +17,7 @@ def listed(names: Sequence[str], count_max: int = NAMED_MAX) -> str:
     return f"{', '.join(names[:count_max])}{more}"
 
 
-def node_called(wanted: str, names: Mapping[NodeId, str]) -> NodeId:
+def find_node(wanted: str, names: Mapping[NodeId, str]) -> NodeId:
     """Return the node whose name is ``wanted`` or whose ID starts with it. Raises ``CommandError`` unless exactly one
     matches.
     """

@@ -15,13 +15,13 @@ from gary.core.commands.events import Events
 from gary.core.commands.images.member_engines import ASK_ENGINE, MemberEngines
 from gary.core.commands.images.resolve import ResolveCommands
 from gary.core.commands.logs import Logs
-from gary.core.commands.lookup import INTRODUCTIONS_S, DeploymentLookup
+from gary.core.commands.lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
 from gary.core.commands.mounts.path_search import SEARCH_PATHS, answer_search
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.operators import OperatorCommands
 from gary.core.commands.preconditions import held_deployment, is_peer
 from gary.core.commands.previous_logs import LOCAL_PREVIOUS_LOGS, PreviousLogs
-from gary.core.commands.relays import ORDER, Relays
+from gary.core.commands.relays import SIGNED_COMMAND, Relays
 from gary.core.commands.release_data import DataCommands
 from gary.core.commands.secrets import SecretCommands
 from gary.core.commands.signed_commands import ClusterOperation, DeploymentOperation, SignedCommands, SignedOperations
@@ -136,7 +136,7 @@ class Commands:
     def local(self, number: int, operation: str, arguments: Mapping[str, Any]) -> None:
         """Run a command from this node's own API socket. The reply is emitted as ``Reply`` effects."""
         responder = self._local[number] = LocalResponder(self._node.emit, number)
-        until_s = self._node.clock.now + INTRODUCTIONS_S
+        until_s = self._node.clock.now + ADVERTISEMENT_WAIT_S
         self._answer(Command(operation, arguments, responder), partial(self._run_when_ready, until_s))
         self._local = {number: known for number, known in self._local.items() if not known.is_cancelled}
 
@@ -182,7 +182,7 @@ class Commands:
 
     def _run_for_peer(self, command: Command) -> None:
         responder = command.responder
-        if command.operation == ORDER:
+        if command.operation == SIGNED_COMMAND:
             assert isinstance(responder, RemoteResponder)
             self._signed_commands.carry_out(command.arguments.get("envelope"), responder)
         elif command.operation in self._for_any_node:

@@ -28,19 +28,19 @@ class OperatorCommands:
         assert state.effective is not None
         check_not_expelled(self._node)
         now, draft, instance = self._node.clock.now, deployment.document.draft(), state.effective.instance
-        if command.says("revoke"):
+        if command.has_flag("revoke"):
             key = _key(command.text("operator"))
             self._check_can_revoke(command, deployment, key)
             for granted_in, operator in state.grants:
                 if operator == key and granted_in not in state.removed:
                     draft.revoke(granted_in, key)
         else:
-            credential = credential_in(command)
+            credential = parse_credential(command)
             key = credential.key
             _check_grant_limits(deployment, key)
             draft.grant(instance, key, credential.watchword)
         self._node.events.tell("grant", f"{_past_tense(command)} the key {key.hex()}", deployment=deployment.name)
-        answer = {"name": deployment.name, "operator": key.hex(), "granted": not command.says("revoke")}
+        answer = {"name": deployment.name, "operator": key.hex(), "granted": not command.has_flag("revoke")}
         deployment.write(draft, now, lambda at: command.responder.end(answer))
         deployment.evaluate(now)
 
@@ -64,7 +64,7 @@ class OperatorCommands:
 
 
 def _past_tense(command: Command) -> str:
-    return "revoked" if command.says("revoke") else "granted"
+    return "revoked" if command.has_flag("revoke") else "granted"
 
 
 def _check_grant_limits(deployment: Deployment, key: bytes) -> None:
@@ -82,7 +82,7 @@ def _check_grant_limits(deployment: Deployment, key: bytes) -> None:
         raise CommandError(ErrorCode.REFUSED, message, hint)
 
 
-def credential_in(command: Command) -> Credential:
+def parse_credential(command: Command) -> Credential:
     """Parse the operator's public key and verification secret in the command. Raises ``CommandError`` if invalid."""
     try:
         return read_credential(command.text("operator"))

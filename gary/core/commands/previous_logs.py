@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from gary.core.commands import views
+from gary.core.commands import status_output
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.streams import AnswerStream, Streams
@@ -22,7 +22,7 @@ FAILURES_SINCE = 3
 """The first data format version whose nodes save the output of failed containers."""
 REPORTED_MAX = 5
 """The maximum number of failures in one node's status report. The most recent ones are included."""
-_ITEM: Json = {**views.FAILURE, "node_name": str, "lines": [{"stream": str, "line": str}]}
+_ITEM: Json = {**status_output.FAILURE, "node_name": str, "lines": [{"stream": str, "line": str}]}
 
 
 def unresolved(here: CommandedNode, deployment: Deployment) -> list[Json]:
@@ -36,7 +36,7 @@ def _is_unresolved(state: State, node: NodeId, slot: Slot, failure: Failure) -> 
     service = service_of(slot)
     if state.effective is None:
         return False
-    rollback = state.gone_back.get(service)
+    rollback = state.rolled_back.get(service)
     if rollback is not None and failure.fingerprint == state.fingerprints.get((rollback.origin, service)):
         return True
     promise = state.promise(node, slot)
@@ -78,7 +78,7 @@ class PreviousLogs:
 
     def of_all(self, command: Command, deployment: Deployment) -> None:
         here, state = self._node, deployment.state
-        if command.says("follow"):
+        if command.has_flag("follow"):
             raise CommandError(
                 ErrorCode.BAD_REQUEST,
                 "cannot follow previous logs: they no longer change",
@@ -124,4 +124,4 @@ class PreviousLogs:
 
 def _item_from(item: Mapping[str, Any]) -> Json | None:
     """Validate a failed container's log that another node sent. Return None if it is malformed."""
-    return views.reported(item, {**_ITEM, "lost": int}) or None
+    return status_output.validate_report(item, {**_ITEM, "lost": int}) or None

@@ -13,7 +13,7 @@ from gary.core.requests import WINDOW, Responder
 from gary.core.trust.envelope import ENVELOPE_SIZE_BYTES_MAX
 from gary.errors import CommandError, ErrorCode
 
-ORDER = "order"
+SIGNED_COMMAND = "order"
 """The operation name of a request that carries an encrypted, signed command."""
 RELAY_WAIT_S = 30.0
 
@@ -44,7 +44,7 @@ class Relays:
 
         request = here.requests.ask(
             node,
-            ORDER,
+            SIGNED_COMMAND,
             {"envelope": _envelope(command)},
             here.clock.now,
             timeout_s=float(wait_s) if isinstance(wait_s, int | float) else RELAY_WAIT_S,

@@ -8,7 +8,7 @@ from gary import formats
 from gary import spec as specs
 from gary.core.commands.command import Command, Json
 from gary.core.commands.node import CommandedNode
-from gary.core.commands.node_names import listed, node_called
+from gary.core.commands.node_names import find_node, listed
 from gary.core.commands.preconditions import check_not_expelled
 from gary.core.deployments.assignment import SlotAssignment, is_believed_healthy
 from gary.core.deployments.deployment import Deployment
@@ -19,7 +19,7 @@ from gary.core.deployments.state import Move, PromiseState, State
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId, Slot
 from gary.spec import Mount, Spec
-from gary.spec.data import UNKNOWN, is_seeded
+from gary.spec.host_data import UNKNOWN, has_initial_contents
 
 
 class DataCommands:
@@ -30,11 +30,11 @@ class DataCommands:
         """Let a replica start on any node without its data, or move it to the node ``to`` and use the data there."""
         here, state, slot = self._node, deployment.state, command.text("slot")
         situation = deployment.situation()
-        if slot not in situation and slot not in state.at_home:
+        if slot not in situation and slot not in state.home_by_slot:
             raise CommandError(ErrorCode.NOT_FOUND, f"no such slot {slot!r}", "'gary status' lists the slots")
         to = ""
         if command.arguments.get("to"):
-            to = node_called(command.text("to"), {node: here.cluster.display_name(node) for node in here.cluster.alive})
+            to = find_node(command.text("to"), {node: here.cluster.display_name(node) for node in here.cluster.alive})
             self._check_movable(state, slot, to)
         elif slot in situation:
             self._check_releasable(deployment, situation[slot])
@@ -93,7 +93,7 @@ class DataCommands:
 
     def _data_left_behind(self, state: State, slot: Slot) -> list[Json]:
         """Return the volumes and paths that a released replica leaves behind, and the host that has them."""
-        home = state.at_home.get(slot)
+        home = state.home_by_slot.get(slot)
         if home is None:
             return []
         return [{"node": home.node, "node_name": home.host, "sources": list(home.sources)}]
@@ -102,7 +102,7 @@ class DataCommands:
 def _initial_contents_notes(state: State, slot: Slot) -> list[str]:
     """Return a note for each writable relative bind mount, saying what a released replica will find in it."""
     service = state.service(slot)
-    seeds = () if service is None else (mount for mount in service.mounts if is_seeded(service, mount))
+    seeds = () if service is None else (mount for mount in service.mounts if has_initial_contents(service, mount))
     return [f"on a host without {mount.source}, the replica {_describe_initial_contents(mount)}" for mount in seeds]
 
 
@@ -118,14 +118,14 @@ def _describe_initial_contents(mount: Mount) -> str:
 
 def release(draft: Draft, state: State, slot: Slot, to: NodeId = "") -> None:
     """Record in ``draft`` that ``slot`` is no longer bound to the node with its data. Bind it to ``to``, if given."""
-    if state.format >= HOMES_SINCE and (state.has_data(slot) or slot in state.at_home):
+    if state.format >= HOMES_SINCE and (state.has_data(slot) or slot in state.home_by_slot):
         draft.move(Move(slot, state.next_turn(slot), to))
         return
-    for promise in state.standing.get(slot, ()):
+    for promise in state.active_promises.get(slot, ()):
         draft.release(promise.node, slot)
 
 
-def notes_on(old: Spec | None, new: Spec) -> list[str]:
+def unshared_data_notes(old: Spec | None, new: Spec) -> list[str]:
     """Return a note for each new or scaled-up service whose replicas each get separate data on their own host."""
     notes: list[str] = []
     for service in new.services:
@@ -139,17 +139,17 @@ def notes_on(old: Spec | None, new: Spec) -> list[str]:
     return notes
 
 
-def slots_at_home(deployment: Deployment, node: NodeId) -> list[Slot]:
+def slots_with_data_on(deployment: Deployment, node: NodeId) -> list[Slot]:
     """Return the slots (replicas) whose data is on ``node``, whether they are running or not."""
     state = deployment.state
     promised = {promise.slot for promise in state.promises_of(node)}
-    stated = {slot for slot, home in state.at_home.items() if home.node == node}
+    stated = {slot for slot, home in state.home_by_slot.items() if home.node == node}
     return sorted(slot for slot in promised | stated if home_of(state, slot) == node)
 
 
-def check_that_nothing_stays_behind(deployments: Iterable[Deployment], node: NodeId) -> None:
+def check_no_data_left_behind(deployments: Iterable[Deployment], node: NodeId) -> None:
     """Raise ``CommandError`` if ``node``, which is about to leave the cluster, has the data of any service."""
-    left = [f"{deployment.name}/{slot}" for deployment in deployments for slot in slots_at_home(deployment, node)]
+    left = [f"{deployment.name}/{slot}" for deployment in deployments for slot in slots_with_data_on(deployment, node)]
     if left:
         message = f"cannot leave: the data of {listed(left)} would be left behind on this host"
         hint = (

@@ -10,15 +10,15 @@ from dataclasses import replace
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import views
+from gary.core.commands import status_output
 from gary.core.commands.command import Command
-from gary.core.commands.deployments import DeploymentCommands, spec_in
+from gary.core.commands.deployments import DeploymentCommands, parse_spec
 from gary.core.commands.lookup import DeploymentLookup
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.node_names import listed
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.secret_values import filled, origin_of, origins
+from gary.core.deployments.secret_values import origin_of, origins, with_secret_values
 from gary.errors import CommandError, ErrorCode
 from gary.spec import Spec, SpecError
 from gary.spec.external import PREFIX, external_files
@@ -45,7 +45,7 @@ class SecretCommands:
 
     def remove(self, command: Command, deployment: Deployment) -> None:
         state = deployment.state
-        if state.value is not None and (users := len(views.users(state, deployment.view()))):
+        if state.value is not None and (users := len(status_output.users(state, deployment.view()))):
             name = deployment.name.removeprefix(PREFIX)
             message = f"cannot remove secret {name!r}: it is in use by {users} application{'s' if users > 1 else ''}"
             hint = "'gary secret ls' lists the applications; remove them first, or deploy them without the secret"
@@ -54,7 +54,7 @@ class SecretCommands:
 
     def deploy(self, command: Command) -> None:
         """Fill in external secrets and deploy, for a client on this node's own API socket."""
-        self._prepare(command, spec_in(command), self._deployments.deploy)
+        self._prepare(command, parse_spec(command), self._deployments.deploy)
 
     def update(self, command: Command, deployment: Deployment) -> None:
         """Fill in external secrets and update the deployment, for an operator whose command was relayed here."""
@@ -64,7 +64,7 @@ class SecretCommands:
                 raise not_held()
             self._deployments.update(prepared, deployment)
 
-        self._prepare(command, spec_in(command, deployment), update)
+        self._prepare(command, parse_spec(command, deployment), update)
 
     def _prepare(self, command: Command, spec: Spec, deploy: Callable[[Command], None]) -> None:
         if spec.value is not None:
@@ -102,7 +102,7 @@ class SecretCommands:
         missing = sorted(wanted.keys() - here.secrets.values(wanted).keys())
         if command.responder.is_cancelled:
             return
-        if not missing or command.says("dry_run"):
+        if not missing or command.has_flag("dry_run"):
             try:
                 deploy(self._with_values(command, spec))
             except CommandError as error:
@@ -120,7 +120,9 @@ class SecretCommands:
 
     def _with_values(self, command: Command, spec: Spec) -> Command:
         held = self._lookup.held(self._lookup.id_of(spec.name))
-        spec = filled(spec, self._node.secrets.values(origins(spec)), None if held is None else held.state.spec)
+        spec = with_secret_values(
+            spec, self._node.secrets.values(origins(spec)), None if held is None else held.state.spec
+        )
         try:
             specs.encode(spec)
         except SpecError as error:

@@ -15,7 +15,7 @@ from gary.core.commands.node import CommandedNode
 from gary.core.commands.preconditions import not_held
 from gary.core.deployments.deployment import Deployment
 from gary.core.requests import RemoteResponder
-from gary.core.trust.envelope import AnswerSealer, BadEnvelope, SignedCommand, open_order
+from gary.core.trust.envelope import AnswerSealer, BadEnvelope, SignedCommand, open_command
 from gary.core.trust.replay_guard import ReplayGuard
 from gary.errors import CommandError, ErrorCode
 from gary.identity import PSEUDONYM_MARK
@@ -56,7 +56,7 @@ class SignedCommands:
         """
         here = self._node
         try:
-            order = open_order(envelope if isinstance(envelope, bytes) else b"", here.key)
+            order = open_command(envelope if isinstance(envelope, bytes) else b"", here.key)
             answers = AnswerSealer(order, here.key, here.random_bytes)
         except BadEnvelope as error:
             raise CommandError(ErrorCode.BAD_REQUEST, f"invalid signed command: {error}") from error

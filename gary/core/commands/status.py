@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping
 
 from gary import formats
 from gary import spec as specs
-from gary.core.commands import content, networks, previous_logs, views
+from gary.core.commands import content, networks, previous_logs, status_output
 from gary.core.commands.command import Command, Json
-from gary.core.commands.lookup import INTRODUCTIONS_S, DeploymentLookup
+from gary.core.commands.lookup import ADVERTISEMENT_WAIT_S, DeploymentLookup
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.scatter_gather import OnAnswers, gather
 from gary.core.commands.volumes import sizes_of
@@ -30,11 +30,11 @@ class StatusCommands:
         replicas.
         """
         here, now = self._node, self._node.clock.now
-        if not here.cluster.is_starting(now, INTRODUCTIONS_S):
+        if not here.cluster.is_starting(now, ADVERTISEMENT_WAIT_S):
             return False
         promises = (promise for held in here.deployments.values() for promise in held.state.promises_of(here.node))
         is_stale = any(promise.boot_epoch != here.boot_epoch for promise in promises)
-        return is_stale or here.cluster.is_expecting_others(now, INTRODUCTIONS_S)
+        return is_stale or here.cluster.is_expecting_others(now, ADVERTISEMENT_WAIT_S)
 
     # All deployments
 
@@ -43,7 +43,7 @@ class StatusCommands:
         here = self._node
         own = [deployment for deployment in here.deployments.values() if deployment.state.effective is not None]
         foreign = [id for id in here.swim.directory.names() if id not in here.deployments]
-        elsewhere = [self._lookup.whereabouts(id) for id in foreign]
+        elsewhere = [self._lookup.locate(id) for id in foreign]
         unanswered = [place["deployment"] for place in elsewhere if not place["holders"] and not place["removed"]]
         command.responder.end(
             {
@@ -58,7 +58,7 @@ class StatusCommands:
 
     def _summarise(self, deployment: Deployment) -> Json:
         state = deployment.state
-        return views.summary(state, deployment.view(), deployment.id, self._node.cluster.display_name)
+        return status_output.summary(state, deployment.view(), deployment.id, self._node.cluster.display_name)
 
     # One deployment
 
@@ -71,32 +71,36 @@ class StatusCommands:
                 )
                 return
             view, names = deployment.view(), self._node.cluster.display_name
-            status = views.status(state, view, deployment.id, names, reports, is_brief=command.says("brief"))
-            keepers = networks.keepers(state, view)
+            status = status_output.status(
+                state, view, deployment.id, names, reports, is_brief=command.has_flag("brief")
+            )
+            networked = networks.nodes_with_networked_containers(state, view)
             command.responder.end(
                 {
                     **status,
                     "images": content.images(state, view, names, reports),
                     "large_files": content.large_files(state, view, names, reports),
                     "networks": networks.overview(state, self._node.networks.shared(state)),
-                    "without_network": networks.hosts_without(state.services.values(), keepers, self._node.cluster),
+                    "without_network": networks.hosts_without(state.services.values(), networked, self._node.cluster),
                     "upgrade_has_ended": self._node.upgrade.settled >= formats.READS,
                 }
             )
 
-        self._with_reports(deployment, answer, sizes=True, is_brief=command.says("brief"))
+        self._with_reports(deployment, answer, sizes=True, is_brief=command.has_flag("brief"))
 
     def promises(self, command: Command, deployment: Deployment) -> None:
         def answer(reports: Mapping[NodeId, Json]) -> None:
             state = deployment.state
-            command.responder.end(views.promises(state, self._node.cluster.display_name, reports, state.holders))
+            command.responder.end(
+                status_output.promises(state, self._node.cluster.display_name, reports, state.holders)
+            )
 
         self._with_reports(deployment, answer)
 
     def endpoints(self, command: Command, deployment: Deployment) -> None:
         def answer(reports: Mapping[NodeId, Json]) -> None:
             state, view = deployment.state, deployment.view()
-            ports = views.endpoints(state, view, self._node.cluster.display_name, reports)
+            ports = status_output.endpoints(state, view, self._node.cluster.display_name, reports)
             command.responder.end({**ports, "names": networks.names(state, view)})
 
         self._with_reports(deployment, answer)
@@ -105,9 +109,9 @@ class StatusCommands:
 
     def report(self, command: Command, deployment: Deployment) -> None:
         def answer(sizes: Mapping[str, int]) -> None:
-            command.responder.end(self._own_report(deployment, sizes, is_brief=command.says("brief")))
+            command.responder.end(self._own_report(deployment, sizes, is_brief=command.has_flag("brief")))
 
-        self._with_sizes(deployment, answer, are_wanted=command.says("sizes"))
+        self._with_sizes(deployment, answer, are_wanted=command.has_flag("sizes"))
 
     def _with_sizes(
         self, deployment: Deployment, done: Callable[[Mapping[str, int]], None], *, are_wanted: bool
@@ -136,7 +140,9 @@ class StatusCommands:
                 others,
                 "report",
                 {"deployment": deployment.id, "sizes": sizes, "brief": is_brief},
-                lambda answers: done({**own, **{node: views.reported(reply) for node, reply in answers.items()}}),
+                lambda answers: done(
+                    {**own, **{node: status_output.validate_report(reply) for node, reply in answers.items()}}
+                ),
             )
 
         self._with_sizes(deployment, ask, are_wanted=sizes)
@@ -145,17 +151,19 @@ class StatusCommands:
         here, state = self._node, deployment.state
         view = deployment.view()
         situation = current_assignments(state, view)
-        declined = deployment.recruitment.missing_report(views.briefly(situation) if is_brief else situation)
+        declined = deployment.recruitment.missing_report(
+            status_output.limit_unassigned(situation) if is_brief else situation
+        )
         trouble = [f"cannot write to disk: {deployment.replication.failure}"] if deployment.replication.failure else []
         used = {here.engines.runtime_for(service) for service in state.services.values()}
-        trouble += [views.engine_trouble(runtime) for runtime in here.engines.away() if runtime in used]
+        trouble += [status_output.engine_down_message(runtime) for runtime in here.engines.away() if runtime in used]
         address = here.swim.address.rpartition(":")[0]
         containers = [*here.engines.containers(deployment.id), *here.engines.living(deployment.id)]
-        report = views.report(
+        report = status_output.report(
             state,
             view,
             containers,
-            deployment.keeper.restart_states,
+            deployment.slot_supervisor.restart_states,
             declined,
             address,
             "; ".join(trouble),
@@ -165,7 +173,7 @@ class StatusCommands:
         report["reasons"] |= here.supply.progress(deployment.id)
         report["failures"] = previous_logs.unresolved(here, deployment)
         is_held = deployment.id in here.deployments
-        return {**report, **content.report(here.supply.stock(deployment.id))} if is_held else report
+        return {**report, **content.report(here.supply.content_of(deployment.id))} if is_held else report
 
     def _waiting(self, deployment: Deployment) -> Json | None:
         waiting = deployment.pending_deploy

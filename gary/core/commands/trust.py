@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from gary.core.certificate_requests import YEARS
 from gary.core.commands.command import Command, Json
-from gary.core.commands.lookup import addressees
+from gary.core.commands.lookup import command_recipients
 from gary.core.commands.node import CommandedNode
-from gary.core.commands.node_names import listed, node_called
+from gary.core.commands.node_names import find_node, listed
 from gary.core.trust import tokens
 from gary.core.trust.credentials import BadCredential, read_key
 from gary.core.trust.invitations import USES_MAX, ClusterInvitation, TooManyInvitations
@@ -137,13 +137,13 @@ class TrustCommands:
         names = {node: here.enrolment.name_of(node) for node in here.enrolment.peers}
         names |= {member.node: here.cluster.display_name(member.node) for member in here.swim.members()}
         names |= {node: statements[0].name for node, statements in here.standing.ledger.expulsions.items()}
-        return node_called(wanted, names)
+        return find_node(wanted, names)
 
     # Root CA rotation
 
     def rotate(self, command: Command) -> None:
         self._require_ca_key()
-        here, responder, is_urgent = self._node, command.responder, command.says("urgent")
+        here, responder, is_urgent = self._node, command.responder, command.has_flag("urgent")
         given = command.arguments.get("overlap_s", OVERLAP_S)
         overlap_s = float(given) if isinstance(given, int | float) else OVERLAP_S
         if not (is_urgent or OVERLAP_S_MIN <= overlap_s <= OVERLAP_S_MAX):
@@ -173,7 +173,7 @@ class TrustCommands:
             )
             responder.fail(CommandError(ErrorCode.UNAVAILABLE, reason, hint))
 
-        here.trust.succession.rotate(overlap_s, done, failed, unkept, is_urgent=is_urgent)
+        here.trust.ca_rotation.rotate(overlap_s, done, failed, unkept, is_urgent=is_urgent)
 
     # Operators
 
@@ -189,11 +189,11 @@ class TrustCommands:
         here = self._node
         if here.standing.vouches:
             return
-        vouchers = [node for node in here.cluster.vouchers() if node != but_not]
-        if not vouchers:
+        ca_key_holders = [node for node in here.cluster.ca_key_holders() if node != but_not]
+        if not ca_key_holders:
             hint = "bring a node that holds the CA key back online; see 'gary nodes'"
             raise CommandError(ErrorCode.UNAVAILABLE, "no reachable node holds the cluster's CA key", hint)
-        names = listed([here.cluster.display_name(node) for node in vouchers])
+        names = listed([here.cluster.display_name(node) for node in ca_key_holders])
         message, hint = (
             "this node does not hold the cluster's CA key",
             f"run the command on a node that holds the CA key: {names}",
@@ -203,7 +203,7 @@ class TrustCommands:
                 "this node has not received the cluster's new CA key yet",
                 f"wait a few seconds, or run the command on another node: {names}",
             )
-        raise CommandError(ErrorCode.ELSEWHERE, message, hint, {"holders": addressees(here, vouchers)})
+        raise CommandError(ErrorCode.ELSEWHERE, message, hint, {"holders": command_recipients(here, ca_key_holders)})
 
 
 def _integer_argument(command: Command, key: str, least: int, most: int, default: int) -> int:

@@ -9,7 +9,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import PromiseState, Stage, State
 from gary.core.deployments.updates.plan import plan, reason_to_stop_first
 from gary.core.deployments.updates.rollbacks import due_rollback
-from gary.core.deployments.updates.slot_status import failed_trials, is_halted
+from gary.core.deployments.updates.slot_status import failed_updates, is_halted
 from gary.identity import NodeId, service_of
 from gary.reasons import ReasonCode
 from gary.runtime.base import Container
@@ -25,7 +25,7 @@ def warnings(old: Spec | None, new: Spec) -> list[str]:
     ]
 
 
-def promised_first(state: State, node: NodeId, containers: Iterable[Container]) -> list[Container]:
+def current_container_first(state: State, node: NodeId, containers: Iterable[Container]) -> list[Container]:
     """Sort the containers on ``node`` so that each replica's current container comes first.
 
     A replica can have two containers during an update. The current one is the one to display and to connect to.
@@ -34,13 +34,13 @@ def promised_first(state: State, node: NodeId, containers: Iterable[Container]) 
     return sorted(containers, key=lambda container: container.labels.fingerprint != promised.get(container.labels.slot))
 
 
-def on_trial(state: State, view: ClusterView) -> set[str]:
+def services_being_updated(state: State, view: ClusterView) -> set[str]:
     """Return the names of the services that have a replica whose update is still being monitored or has failed."""
     return {
         service_of(trial.slot)
         for trial in state.trials
         if trial.stage is not Stage.OVER and trial.node in view.alive and not state.is_gone(trial.node)
-        if any(promise.node == trial.node for promise in state.standing.get(trial.slot, ()))
+        if any(promise.node == trial.node for promise in state.active_promises.get(trial.slot, ()))
     }
 
 
@@ -50,17 +50,19 @@ def updates(state: State, view: ClusterView) -> list[Json]:
     ``state`` is ``updating``, ``paused``, ``failed``, ``rolling back`` or ``rolled back``. ``under_way`` is true if the
     update continues automatically, even if no replica changes for a long time.
     """
-    names = sorted((on_trial(state, view) | state.gone_back.keys()) & state.services.keys())
+    names = sorted((services_being_updated(state, view) | state.rolled_back.keys()) & state.services.keys())
     return [_update(state, view, state.services[name]) for name in names]
 
 
 def _update(state: State, view: ClusterView, service: Service) -> Json:
-    failed, rollback = failed_trials(state, view, service), state.gone_back.get(service.name)
+    failed, rollback = failed_updates(state, view, service), state.rolled_back.get(service.name)
     reason = f"{failed[0].slot}: {failed[0].reason}" if failed else ""
     is_paused = is_halted(state, view, service) and due_rollback(state, view, service) is None
     is_under_way = not is_paused and _has_update_in_progress(state, view, service)
     if rollback is not None:
-        kept = (p for slot, promises in state.standing.items() if service_of(slot) == service.name for p in promises)
+        kept = (
+            p for slot, promises in state.active_promises.items() if service_of(slot) == service.name for p in promises
+        )
         is_back = all(state.is_current(p) and p.once_healthy for p in kept if p.node in view.alive)
         phase = "rolled back" if is_back else "rolling back"
         reason = rollback.reason + (f"; the previous version also fails: {reason}" if failed else "")

@@ -42,7 +42,7 @@ class UpgradeCommands:
 
     def _progress(self) -> Json:
         here = self._node
-        reads = readers(here.swim, here.cluster)
+        reads = formats_by_node(here.swim, here.cluster)
         latest = max(reads.values())
         nodes = [self._describe(member, reads[member.node]) for member in here.swim.members() if member.node in reads]
         # Several versions may read the same format.
@@ -70,7 +70,7 @@ class UpgradeCommands:
         }
 
 
-def readers(swim: Swim, cluster: Cluster) -> dict[NodeId, int]:
+def formats_by_node(swim: Swim, cluster: Cluster) -> dict[NodeId, int]:
     """Return the newest data format version that each node can read, including this node. 0 means unknown."""
     there = (member.node for member in swim.members() if member.status is not Status.LEFT)
     return {node: cluster.reads(node) for node in there if node not in cluster.expelled}

@@ -23,7 +23,7 @@ class VolumeCommands:
             rows = [row for _, row in self._rows(seen)]
             command.responder.end({"volumes": rows, "failures": dict(seen.failures)})
 
-        self._node.volumes.look(answer, with_sizes=command.says("sizes"))
+        self._node.volumes.look(answer, with_sizes=command.has_flag("sizes"))
 
     def remove(self, command: Command) -> None:
         name = command.text("volume")
@@ -84,14 +84,14 @@ class VolumeCommands:
             "target": volume.target,
             "anonymous": volume.is_anonymous,
             "in_use": volume.in_use,
-            "needed_by": [] if deployment is None else needing(deployment.state, self._node.node, volume),
+            "needed_by": [] if deployment is None else slots_needing(deployment.state, self._node.node, volume),
         }
 
     def _deployment_of(self, volume: Volume) -> DeploymentId:
         return self._node.enrolment.id_of(volume.application) if volume.labels is None else volume.labels.deployment
 
 
-def needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:
+def slots_needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:
     """Return the slots (replicas) that would lose their data if ``volume`` were removed from ``node``."""
     if state.effective is None:
         return []
@@ -101,7 +101,7 @@ def needing(state: State, node: NodeId, volume: Volume) -> list[Slot]:
     return sorted(
         slot
         for slot, home in state.data_at(node).items()
-        if state.at_home[slot] == home and volume.name in names_of(home.sources, state.name)
+        if state.home_by_slot[slot] == home and volume.name in names_of(home.sources, state.name)
     )
 
 

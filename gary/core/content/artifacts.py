@@ -35,7 +35,7 @@ class Artifact:
         return not any(isinstance(content, Blob) for content in self.contents)
 
     @property
-    def in_words(self) -> str:
+    def display_name(self) -> str:
         """The name for messages. It is used in stored reasons, and must begin with one of ``CONTENT_KINDS``."""
         return f"the image {self.name}" if self.is_image else self.name
 
@@ -108,7 +108,7 @@ def services_to_run(state: State, node: NodeId) -> list[Service]:
     """Return the services that ``node`` runs, except finished ones, and the new versions that will replace them."""
     found: list[Service | None] = []
     for promise in state.promises_of(node):
-        if state.ending(promise) is None:
+        if state.terminal_status_of(promise) is None:
             found.append(state.promised(promise))
         if not state.is_current(promise):
             found.append(state.service(promise.slot))
@@ -127,8 +127,8 @@ def retained(state: State) -> tuple[Artifact, ...]:
     counting = {
         state.effective,
         next((generation for generation in living if artifacts_of(state.specs[generation]) != present), None),
-        *(promise.generation for promises in state.standing.values() for promise in promises),
-        *(trial.before for trial in state.last_trials.values() if trial.stage is not Stage.OVER),
+        *(promise.generation for promises in state.active_promises.values() for promise in promises),
+        *(trial.before for trial in state.last_update_statuses.values() if trial.stage is not Stage.OVER),
     }
     return tuple(
         dict.fromkeys(
@@ -146,7 +146,7 @@ def is_all_known(state: State) -> bool:
     return bool(specs) and not any(spec.unread or any(service.unread for service in spec.services) for spec in specs)
 
 
-def guardians(state: State, view: ClusterView) -> tuple[NodeId, ...]:
+def copy_candidates(state: State, view: ClusterView) -> tuple[NodeId, ...]:
     """Return the nodes that are candidates for storing copies of a deployment's images and files, in preferred order.
 
     The list is short even for a large deployment, and excludes nodes that are about to leave it.

@@ -17,7 +17,7 @@ from gary.core.content.download import Download, Want
 from gary.core.content.node import ContentNode
 from gary.core.content.replication import Copies
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.initial_contents import enclosing, seedable, with_versions
+from gary.core.deployments.initial_contents import enclosing_mounts, seedable, with_versions
 from gary.core.deployments.state import State
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Mount, PullPolicy, RuntimeName, Service
@@ -56,20 +56,20 @@ class DeploymentContent:
             return
         self._state, self._artifacts = state, self._artifacts if state.is_removed else retained(state)
         contents = {
-            key_of(content): (content, artifact.in_words)
+            key_of(content): (content, artifact.display_name)
             for artifact in reversed(self._artifacts)
             for content in reversed(artifact.contents)
         }
         for key in [key for key in self.items if key not in contents]:
             self.items.pop(key).want(None)
-        for key, (content, in_words) in contents.items():
+        for key, (content, display_name) in contents.items():
             if key not in self.items:
-                self.items[key] = Download(self._node, self._deployment, content, in_words)
-            self.items[key].content, self.items[key].in_words = content, in_words
+                self.items[key] = Download(self._node, self._deployment, content, display_name)
+            self.items[key].content, self.items[key].display_name = content, display_name
         if state.effective != before.effective:
             self._copies.count_again()
             for item in self.items.values():
-                item.start_afresh()
+                item.reset_failures()
                 if item.presence is not None:
                     item.look()
 
@@ -99,7 +99,7 @@ class DeploymentContent:
 
     def _enclosing(self, service: Service) -> tuple[Mount, ...]:
         slots = self._slots(service) if service.mounts else ()
-        return tuple(mount for slot in slots for mount in enclosing(self._state, self._node.node, slot, service))
+        return tuple(mount for slot in slots for mount in enclosing_mounts(self._state, self._node.node, slot, service))
 
     def _slots(self, service: Service) -> list[Slot]:
         return [
@@ -122,7 +122,7 @@ class DeploymentContent:
         for key, item in self.items.items():
             item.want(wants.get(key))
 
-    def doubt_copies(self) -> None:
+    def recount_copies(self) -> None:
         """Count the copies of the images and files again, because a peer has found too few."""
         self._copies.doubt()
         self._node.evaluate(self._deployment.id)

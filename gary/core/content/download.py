@@ -14,7 +14,7 @@ from gary.core.content.artifacts import key_of
 from gary.core.content.io_requests import Fetch, Find, Presence, Pull
 from gary.core.content.node import ContentNode
 from gary.core.content.peer_requests import Holding, PeerRequests
-from gary.core.content.source_search import NOBODY_HAS_IT, Search
+from gary.core.content.source_search import NO_SOURCE, Search
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.node import MissingContent
 from gary.identity import NodeId
@@ -26,8 +26,8 @@ HEAD_START_S = 1.0
 """How long a registry pull runs before peers are tried as well."""
 PAUSE_S_MIN = 0.25
 PAUSE_S_MAX = 30.0
-FAILURES_TO_GIVE_WAY = 2
-PATIENCE_S = 5.0
+FAILING_AFTER_ATTEMPTS = 2
+FAILING_AFTER_S = 5.0
 """How long attempts must fail without progress before this host lets another node take over."""
 QUEUE_S = 10.0
 """A peer that requests the content this long after the previous peer starts a new download chain."""
@@ -62,9 +62,9 @@ class Download:
     ``presence`` is the result of the check at ``seen_at_s``, or None before the first check.
     """
 
-    def __init__(self, here: ContentNode, deployment: Deployment, content: Content, in_words: str) -> None:
+    def __init__(self, here: ContentNode, deployment: Deployment, content: Content, display_name: str) -> None:
         self.content = content
-        self.in_words = in_words
+        self.display_name = display_name
         self.presence: Presence | None = None
         self.seen_at_s = -math.inf
         self._node = here
@@ -117,9 +117,9 @@ class Download:
         if self.presence is None or self.is_usable:
             return None
         if not self.trouble:
-            return MissingContent(waiting_for(self.in_words))
-        is_local = self._retry.reason != NOBODY_HAS_IT
-        return MissingContent(f"cannot get {self.in_words}: {self.trouble}", is_failing=True, is_local=is_local)
+            return MissingContent(waiting_for(self.display_name))
+        is_local = self._retry.reason != NO_SOURCE
+        return MissingContent(f"cannot get {self.display_name}: {self.trouble}", is_failing=True, is_local=is_local)
 
     def look(self, then: Callable[[], None] | None = None) -> None:
         """Check whether the image or file is on this host, then call ``then``, or else reconcile the deployment."""
@@ -160,7 +160,7 @@ class Download:
         """Allow the next download attempt at once, because a source may have become available."""
         self._retry.retry_at_s, self._retry.pause_s = 0.0, PAUSE_S_MIN
 
-    def start_afresh(self) -> None:
+    def reset_failures(self) -> None:
         """Reset the failure count and backoff, so that a new deploy retries a failed download."""
         self._retry = _RetryState(tried=self._retry.tried)
 
@@ -228,8 +228,8 @@ class Download:
         self._changed()
         if not reason or not self._is_missing:
             return
-        if reason not in (retry.reason, NOBODY_HAS_IT):
-            message = f"cannot download {self.in_words}: {reason}; retrying"
+        if reason not in (retry.reason, NO_SOURCE):
+            message = f"cannot download {self.display_name}: {reason}; retrying"
             self._node.events.tell("image", message, deployment=self._deployment.name)
         retry.reason = reason
         if not self._is_pulling and not self._pull():
@@ -241,7 +241,7 @@ class Download:
         retry, now = self._retry, self._node.clock.now
         retry.failing_since_s = retry.failing_since_s if retry.failures else now
         retry.failures += 1
-        retry.is_failing |= retry.failures >= FAILURES_TO_GIVE_WAY and now >= retry.failing_since_s + PATIENCE_S
+        retry.is_failing |= retry.failures >= FAILING_AFTER_ATTEMPTS and now >= retry.failing_since_s + FAILING_AFTER_S
 
     def _pause(self, pause_s: float) -> None:
         at_s = self._retry.retry_at_s = self._node.clock.now + pause_s

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from gary.core.io_requests import IoRequest
 from gary.identity import DeploymentId
 from gary.spec import Mount, Pin, Service
-from gary.transfer.base import Content, Image, Login, Source, Ticket
+from gary.transfer.base import Content, Image, RegistryCredentials, Source, Ticket
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +27,7 @@ class QueryRegistry(IoRequest[Pin]):
     """Request to resolve the image ``name`` at its registry. An anonymous attempt shows whether it is public."""
 
     name: str
-    login: Login | None = None
+    login: RegistryCredentials | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Pull(IoRequest[Pin]):
 
     deployment: DeploymentId
     image: Image
-    login: Login | None = None
+    login: RegistryCredentials | None = None
 
 
 @dataclass(frozen=True, slots=True)

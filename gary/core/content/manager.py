@@ -61,7 +61,7 @@ class ContentManager:
         self._collect_garbage(is_sweep=True)
         self._preparing.consider((), is_sweep=False)
 
-    def stock(self, deployment: DeploymentId) -> DeploymentContent:
+    def content_of(self, deployment: DeploymentId) -> DeploymentContent:
         """Return the up-to-date images and files of a deployment that this node is a member of."""
         if deployment not in self._contents:
             self._contents[deployment] = DeploymentContent(self._node, self._node.deployments[deployment])
@@ -89,11 +89,11 @@ class ContentManager:
     # The ``ContentProvider`` interface
 
     def lack(self, deployment: DeploymentId, service: Service) -> MissingContent | None:
-        lacks = filter(None, (item.lack() for item in self.stock(deployment).needed_for(service)))
+        lacks = filter(None, (item.lack() for item in self.content_of(deployment).needed_for(service)))
         return max(lacks, key=lambda lack: lack.is_failing, default=None)
 
     def check(self, deployment: DeploymentId, service: Service) -> bool:
-        items = self.stock(deployment).needed_for(service)
+        items = self.content_of(deployment).needed_for(service)
         if not all(item.is_usable for item in items):
             return False
         if items and all(self._node.clock.now > item.seen_at_s + FRESH_S for item in items):
@@ -111,10 +111,10 @@ class ContentManager:
 
     def hand_over(self, deployment: DeploymentId) -> bool:
         is_deploying = not self._node.advertising.is_draining and self._staged.is_under_way(deployment)
-        return not is_deploying and self.stock(deployment).hand_over()
+        return not is_deploying and self.content_of(deployment).hand_over()
 
     def stay(self, deployment: DeploymentId) -> None:
-        self.stock(deployment).stay()
+        self.content_of(deployment).stay()
 
     def look_soon(self, deployment: DeploymentId) -> None:
         self._touched[deployment] = None
@@ -125,13 +125,13 @@ class ContentManager:
         is_sweep = self._node.clock.now >= self._sweep_at_s
         if not self._touched and not is_sweep:
             return
-        stocks = [self.stock(id) for id in self._touched if id in self._node.deployments]
+        stocks = [self.content_of(id) for id in self._touched if id in self._node.deployments]
         self._preparing.consider(self._touched, is_sweep=is_sweep)
         self._touched.clear()
-        if is_sweep or self._kept or any(stock.items for stock in stocks):
+        if is_sweep or self._kept or any(content.items for content in stocks):
             self._collect_garbage(is_sweep=is_sweep)
-        for stock in stocks:
-            stock.consider()
+        for content in stocks:
+            content.consider()
 
     def _collect_garbage(self, *, is_sweep: bool = False) -> None:
         here, now = self._node, self._node.clock.now
@@ -153,7 +153,7 @@ class ContentManager:
         """
         needed: Needed = dict.fromkeys((*self._lost, *self._node.engines.deployments()))
         for id, deployment in self._node.deployments.items():
-            needed[id] = self.stock(id).contents if is_all_known(deployment.state) else None
+            needed[id] = self.content_of(id).contents if is_all_known(deployment.state) else None
         for id, content in self._staged:
             if (known := needed.get(id, ())) is not None:
                 needed[id] = (*known, content)

@@ -7,14 +7,14 @@ from dataclasses import replace
 
 from gary.core.content.io_requests import CountUnpacked, GuardFiles, KeepFiles, PrepareMounts
 from gary.core.content.node import ContentNode
-from gary.core.deployments.initial_contents import enclosing, seedable, with_versions
+from gary.core.deployments.initial_contents import enclosing_mounts, seedable, with_versions
 from gary.core.deployments.new_directories import creatable
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, Slot, service_of
 from gary.runtime.base import StartRequest
 from gary.spec import Mount, RuntimeName, Service
-from gary.spec.data import is_seeded
-from gary.spec.files import written
+from gary.spec.files import shown_path
+from gary.spec.host_data import has_initial_contents
 
 RETRY_S = 30.0
 PROGRESS_STEP_PERCENT = 10
@@ -25,7 +25,7 @@ _Needed = dict[DeploymentId, frozenset[str]]
 
 def has_files(service: Service) -> bool:
     """Whether a container of ``service`` has mounted files that must be created or checked before it starts."""
-    return bool(service.files) or any(mount.payload or is_seeded(service, mount) for mount in service.mounts)
+    return bool(service.files) or any(mount.payload or has_initial_contents(service, mount) for mount in service.mounts)
 
 
 class MountPreparer:
@@ -55,7 +55,7 @@ class MountPreparer:
             self._node.questions.ask(CountUnpacked(id), counted)
         unpacked = self._unpacked.get(id, {})
         return {
-            slot: f"unpacking {written(mount.beside)}: {_percent(unpacked[payload.digest], payload.size_bytes)} %"
+            slot: f"unpacking {shown_path(mount.beside)}: {_percent(unpacked[payload.digest], payload.size_bytes)} %"
             for slot, service in services.items()
             for mount in service.mounts
             if (payload := mount.payload) and payload.digest in unpacked
@@ -71,7 +71,7 @@ class MountPreparer:
         if not (has_files(service) or new) or runtime == RuntimeName.PROCESS:
             operate(runtime, request)
             return
-        outer = enclosing(deployment.state, here.node, labels.slot, service)
+        outer = enclosing_mounts(deployment.state, here.node, labels.slot, service)
 
         def clear_progress() -> None:
             self._under_way.pop((labels.deployment, labels.slot), None)
@@ -164,7 +164,7 @@ class MountPreparer:
     def _needed(self) -> _Needed:
         held = self._node.deployments
         self._launched = {
-            id: launched for id, launched in self._launched.items() if id in held and held[id].keeper.is_busy
+            id: launched for id, launched in self._launched.items() if id in held and held[id].slot_supervisor.is_busy
         }
         needed = {id: self._promised(id).union(self._launched.get(id, ())) for id in held}
         for container in self._node.engines.containers():

@@ -10,7 +10,7 @@ from enum import StrEnum
 from functools import partial
 from typing import Any
 
-from gary.core.content.artifacts import guardians
+from gary.core.content.artifacts import copy_candidates
 from gary.core.content.node import ContentNode
 from gary.core.deployments.deployment import Deployment
 from gary.errors import CommandError
@@ -49,7 +49,7 @@ class PeerRequests:
     def to_ask(self) -> list[NodeId]:
         """Return the peers to ask: those likely to have the deployment's images and files, and a few random others."""
         state, view = self._deployment.state, self._deployment.view()
-        likely = {*guardians(state, view), *view.draining, *(generation.author for generation in state.specs)}
+        likely = {*copy_candidates(state, view), *view.draining, *(generation.author for generation in state.specs)}
         live = [node for node in state.holders if node in view.alive and node != view.node]
         self._node.rng.shuffle(live)
         others = [node for node in live if node not in likely]

@@ -1,8 +1,9 @@
 """Replicate the images and files that no public registry has to as many members as ``resilience`` requires.
 
-The document does not record which node has what. A candidate node (see ``guardians``) that lacks something counts the
-copies when the candidates or the content change, and repeats until there are enough. So does a member that is about to
-leave. In a steady state no requests are sent, so a candidate that fails to get its copy asks the others to count again.
+The document does not record which node has what. A candidate node (see ``copy_candidates``) that lacks something counts
+the copies when the candidates or the content change, and repeats until there are enough. So does a member that is about
+to leave. In a steady state no requests are sent, so a candidate that fails to get its copy asks the others to count
+again.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from gary.core.content.artifacts import Artifact, artifacts_of, guardians
+from gary.core.content.artifacts import Artifact, artifacts_of, copy_candidates
 from gary.core.content.download import PAUSE_S_MAX, PAUSE_S_MIN
 from gary.core.content.node import ContentNode
 from gary.core.content.peer_requests import Holding, Holdings, PeerRequests
@@ -58,7 +59,7 @@ class _CountInputs:
     """The inputs that determine a count of copies. ``artifacts`` has the keys of those relevant to this node."""
 
     artifacts: tuple[tuple[str, ...], ...]
-    guardians: tuple[NodeId, ...]
+    copy_candidates: tuple[NodeId, ...]
     wanted: int
 
 
@@ -84,7 +85,7 @@ class Copies:
     def consider(self, artifacts: Sequence[Artifact], own: Holdings, *, is_leaving: bool) -> bool:
         """Count the copies on other nodes if anything has changed. Return whether this node has nothing left to do."""
         state, view = self._deployment.state, self._deployment.view()
-        ranked = guardians(state, view) if artifacts else ()
+        ranked = copy_candidates(state, view) if artifacts else ()
         self._own = own
         held = {key for key, holding in own.items() if holding is Holding.HELD}
         if is_leaving:
@@ -119,7 +120,9 @@ class Copies:
             return
         here = self._node
         all_answers = {**answers, here.node: self._own}
-        shares = [share(keys, here.node, inputs.guardians, inputs.wanted, all_answers) for keys in inputs.artifacts]
+        shares = [
+            share(keys, here.node, inputs.copy_candidates, inputs.wanted, all_answers) for keys in inputs.artifacts
+        ]
         self.to_fetch = frozenset(key for part in shares for key in part.keys)
         self._is_settled = not any(part.is_open for part in shares) and not self._misses_any(inputs, all_answers)
         if not self._is_settled:

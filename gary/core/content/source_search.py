@@ -15,7 +15,7 @@ from gary.core.content.peer_requests import Holding, Holdings, PeerRequests
 from gary.identity import NodeId
 from gary.transfer.base import Source
 
-NOBODY_HAS_IT = "no reachable node of the deployment has a copy"
+NO_SOURCE = "no reachable node of the deployment has a copy"
 
 
 class Search:
@@ -53,7 +53,7 @@ class Search:
         elif is_last and holders:
             self._choose(min(holders, key=self._tried.index))
         elif is_last:
-            self._failed(NOBODY_HAS_IT)
+            self._failed(NO_SOURCE)
 
     def _choose(self, holder: NodeId) -> None:
         self._has_chosen = True

@@ -43,7 +43,7 @@ class Allocation:
     slot_addresses: tuple[SlotAddress, ...] = ()
 
     @cached_property
-    def standing_ranges(self) -> Mapping[str, RangeClaim]:
+    def winning_ranges(self) -> Mapping[str, RangeClaim]:
         """The winning range claim of each network, even if it overlaps the range of another network."""
         found: dict[str, RangeClaim] = {}
         for claim in sorted(self.range_claims, key=lambda claim: (-claim.turn, claim.since, claim.node)):
@@ -55,7 +55,7 @@ class Allocation:
         """The IP range of each network that has one. No two networks have the same range."""
         found = {network: layout.chosen for network, layout in self.layouts.items() if layout.chosen is not None}
         # Two sides of a network partition may have claimed the same range for different networks.
-        for claim in sorted(self.standing_ranges.values(), key=lambda claim: (claim.since, claim.turn, claim.network)):
+        for claim in sorted(self.winning_ranges.values(), key=lambda claim: (claim.since, claim.turn, claim.network)):
             if claim.network in self.layouts and not is_occupied(claim.addresses, found.values()):
                 found.setdefault(claim.network, claim.addresses)
         return found

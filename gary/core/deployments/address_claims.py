@@ -2,8 +2,8 @@
 
 There is no central allocator. In each network, every node claims what it needs and records that in the document:
 
-- The first-ranked member (``assignment.callers``) whose host supports private networks claims the network's range, and
-  a virtual IP address for each service.
+- The first-ranked member (``assignment.failover_order``) whose host supports private networks claims the network's
+  range, and a virtual IP address for each service.
 - Each member that runs slots claims subnets, and assigns each slot an address in them.
 
 Two nodes that have not synced may claim the same thing. All nodes then agree that the older claim wins, and the loser
@@ -28,7 +28,7 @@ from gary.core.deployments.address_allocation import is_occupied
 from gary.core.deployments.address_keys import address_keys
 from gary.core.deployments.addresses import (
     CONTAINERS_PER_SUBNET,
-    NOWHERE,
+    NO_ADDRESS,
     RANGE_PREFIX,
     SPACE,
     RangeClaim,
@@ -38,7 +38,7 @@ from gary.core.deployments.addresses import (
     container_offsets,
     networks_of,
 )
-from gary.core.deployments.assignment import callers
+from gary.core.deployments.assignment import failover_order
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
 from gary.core.deployments.state import State
@@ -78,7 +78,7 @@ def claims(
     """
     if state.format < NETWORKS_SINCE or not state.networks:
         return Claims()
-    is_first = next((caller for caller in callers(state, view, "") if caller not in lacking), "") == view.node
+    is_first = next((caller for caller in failover_order(state, view, "") if caller not in lacking), "") == view.node
     keys = (address_key for slot in slots for address_key in address_keys(state, view.node, slot))
     order, ranges = sorted(keys, key=slot_order), dict(state.allocation.ranges)
     due = Claims()
@@ -103,7 +103,7 @@ def claims(
     return due
 
 
-def state_claims(draft: Draft, due: Claims) -> None:
+def record_claims(draft: Draft, due: Claims) -> None:
     """Add the ranges, subnets and addresses in ``due`` to ``draft``."""
     for range in due.ranges:
         draft.claim_range(range)
@@ -118,7 +118,7 @@ def state_claims(draft: Draft, due: Claims) -> None:
 # Network selection
 
 
-def in_order(state: State, service: Service | None) -> list[str]:
+def networks_in_order(state: State, service: Service | None) -> list[str]:
     """Return the service's networks, non-internal ones first. The first one provides the container's default route."""
     return sorted(networks_of(service), key=lambda network: (is_internal(state, network), network))
 
@@ -143,7 +143,7 @@ def ingress_network(state: State, view: ClusterView, service: Service) -> str:
 
     Shared networks are not used for this, because not every member is attached to them.
     """
-    own = [network for network in in_order(state, service) if network in state.networks]
+    own = [network for network in networks_in_order(state, service) if network in state.networks]
     is_entry = not service.entries or view.node in view.entries.get(service.name, ())
     return own[0] if service.ingress and is_entry and own else ""
 
@@ -155,7 +155,7 @@ def _range(
     state: State, network: str, node: NodeId, occupied: Collection[IPv4Network], space: IPv4Network
 ) -> RangeClaim | None:
     """Return a claim on a free address range for the network, or None if no range is free."""
-    current = state.allocation.standing_ranges.get(network)
+    current = state.allocation.winning_ranges.get(network)
     assert state.effective is not None
     turn = 0 if current is None else current.turn + 1
     ranges = _ranges(f"{state.effective.instance}/{network}/{turn}", space)
@@ -231,7 +231,7 @@ def _addresses(
     free = sorted((offset for offset in usable if offset not in kept), key={*former.values()}.__contains__)
     given = dict(zip(missing, free, strict=False))
     # Clear a former slot's address when it is reassigned, so the slot does not get it back if it returns.
-    taken = {slot: NOWHERE for slot in sorted(former) if former[slot] in given.values()}
+    taken = {slot: NO_ADDRESS for slot in sorted(former) if former[slot] in given.values()}
     return tuple(SlotAddress(node, network, slot, offset) for slot, offset in {**given, **taken}.items())
 
 

@@ -35,7 +35,7 @@ def may_overlap(service: Service) -> bool:
 
 def address_keys(state: State, node: NodeId, slot: Slot) -> dict[Slot, Service | None]:
     """Return the address keys that ``node`` needs for ``slot``: for its current, previous and next container."""
-    promise, status = state.promise(node, slot), state.trial(node, slot)
+    promise, status = state.promise(node, slot), state.update_status_of(node, slot)
     versions = []
     if status is not None and status.stage is not Stage.OVER and status.replaces in state.specs:
         versions.append(state.specs[status.replaces].service(service_of(slot)))

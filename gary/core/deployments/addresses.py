@@ -32,9 +32,9 @@ SUBNET_SIZE: Final = 16
 CONTAINERS_PER_SUBNET: Final = SUBNET_SIZE - 2
 MEMBER_SUBNETS: Final = range(1, 224)
 OFFSETS: Final = range(256 * SUBNET_SIZE)
-NOWHERE: Final = 0
+NO_ADDRESS: Final = 0
 """The offset that marks a slot as no longer having an IP address."""
-GUEST_ID_LENGTH: Final = 16
+APPLICATION_ID_LENGTH: Final = 16
 """How many characters of an application's id identify the application in a shared network."""
 
 
@@ -129,9 +129,10 @@ class SlotAddress:
 class SharedEndpoint:
     """A node's record that one of its containers is attached to a network that several applications share.
 
-    ``slot``: see ``guest_slot``. ``service`` and ``aliases``: its DNS names. ``has_virtual``: the service name resolves
-    to a stable virtual IP address. ``application``: its application's name. ``host_name``: its hostname, unless that is
-    one of the aliases. ``boot_epoch``: that of its promise. Nodes before Gary 0.4 do not record the last three.
+    ``slot``: see ``shared_slot``. ``service`` and ``aliases``: its DNS names. ``has_virtual``: the service name
+    resolves to a stable virtual IP address. ``application``: its application's name. ``host_name``: its hostname,
+    unless that is one of the aliases. ``boot_epoch``: that of its promise. Nodes before Gary 0.4 do not record the last
+    three.
     """
 
     node: NodeId
@@ -150,9 +151,9 @@ class SharedEndpoint:
         return self.slot.partition(".")[0]
 
 
-def guest_slot(application: DeploymentId, slot: Slot) -> Slot:
+def shared_slot(application: DeploymentId, slot: Slot) -> Slot:
     """Return the name of an application's slot in a shared network: the slot, prefixed with the application's id."""
-    return f"{application[:GUEST_ID_LENGTH]}.{slot}"
+    return f"{application[:APPLICATION_ID_LENGTH]}.{slot}"
 
 
 def networks_of(service: Service | None) -> tuple[str, ...]:

@@ -17,13 +17,13 @@ from dataclasses import dataclass
 
 from gary.core.deployments.cluster_view import BootEpochs, ClusterView
 from gary.core.deployments.home_nodes import (
-    companions,
     follows_owner,
     home_of,
     network_owner,
     places,
+    recorded_home_nodes,
     reserved_for,
-    stated_homes,
+    slots_on_same_host,
 )
 from gary.core.deployments.placement import DATA_ELSEWHERE
 from gary.core.deployments.state import Promise, PromiseState, Role, State
@@ -93,7 +93,7 @@ def live_promises(state: State, view: ClusterView, slot: Slot) -> list[Promise]:
     """
     return [
         promise
-        for promise in state.standing.get(slot, ())
+        for promise in state.active_promises.get(slot, ())
         if promise.node in view.alive and not state.is_gone(promise.node)
     ]
 
@@ -103,7 +103,7 @@ def is_believed_healthy(promise: Promise, view: ClusterView) -> bool:
     return promise.state is PromiseState.HEALTHY and view.alive.get(promise.node) == promise.boot_epoch
 
 
-def keeping(state: State, view: ClusterView, slot: Slot) -> SlotAssignment:
+def assignment_of(state: State, view: ClusterView, slot: Slot) -> SlotAssignment:
     """Return which node runs ``slot``, or what the slot waits for if no live node runs it."""
     live, where = live_promises(state, view, slot), places(state, view, slot)
     if live:
@@ -111,7 +111,7 @@ def keeping(state: State, view: ClusterView, slot: Slot) -> SlotAssignment:
         is_bound = any(promise.node in where for promise in live)
         replaceable = not working and not is_bound and _may_try_another_node(state, slot)
         return SlotAssignment(slot, (working or live)[0], places=where, replaceable=replaceable)
-    lost = [promise for promise in state.standing.get(slot, ()) if promise.node not in view.alive]
+    lost = [promise for promise in state.active_promises.get(slot, ()) if promise.node not in view.alive]
     where = where or reserved_for(state, view, slot)
     # A node with data from an earlier deploy must first report which slots the data belongs to.
     held = bool(where) and (where == view.owners or not any(node in view.alive for node in where))
@@ -127,19 +127,19 @@ def _may_try_another_node(state: State, slot: Slot) -> bool:
 
 def _is_still_running(state: State, promise: Promise) -> bool:
     """Whether the last report of a node whose agent is down shows a healthy container that should stay there."""
-    moved = state.turns.get(promise.slot)
-    has_moved = moved is not None and moved.to != promise.node and promise.slot not in state.at_home
+    moved = state.latest_moves.get(promise.slot)
+    has_moved = moved is not None and moved.to != promise.node and promise.slot not in state.home_by_slot
     is_released = has_moved or (promise.node, promise.slot) in state.releases
     return promise.state is PromiseState.HEALTHY and not promise.yielding and not is_released
 
 
 def assignments(state: State, view: ClusterView) -> dict[Slot, SlotAssignment]:
     """Return the assignment of every slot that the spec requires, in order."""
-    return {slot: keeping(state, view, slot) for slot in wanted_slots(state, view)}
+    return {slot: assignment_of(state, view, slot) for slot in wanted_slots(state, view)}
 
 
 def current_assignments(state: State, view: ClusterView) -> dict[Slot, SlotAssignment]:
-    return {slot: keeping(state, view, slot) for slot in current_slots(state, view)}
+    return {slot: assignment_of(state, view, slot) for slot in current_slots(state, view)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,7 +196,7 @@ def _partner_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdra
         )
     if service_of(own.slot) not in state.network_owners or home_of(state, own.slot):
         return None
-    homes = sorted(node for node in stated_homes(state, own.slot) if node in view.alive)
+    homes = sorted(node for node in recorded_home_nodes(state, own.slot) if node in view.alive)
     return (
         Withdrawal("a container that uses this replica's network has its data on another node", homes[0])
         if homes and own.node not in homes
@@ -210,7 +210,7 @@ def _data_elsewhere(state: State, view: ClusterView, own: Promise) -> Withdrawal
     A slot that has already run on this node has data here too, so it keeps running. It is withdrawn only when an
     operator has moved it and the target node is up.
     """
-    home, moved = state.at_home.get(own.slot), state.turns.get(own.slot)
+    home, moved = state.home_by_slot.get(own.slot), state.latest_moves.get(own.slot)
     if home is None and moved is not None and moved.to not in ("", own.node) and moved.to in view.alive:
         return Withdrawal("an operator moved the replica to another node", moved.to)
     has_run = own.once_healthy or own.state is PromiseState.HEALTHY or own.slot in state.data_at(own.node)
@@ -224,22 +224,22 @@ def reason_not_to_start(state: State, view: ClusterView, own: Promise) -> Withdr
 
     A container that already runs on a second copy of the data may continue, but new starts happen on the home node.
     """
-    homes = stated_homes(state, own.slot)
+    homes = recorded_home_nodes(state, own.slot)
     if not homes or own.node in homes | places(state, view, own.slot):
         return None
     return Withdrawal(DATA_ELSEWHERE, min(homes))
 
 
-def is_left_behind(state: State, view: ClusterView, own: Promise) -> bool:
+def is_separated_from_its_data(state: State, view: ClusterView, own: Promise) -> bool:
     """Whether the slot only reads other services' data, and those services have all moved to other live nodes."""
     elsewhere = None if state.has_data(own.slot) else reason_not_to_start(state, view, own)
     if elsewhere is None or elsewhere.other_node not in view.alive:
         return False
-    writers = {slot for slot in companions(state, own.slot) if state.has_data(slot)}
+    writers = {slot for slot in slots_on_same_host(state, own.slot) if state.has_data(slot)}
     return not any(promise.slot in writers for promise in state.promises_of(own.node))
 
 
-def relieved(state: State, view: ClusterView, own: Promise) -> tuple[NodeId, ...]:
+def replaced_nodes(state: State, view: ClusterView, own: Promise) -> tuple[NodeId, ...]:
     """Return the nodes from which this node takes over the slot, including those that offered it after the claim.
 
     A node that has offered the slot but has precedence withdraws only once it is listed here. It then knows that the
@@ -267,7 +267,7 @@ def resilience(state: State, view: ClusterView) -> int:
     return 0 if state.spec is None else min(state.spec.resilience, staying)
 
 
-def depends_on_all(state: State, alive: BootEpochs) -> bool:
+def depends_on_all_nodes(state: State, alive: BootEpochs) -> bool:
     """Whether the deployment must be evaluated when any node joins or leaves the cluster, even a non-member.
 
     This is the case if a service is global or selects the nodes that publish its ports, or if the cluster is so small
@@ -295,7 +295,7 @@ def is_dispensable(state: State, view: ClusterView) -> bool:
     return view.node in rendezvous(WITNESS, idle)[witnesses:]
 
 
-def callers(state: State, view: ClusterView, missing: NodeId) -> list[NodeId]:
+def failover_order(state: State, view: ClusterView, missing: NodeId) -> list[NodeId]:
     """Return the live members in the order in which they look for replacements for the slots of node ``missing``.
 
     An empty ``missing`` stands for new slots. Then the node that received the deploy comes first, because it is the

@@ -16,7 +16,7 @@ from gary.core.deployments.client_names import short_names
 from gary.core.deployments.home_nodes import network_owner
 from gary.core.deployments.host_networks import attachments, network_id
 from gary.core.deployments.node import MemberNode
-from gary.core.deployments.placement import NO_NETWORKS, suits
+from gary.core.deployments.placement import NO_NETWORKS, is_suitable
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, Slot
 from gary.reasons import waiting_for
@@ -111,7 +111,7 @@ def reason_to_decline(id: DeploymentId, here: MemberNode, state: State, service:
 
 def _objection(here: MemberNode, service: Service) -> str:
     if service.files and here.engines.runtime_for(service) == RuntimeName.DOCKER:
-        engine = here.engines.principal()
+        engine = here.engines.main_engine()
         if engine is not None and engine.is_remote:
             return NO_FILES
     return here.advertising.objection(service)
@@ -119,7 +119,9 @@ def _objection(here: MemberNode, service: Service) -> str:
 
 def _fits_here_alone(here: MemberNode, service: Service) -> bool:
     rooms = (here.cluster.advertised(node) for node in here.cluster.alive if node != here.node)
-    return service.mode is Mode.GLOBAL or all(room and not suits(service, room, is_kept=False) for room in rooms)
+    return service.mode is Mode.GLOBAL or all(
+        room and not is_suitable(service, room, is_running_there=False) for room in rooms
+    )
 
 
 def _range_conflict(id: DeploymentId, here: MemberNode, state: State, service: Service, *, may_move: bool) -> str:

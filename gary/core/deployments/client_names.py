@@ -14,11 +14,17 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
-from gary.core.deployments.address_claims import in_order
+from gary.core.deployments.address_claims import networks_in_order
 from gary.core.deployments.address_keys import address_key, slot_at
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import compose_name
-from gary.core.deployments.network_services import Addresses, Connected, own_addresses_in, own_services_in, services_in
+from gary.core.deployments.network_services import (
+    Addresses,
+    NetworkService,
+    own_addresses_in,
+    own_services_in,
+    services_in,
+)
 from gary.core.deployments.service_names import (
     Names,
     aliases_of,
@@ -44,7 +50,7 @@ class _OwnPart:
     network: str
     domain: str
     addresses: Addresses
-    services: Mapping[str, Connected]
+    services: Mapping[str, NetworkService]
 
 
 class ClientNames:
@@ -64,7 +70,7 @@ class ClientNames:
     def of(self, slot: Slot, service: Service) -> tuple[tuple[str, tuple[str, ...]], ...]:
         """Return the DNS records that apply only to the container that runs ``service`` on ``slot``."""
         # Private networks come first, because their virtual addresses also lead to starting replicas.
-        networks = sorted(in_order(self._state, service), key=self._shared.__contains__)
+        networks = sorted(networks_in_order(self._state, service), key=self._shared.__contains__)
         place = self._view.node, address_key(slot, service)
         parts = [part for part in map(self._part, networks) if part is not None and place in part.addresses]
         names = dict(self._of_application(parts)) if any(part.network in self._shared for part in parts) else {}

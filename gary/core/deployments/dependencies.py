@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from gary.core.deployments.assignment import current_slots, is_believed_healthy, keeping
+from gary.core.deployments.assignment import assignment_of, current_slots, is_believed_healthy
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.identity import Slot, service_of
@@ -23,7 +23,7 @@ def awaited(state: State, view: ClusterView, slot: Slot) -> str:
     A service that is being rolled back does not wait for its dependencies.
     """
     service = state.service(slot)
-    for dependency in () if service is None or service.name in state.gone_back else service.depends_on:
+    for dependency in () if service is None or service.name in state.rolled_back else service.depends_on:
         for other in current_slots(state, view):
             if service_of(other) == dependency.service and (reason := _unmet(state, view, dependency, other)):
                 return reason
@@ -51,9 +51,9 @@ def is_start_awaited(state: State, slot: Slot) -> bool:
 
 
 def _unmet(state: State, view: ClusterView, dependency: Dependency, slot: Slot) -> str:
-    assignment = keeping(state, view, slot)
+    assignment = assignment_of(state, view, slot)
     holder = assignment.holder if assignment.holder is not None and state.is_current(assignment.holder) else None
-    status = state.last_endings.get(slot)
+    status = state.last_terminal_statuses.get(slot)
     if status is not None and state.has_completed(slot, status.node):
         return ""
     if holder is not None and _has_reached(holder, view, dependency.condition):

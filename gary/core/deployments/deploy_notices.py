@@ -11,7 +11,7 @@ from gary.identity import Generation
 CLOCK_TOLERANCE_S = 60.0
 
 
-class Notices:
+class DeployNotices:
     """Watches a deployment's current generation, and logs events about overwritten deploys and wrong clocks."""
 
     def __init__(self, here: MemberNode, state: State) -> None:
@@ -45,11 +45,11 @@ class Notices:
         self._were_all_alive = all(node in self._node.cluster.alive for node in state.holders)
         if before is None or before.author != self._node.node:
             return
-        if any(rollback.origin.order <= before.order for rollback in state.gone_back.values()):
+        if any(rollback.origin.order <= before.order for rollback in state.rolled_back.values()):
             return  # An automatic rollback replaced it, not a deploy.
         number = state.number(before)
         if after is None or before.instance in state.removed:
-            is_reported = document.is_hearsay(before.instance)
+            is_reported = document.is_second_hand(before.instance)
             was_known = were_all_alive if is_reported else _knew(document, (REMOVED, before.instance), before)
             message = f"generation {number} was discarded: a node that had not received it yet removed the deployment"
         else:

@@ -19,11 +19,11 @@ from functools import partial
 from gary import spec as specs
 from gary.core import records
 from gary.core.cluster import NodeChange
-from gary.core.deployments.address_claims import NETWORKS_SINCE, claims, state_claims
+from gary.core.deployments.address_claims import NETWORKS_SINCE, claims, record_claims
 from gary.core.deployments.assignment import (
     SlotAssignment,
     current_assignments,
-    depends_on_all,
+    depends_on_all_nodes,
     is_believed_healthy,
     is_dispensable,
     live_members,
@@ -32,10 +32,10 @@ from gary.core.deployments.assignment import (
     staying_members,
 )
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.deploy_notices import Notices
+from gary.core.deployments.deploy_notices import DeployNotices
 from gary.core.deployments.document import Document, Draft
 from gary.core.deployments.drains import Drains, Wait
-from gary.core.deployments.home_nodes import HEARSAY, HOMES_SINCE, unclaimed, uses_data
+from gary.core.deployments.home_nodes import GUESSED_TURN, HOMES_SINCE, slots_with_leftover_data, uses_data
 from gary.core.deployments.home_records import inherit_homes
 from gary.core.deployments.membership_proofs import digest, is_proven, proof_of_instance, proofs
 from gary.core.deployments.node import MemberNode
@@ -63,7 +63,7 @@ EVALUATION_INTERVAL_S = 60.0
 FORGET_AFTER_S = 7 * 24 * 3600.0
 RESEND_INTERVAL_S = 5.0
 """The minimum interval between resending the document to a member that has lost it."""
-UNHEARD_S = 30.0
+NEWS_TIMEOUT_S = 30.0
 """The longest expected time for an invitation, or the news that a member has left, to arrive."""
 
 
@@ -86,12 +86,14 @@ class Deployment:
         self.id = id
         self.pending_deploy = pending_deploy
         self.recruitment = Recruitment(id, here)
-        self.keeper = SlotSupervisor(id, here, lambda: self.replication.is_synced_with_all, Drains(self._announce))
+        self.slot_supervisor = SlotSupervisor(
+            id, here, lambda: self.replication.is_synced_with_all, Drains(self._announce)
+        )
         self.replication = Replication(
-            id, document, here, lambda: self.keeper.slots_here(self.state), now, is_restored=is_restored
+            id, document, here, lambda: self.slot_supervisor.slots_here(self.state), now, is_restored=is_restored
         )
         self._node = here
-        self._notices = Notices(here, document.state)
+        self._notices = DeployNotices(here, document.state)
         self._propagation = SecretPropagation(here)
         self._network_state = NetworkState()
         self._removed_at: float | None = None
@@ -196,7 +198,7 @@ class Deployment:
         draft = self.document.draft()
         for instance in sorted({generation.instance for generation in self.state.specs} & set(instances)):
             if instance not in self.state.removed:
-                draft.remove(instance, is_hearsay=True)
+                draft.remove(instance, is_second_hand=True)
         if draft:
             self.write(draft, now)
             self.evaluate(now)
@@ -231,7 +233,7 @@ class Deployment:
         if self.replication.is_leaving:
             return
         has_lost_it = node in members and not has_left
-        if has_lost_it or now >= self._without_since.setdefault(node, now) + UNHEARD_S:
+        if has_lost_it or now >= self._without_since.setdefault(node, now) + NEWS_TIMEOUT_S:
             self._resend_document(node, now)
 
     def _resend_document(self, member: NodeId, now: float) -> None:
@@ -262,10 +264,10 @@ class Deployment:
             draft.stay(sender)
         self._record_retained_data(draft)
         for slot in invitation.slots:
-            reason, room = self.keeper.consider(state, view, slot, room, len(accepted))
+            reason, room = self.slot_supervisor.consider(state, view, slot, room, len(accepted))
             if reason is None:
                 accepted.append(slot)
-                self.keeper.claim(draft, state, view, slot)
+                self.slot_supervisor.claim(draft, state, view, slot)
             else:
                 declined.append((slot, reason))
         self._claim_addresses(state, view, accepted, draft)
@@ -306,7 +308,7 @@ class Deployment:
         if released:
             self._node.outbox.send(sender, Released(self.id, released, proofs(state, self._node.node, sender)))
         # The sender has proved that one of its applications may use this shared network or external secret.
-        is_user = state.takes_guests and not slots
+        is_user = state.is_shared_resource and not slots
         if not (vacant or is_user) or self.replication.unwritten or self.replication.refuse_if_too_old(sender):
             return
         draft = self.document.draft()
@@ -318,12 +320,12 @@ class Deployment:
 
     def operated(self, slot: Slot, container: Container | None, error: str, now: float) -> None:
         """Handle the result of starting or stopping the container of ``slot``. ``error`` is empty on success."""
-        self.keeper.operated(self.state, slot, error, now)
+        self.slot_supervisor.operated(self.state, slot, error, now)
         self.evaluate(now)
 
     def created(self, slot: Slot, error: str, now: float) -> None:
         """Handle the result of creating a container for ``slot`` without starting it. ``error`` is empty on success."""
-        self.keeper.created(self.state, slot, error, now)
+        self.slot_supervisor.created(self.state, slot, error, now)
         self.evaluate(now)
 
     def members_changed(self, node: NodeId, change: NodeChange, now: float) -> bool:
@@ -338,7 +340,7 @@ class Deployment:
         if may_help:
             self.recruitment.retry_soon()
         is_known = node in state.members or node in self._node.cluster.owners(self.id)
-        return may_help or is_known or depends_on_all(state, self._node.cluster.alive)
+        return may_help or is_known or depends_on_all_nodes(state, self._node.cluster.alive)
 
     def alarm(self, token: int, now: float) -> None:
         if token != self._alarm_token:
@@ -391,7 +393,7 @@ class Deployment:
 
     def _reconcile(self, state: State, now: float, wake_up: WakeUp) -> None:
         """Write this node's changes, invite nodes for unassigned slots, then start and stop containers."""
-        view, draft, containers = self.view(), self.document.draft(), self.keeper.containers()
+        view, draft, containers = self.view(), self.document.draft(), self.slot_supervisor.containers()
         self.replication.check_synced(now, wake_up)
         self.replication.check_synced_with_all(now, wake_up)
         self._record_membership(state, draft)
@@ -401,7 +403,7 @@ class Deployment:
         self._raise_format(state, view, draft)
         placement = self._recruit(state, view, draft, now, wake_up)
         for slot in placement.own:
-            self.keeper.claim(draft, state, view, slot)
+            self.slot_supervisor.claim(draft, state, view, slot)
         self._claim_addresses(state, view, placement.own, draft)
         self._write_and_invite(draft, placement, now)
         self._operate(containers, now, wake_up)
@@ -420,16 +422,16 @@ class Deployment:
     def _record_promises(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
     ) -> None:
-        self.keeper.observe_containers(state, containers, now, wake_up)
+        self.slot_supervisor.observe_containers(state, containers, now, wake_up)
         if self.replication.is_synced:
-            self.keeper.restate(state, view, containers, draft, now, wake_up)
+            self.slot_supervisor.update_promises(state, view, containers, draft, now, wake_up)
             inherit_homes(self._node, state, containers, draft)
-            for slot in self.keeper.adoptable(state, view, containers):
-                self.keeper.claim(draft, state, view, slot)
+            for slot in self.slot_supervisor.adoptable(state, view, containers):
+                self.slot_supervisor.claim(draft, state, view, slot)
 
     def _record_shared_endpoints(self, state: State, draft: Draft) -> None:
         """For a shared network or an external secret, record which containers or applications on this node use it."""
-        if not state.takes_guests or not self.replication.is_synced:
+        if not state.is_shared_resource or not self.replication.is_synced:
             return
         shared = self._node.networks if state.is_network else self._node.secrets
         present = {endpoint.slot: endpoint for endpoint in shared.guests(self.id)}
@@ -449,9 +451,9 @@ class Deployment:
             return  # The claims of an expelled node never count, so it would keep making new ones.
         own_slots = {promise.slot for promise in state.promises_of(self._node.node)}
         shared_slots = (endpoint.slot for endpoint in networks.guests(self.id)) if state.is_network else ()
-        slots = own_slots.union(promised, self.keeper.slots_here(state), shared_slots)
+        slots = own_slots.union(promised, self.slot_supervisor.slots_here(state), shared_slots)
         lacking = networks.lacking(state.holders)
-        state_claims(draft, claims(state, view, slots, networks.occupied(self.id), lacking, networks.space))
+        record_claims(draft, claims(state, view, slots, networks.occupied(self.id), lacking, networks.space))
 
     def _recruit(self, state: State, view: ClusterView, draft: Draft, now: float, wake_up: WakeUp) -> Placement:
         """Look for nodes to run the unassigned slots, unless this node is expelled or cannot write to its disk."""
@@ -494,8 +496,8 @@ class Deployment:
         state, view, replication = self.state, self.view(), self.replication
         if not replication.is_synced:
             return  # Another node may have started these slots meanwhile.
-        unwanted = frozenset(slot for slot in containers if self.keeper.is_elsewhere(state, view, slot))
-        self.keeper.operate(
+        unwanted = frozenset(slot for slot in containers if self.slot_supervisor.is_elsewhere(state, view, slot))
+        self.slot_supervisor.operate(
             state, view, containers, replication.durable_promises, replication.durable_homes, unwanted, now, wake_up
         )
 
@@ -520,7 +522,7 @@ class Deployment:
     def _roll_back(self, now: float) -> bool:
         """Write a generation that rolls back the services whose update has failed. Return whether one was written."""
         state = self.state
-        may_be_due = (state.failed_trials or state.gone_back) and self.replication.is_synced
+        may_be_due = (state.failed_updates or state.rolled_back) and self.replication.is_synced
         due = rollback_plan(state, self.view()) if may_be_due and not self._node.is_expelled else None
         if due is None:
             return False
@@ -548,9 +550,9 @@ class Deployment:
     # Planned stops
 
     def _announce(self, until_s: float) -> Sequence[Wait]:
-        return self.when_heard(until_s), *self._node.networks.announce(self.network_state, until_s)
+        return self.when_replicated(until_s), *self._node.networks.announce(self.network_state, until_s)
 
-    def when_heard(self, until_s: float) -> Wait:
+    def when_replicated(self, until_s: float) -> Wait:
         """Return a function that tells whether all live members have stored the current document.
 
         The wait is abandoned at ``until_s``.
@@ -567,7 +569,7 @@ class Deployment:
         return lambda: not unconfirmed
 
     def _give_up_waiting(self, done: Callable[[tuple[NodeId, ...]], None], now: float) -> None:
-        self.replication.wait_no_longer(done)
+        self.replication.cancel_wait(done)
 
     # Data from an earlier deploy
 
@@ -578,15 +580,15 @@ class Deployment:
             return
         retained = self._node.retained_data.of(self.id)
         for home in retained:
-            moved = state.turns.get(home.slot)
-            if home.slot in state.at_home or (moved is not None and (home.node or moved.turn != HEARSAY)):
+            moved = state.latest_moves.get(home.slot)
+            if home.slot in state.home_by_slot or (moved is not None and (home.node or moved.turn != GUESSED_TURN)):
                 continue
             if home.node:
-                draft.move(Move(home.slot, HEARSAY, home.node))
+                draft.move(Move(home.slot, GUESSED_TURN, home.node))
             else:
                 draft.settle(replace(home, node=here, turn=0))
-        for slot in () if retained else unclaimed(state, here):
-            draft.move(Move(slot, HEARSAY, here))
+        for slot in () if retained else slots_with_leftover_data(state, here):
+            draft.move(Move(slot, GUESSED_TURN, here))
 
     def _hand_over_retained_data(self, now: float) -> None:
         """Record this node's leftover data in the document, and drop the local record once all members have stored
@@ -601,7 +603,7 @@ class Deployment:
         self.replication.when_durable(
             change,
             lambda: len(live_members(self.state, self.view())),
-            lambda nodes: self._node.data_are_told(self.id),
+            lambda nodes: self._node.forget_retained_data(self.id),
         )
 
     # Members that run an older Gary
@@ -622,7 +624,7 @@ class Deployment:
     def defer(self, pending_deploy: PendingDeploy, after: After) -> None:
         """Save a deploy until all members are upgraded and can read it. Call ``after`` once it is on disk."""
         self.pending_deploy = pending_deploy
-        self.replication.write_aside((pending_deploy.write(self.id),), after)
+        self.replication.write_local((pending_deploy.write(self.id),), after)
 
     def _apply_pending_deploy(self, now: float) -> None:
         state, pending = self.state, self.pending_deploy
@@ -639,7 +641,7 @@ class Deployment:
             message = "the deploy that was waiting for node upgrades was dropped: a newer deploy replaced it"
         self._node.events.tell("deploy", message, deployment=self.name)
         # Writes reach the disk in order, so the spec is in the document before the pending record is deleted.
-        self.replication.write_aside((records.drop_waiting(self.id),))
+        self.replication.write_local((records.drop_waiting(self.id),))
         self.pending_deploy = None
 
     # Removal and leaving
@@ -648,7 +650,7 @@ class Deployment:
         """Return the progress of stopping the containers of this removed deployment."""
         cluster, state = self._node.cluster, self.state.before_removal
         holders = {node for node in cluster.responsible(self.id) if node in cluster.alive}
-        return Removal(state, holders, self._node.node, self.keeper.slots_here(state))
+        return Removal(state, holders, self._node.node, self.slot_supervisor.slots_here(state))
 
     def _finish_removal(self, now: float, wake_up: WakeUp) -> None:
         """Stop a removed deployment's containers in reverse dependency order, then keep only a tombstone."""
@@ -668,11 +670,11 @@ class Deployment:
             wake_up.by(now + LOOK_AGAIN_S)
             return True
 
-        nothing_is_left = self.keeper.stop_all(state, has_to_wait)
+        nothing_is_left = self.slot_supervisor.stop_all(state, has_to_wait)
         self.replication.end_waiting()
         if nothing_is_left and not self.replication.unwritten:
             self._is_dropped = True
-            self._node.bury(self.id, sorted({g.instance for g in state.specs} | set(state.removed)))
+            self._node.drop_removed(self.id, sorted({g.instance for g in state.specs} | set(state.removed)))
 
     def _consider_leaving(self, view: ClusterView, containers: Containers, now: float, wake_up: WakeUp) -> None:
         """Leave the deployment after this node has run none of its containers for a while, if enough members remain.
@@ -680,7 +682,9 @@ class Deployment:
         A draining node leaves as soon as it has handed everything over.
         """
         is_draining = self._node.advertising.is_draining
-        is_in_use = bool(containers) or self.keeper.is_busy or self.replication.is_awaited or self.pending_deploy
+        is_in_use = (
+            bool(containers) or self.slot_supervisor.is_busy or self.replication.is_awaited or self.pending_deploy
+        )
         is_idle = not is_in_use and is_dispensable(self.state, view)
         if not is_idle and not (is_draining and self.is_handed_over(view)):
             self._node.supply.stay(self.id)
@@ -697,7 +701,9 @@ class Deployment:
         """Whether this node runs nothing of the deployment any more, and enough other members store its document."""
         state, view = self.state, view or self.view()
         others = [node for node in staying_members(state, view) if node != self._node.node]
-        is_in_use = state.runs_on(self._node.node) or bool(self.keeper.containers()) or self.keeper.is_busy
+        is_in_use = (
+            state.runs_on(self._node.node) or bool(self.slot_supervisor.containers()) or self.slot_supervisor.is_busy
+        )
         return not is_in_use and len(others) >= max(1, resilience(state, view))
 
     def leave(self, now: float) -> None:
@@ -730,18 +736,18 @@ class Deployment:
             self._idle_since = None
             self.write(draft, now)
             return
-        knowing = self.replication.knowing_of_leaving().intersection(others)
+        knowing = self.replication.members_aware_of_leaving().intersection(others)
         needed = min(len(others), max(1, resilience(state, view)))
         if not self.replication.unwritten and others and len(knowing) >= needed:
             self._drop_document()
 
     def _drop_document(self) -> None:
         self._is_dropped = True
-        self._node.part_with(self.id)
+        self._node.leave_deployment(self.id)
 
     # Queries
 
-    def services_kept(self) -> list[specs.Service]:
+    def running_services(self) -> list[specs.Service]:
         """Return the service of each slot that this node runs, with one entry per slot."""
         services = (self.state.promised(promise) for promise in self.state.promises_of(self._node.node))
         return [service for service in services if service is not None]

@@ -44,7 +44,7 @@ from gary import spec as specs
 from gary.core.deployments.address_keys import slot_at
 from gary.core.deployments.addresses import (
     MEMBER_SUBNETS,
-    NOWHERE,
+    NO_ADDRESS,
     OFFSETS,
     RangeClaim,
     SharedEndpoint,
@@ -110,7 +110,7 @@ NOBODY = "-"
 REASON_LENGTH_MAX = 300
 WRITES_PER_CHANGE = 512
 CHANGE_SIZE_BYTES = 256 * 1024
-GONE_GUEST = b""
+DELETED_ENDPOINT = b""
 """The value that marks a container's entry in a shared network as deleted."""
 _DEPTH_MAX = 256
 """The nesting limit of a value. All members must reject the same values, and Python's recursion limit varies."""
@@ -151,16 +151,16 @@ class Draft:
         """Record that all members can read format version ``format``, so the document may use it from now on."""
         self._writes[FORMATS, self._node] = _pack(format)
 
-    def break_off(self) -> None:
+    def invalidate_promises(self) -> None:
         """Invalidate all earlier promises of this node. Promises written in this change or later are valid."""
         self._writes[BREAKS, self._node] = _pack(self._breaks + 1)
 
-    def state_again(self, facts: Facts, slots: Container[Slot] = ()) -> None:
+    def rewrite_own_facts(self, facts: Facts, slots: Container[Slot] = ()) -> None:
         """Invalidate this node's earlier promises, and rewrite its membership, active promises and IP addresses.
 
         Withdrawn promises are rewritten only for ``slots``.
         """
-        self.break_off()
+        self.invalidate_promises()
         for place, fact in facts.items():
             owner, _, slot = place[1].partition("/")
             if owner != self._node or place in self._writes:
@@ -173,7 +173,7 @@ class Draft:
             promised = facts.get(promise) if place[0] in (ADDRESSES, PROMISES) else None
             is_kept = promised is not None and (slot_at(slot) in slots or not is_withdrawn(promise, promised))
             endpoint = facts.get((GUESTS, f"{owner}/{slot}")) if place[0] in (ADDRESSES, GUESTS) else None
-            is_kept = is_kept or (endpoint is not None and endpoint.value != GONE_GUEST)
+            is_kept = is_kept or (endpoint is not None and endpoint.value != DELETED_ENDPOINT)
             is_member = place[0] == MEMBERS and role_in(place[1], fact.value) in (Role.MEMBER, Role.LEFT)
             if is_kept or is_member or place[0] == SUBNETS:
                 self._writes[place] = fact.value
@@ -190,12 +190,12 @@ class Draft:
         if needed > format:
             self.raise_format(needed)
 
-    def remove(self, instance: str, *, is_hearsay: bool = False) -> None:
+    def remove(self, instance: str, *, is_second_hand: bool = False) -> None:
         """Mark an instance of the deployment as removed.
 
-        ``is_hearsay``: another node removed it, in a document that no longer exists.
+        ``is_second_hand``: another node removed it, in a document that no longer exists.
         """
-        self._writes[REMOVED, instance] = _pack(not is_hearsay)
+        self._writes[REMOVED, instance] = _pack(not is_second_hand)
 
     def stay(self, inviter: NodeId) -> None:
         """Record that this node is a member of the deployment and stores its document."""
@@ -203,7 +203,7 @@ class Draft:
 
     def leave(self) -> None:
         self._writes[MEMBERS, self._node] = _pack([Role.LEFT, self._node])
-        self.break_off()
+        self.invalidate_promises()
 
     def invite(self, node: NodeId) -> None:
         self._writes[MEMBERS, node] = _pack([Role.INVITED, self._node])
@@ -247,7 +247,7 @@ class Draft:
         reason = status.reason[:REASON_LENGTH_MAX]
         self._writes[ENDINGS, f"{status.node}/{status.slot}"] = _pack([status.turn, status.fingerprint, reason])
 
-    def try_out(self, status: UpdateStatus) -> None:
+    def record_update_status(self, status: UpdateStatus) -> None:
         """Record the status of a slot's update on this node."""
         assert status.node == self._node
         generations = map(str, (status.generation, status.replaces, status.before))
@@ -289,9 +289,9 @@ class Draft:
 
     def disconnect(self, slot: Slot) -> None:
         """Record that ``slot`` on this node no longer uses this shared network or external secret."""
-        self._writes[GUESTS, f"{self._node}/{slot}"] = GONE_GUEST
+        self._writes[GUESTS, f"{self._node}/{slot}"] = DELETED_ENDPOINT
 
-    def judge(self, generation: Generation, slot: Slot) -> None:
+    def record_failure(self, generation: Generation, slot: Slot) -> None:
         """Record that ``slot`` has failed permanently on this node at ``generation``."""
         self._writes[VERDICTS, f"{generation}/{self._node}/{slot}"] = _pack(True)
 
@@ -333,7 +333,7 @@ class Document:
         """
         has_entered = not self.epoch or self.replica.get(BREAKS, self.node) is not None
         if draft and not has_entered and (BREAKS, self.node) not in draft.writes:
-            draft.state_again(self.facts)
+            draft.rewrite_own_facts(self.facts)
         return self._put(draft.writes)
 
     def commit_all(self, draft: Draft) -> list[bytes]:
@@ -371,7 +371,7 @@ class Document:
         pairs = [(new, old) for new in self._copies(later) for old in self._copies(earlier)]
         return any(self.replica.knew(new, old) for new, old in pairs)
 
-    def is_hearsay(self, instance: str) -> bool:
+    def is_second_hand(self, instance: str) -> bool:
         """Whether the removal of ``instance`` is second-hand, so it is unknown which deploys the remover had seen."""
         return self.facts[REMOVED, instance].value == _pack(False)
 
@@ -489,7 +489,7 @@ def generation_in(place: Place, fact: Fact) -> Generation | None:
     return None
 
 
-def ways_back_in(place: Place, fact: Fact) -> tuple[Generation, ...]:
+def rollback_targets_in(place: Place, fact: Fact) -> tuple[Generation, ...]:
     """Return the older generations whose specs an unfinished update or a rollback entry needs; empty for others."""
     try:
         if place[0] == TRIALS and (status := _update_status(place[1], fact.value)).stage is not Stage.OVER:
@@ -501,7 +501,7 @@ def ways_back_in(place: Place, fact: Fact) -> tuple[Generation, ...]:
 
 def _is_nowhere(place: Place, fact: Fact) -> bool:
     try:
-        return _address(place[1], fact.value).offset == NOWHERE
+        return _address(place[1], fact.value).offset == NO_ADDRESS
     except _UNREADABLE:
         return False
 
@@ -646,7 +646,7 @@ def _address(key: str, raw: bytes) -> SlotAddress:
 def _shared_endpoints(key: str, raw: bytes) -> tuple[SharedEndpoint, ...]:
     """Decode a container's entry in a shared network. Return an empty tuple if the entry was deleted."""
     node, _, slot = key.partition("/")
-    if raw == GONE_GUEST:
+    if raw == DELETED_ENDPOINT:
         return ()
     service, aliases, is_healthy, has_virtual, *further = _unpack(raw)
     names = (_network_name(service), tuple(_network_name(alias) for alias in aliases))

@@ -2,7 +2,7 @@
 
 A document keeps its whole change history, so it grows. One member begins the next epoch by writing the facts that still
 matter into an empty document. The other members learn of it, fetch that document and add what it lacks. Both steps use
-the same function of the two documents, ``taken_along``.
+the same function of the two documents, ``facts_to_copy``.
 
 Members may switch in any order. Several may begin the same epoch at once, on different sides of a network partition,
 and all end up with the same document. No agreement is needed, so a lone member compacts on its own.
@@ -28,7 +28,15 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from dataclasses import replace
 
-from gary.core.deployments.document import NOBODY, Document, Draft, generation_in, is_withdrawn, role_in, ways_back_in
+from gary.core.deployments.document import (
+    NOBODY,
+    Document,
+    Draft,
+    generation_in,
+    is_withdrawn,
+    role_in,
+    rollback_targets_in,
+)
 from gary.core.deployments.facts import (
     BREAKS,
     IMMUTABLE,
@@ -68,7 +76,7 @@ def _threshold_factor(epoch: int, node: NodeId, members: Sequence[NodeId]) -> fl
     return 1.0 + min(rendezvous(str(epoch), members).index(node), STEP_IN_MAX) / 10
 
 
-def is_overgrown(document: Document, members: Sequence[NodeId]) -> bool:
+def has_too_much_obsolete_data(document: Document, members: Sequence[NodeId]) -> bool:
     """Whether the document contains so much obsolete data that this node should compact it."""
     spare_bytes = document.replica.size_bytes - SIZE_BYTES_PER_EPOCH * _threshold_factor(
         document.epoch, document.node, members
@@ -83,7 +91,7 @@ def is_reachable(epoch: int, present: int) -> bool:
     return present < epoch <= present + EPOCHS_AHEAD_MAX
 
 
-def taken_along(before: Document, present: Document, slots: Container[Slot] = ()) -> Draft:
+def facts_to_copy(before: Document, present: Document, slots: Container[Slot] = ()) -> Draft:
     """Return the facts that this node must copy from its old document ``before`` into the compacted one, ``present``.
 
     An empty ``present`` becomes the next epoch. ``slots``: the slots that still have containers on this node. Their
@@ -98,7 +106,7 @@ def taken_along(before: Document, present: Document, slots: Container[Slot] = ()
     break_there = known.get((BREAKS, node))
     has_entered = break_there is not None and break_there.epoch >= present.epoch
     if not has_entered:
-        draft.state_again(facts, slots)
+        draft.rewrite_own_facts(facts, slots)
     role = _role(known, node)
     # A node that was removed meanwhile, or has lost the record that it left, has stale information about the others.
     is_stale = role in GONE and not (role is _role(before.facts, node) is Role.LEFT)
@@ -135,7 +143,7 @@ def _lasting(facts: Facts, epoch: int) -> Facts:
         elif is_promised(place, fact) and not is_withdrawn(place, fact):
             promised.update((place[1], _owner(place), str(generation)))
     needed = promised.union(map(str, latest.values()))
-    needed.update(str(earlier) for place, fact in facts.items() for earlier in ways_back_in(place, fact))
+    needed.update(str(earlier) for place, fact in facts.items() for earlier in rollback_targets_in(place, fact))
 
     def lasts(place: Place, fact: Fact) -> bool:
         match place[0]:

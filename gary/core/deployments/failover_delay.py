@@ -1,11 +1,11 @@
 """Failover delay: how long a member waits before it replaces the containers of a node that is down.
 
-The delay grows with the share of nodes that disappeared together (``patience_s``). Members act one after another, in an
-order that each computes with a rendezvous hash, so normally only the first one looks for replacements.
+The delay grows with the share of nodes that disappeared together (``failover_delay_s``). Members act one after another,
+in an order that each computes with a rendezvous hash, so normally only the first one looks for replacements.
 
 Shortly before it acts, a member queries the other members about the node. If one of them had contact with the node a
 moment ago, the failover is postponed. Otherwise two members must have found the node unreachable, if there are two
-(``Confidence``).
+(``FailureEvidence``).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, fields
 
 from gary.core.deployments.assignment import (
-    callers,
+    failover_order,
     live_members,
 )
 from gary.core.deployments.cluster_view import ClusterView
@@ -27,12 +27,12 @@ NON_MEMBERS_QUERIED_MAX = 3
 """How many other nodes are queried about an unreachable node if the deployment has no other live member."""
 OBSERVERS_MIN = 2
 """How many members must independently find a node unreachable before its containers are replaced."""
-ALONE_S = 30.0
+SINGLE_OBSERVER_S = 30.0
 """After this long, one healthy observer is enough for a failover if none of the queried nodes has replied."""
 
 
 @dataclass(frozen=True, slots=True)
-class Confidence:
+class FailureEvidence:
     """The evidence that a node is down, collected before its containers are replaced on other nodes.
 
     Briefly marking a node as down by mistake costs nothing, but a failover starts containers, so it needs more evidence
@@ -57,10 +57,10 @@ class Confidence:
             return True
         if self.doubters:
             return False
-        return not self.unheard or (self.is_well and self.missing_for_s >= ALONE_S)
+        return not self.unheard or (self.is_well and self.missing_for_s >= SINGLE_OBSERVER_S)
 
 
-def patience_s(vanished: int, others: int) -> float:
+def failover_delay_s(vanished: int, others: int) -> float:
     """Return the failover delay when ``vanished`` of this node's ``others`` peers became unreachable together.
 
     The more peers a node loses at once, the more likely it is that the node itself is cut off. Losing one of five gives
@@ -71,7 +71,7 @@ def patience_s(vanished: int, others: int) -> float:
 
 
 @dataclass(frozen=True, slots=True)
-class Waits:
+class Timeouts:
     """The timeouts of failover and placement, in seconds, for a network with a latency of a few milliseconds."""
 
     answers_wait_s: float = 0.4
@@ -89,9 +89,9 @@ class Waits:
     ask_again_s: float = 0.5
     """How soon the other members are queried again while there is too little evidence that the node is down."""
 
-    def at(self, pace: float) -> Waits:
+    def at(self, pace: float) -> Timeouts:
         """Return these timeouts multiplied by ``pace``, for a slower network."""
-        return Waits(**{wait.name: getattr(self, wait.name) * pace for wait in fields(self)})
+        return Timeouts(**{wait.name: getattr(self, wait.name) * pace for wait in fields(self)})
 
 
 @dataclass(slots=True)
@@ -115,7 +115,7 @@ class _Absence:
 class FailoverDelay:
     """Tracks the unreachable nodes of one deployment, and decides when this member may replace their containers."""
 
-    def __init__(self, here: MemberNode, waits: Waits) -> None:
+    def __init__(self, here: MemberNode, waits: Timeouts) -> None:
         self._node = here
         self._waits = waits
         self._absences: dict[NodeId, _Absence] = {}
@@ -136,7 +136,7 @@ class FailoverDelay:
 
     def rank_delay_s(self, state: State, view: ClusterView, missing: NodeId) -> float:
         """Return how long this member waits so that members ranked before it can replace ``missing`` first."""
-        order = callers(state, view, missing)
+        order = failover_order(state, view, missing)
         rank = order.index(view.node) if view.node in order else len(order)
         return rank * self._waits.step_in_s
 
@@ -154,7 +154,7 @@ class FailoverDelay:
             # Nodes that are back count too, because after a partition the peers return one at a time.
             vanished = self._node.cluster.vanished_with(missing)
             others = len(view.alive) - 1 + sum(node not in view.alive for node in vanished)
-            delay_s = self._node.pace * patience_s(len(vanished), others)
+            delay_s = self._node.pace * failover_delay_s(len(vanished), others)
             at = self._node.cluster.missing_since(missing) + delay_s + rank_delay_s
         caller = state.calling.get(missing, "")
         if caller in view.alive and caller != view.node:
@@ -203,12 +203,12 @@ class FailoverDelay:
         for peer in absence.asked:
             self._node.outbox.send(peer, ContactQuery(self._node.next_number(), missing))
 
-    def _confidence(self, view: ClusterView, missing: NodeId, absence: _Absence, now: float) -> Confidence:
+    def _confidence(self, view: ClusterView, missing: NodeId, absence: _Absence, now: float) -> FailureEvidence:
         is_well = self._node.cluster.is_well
         missed_by = {node for node, is_missed in absence.answers.items() if is_missed}
         observers = {node for node in self._node.cluster.observers(missing) | missed_by if node in view.alive}
         asked = {node for node in absence.asked if node in view.alive}
-        return Confidence(
+        return FailureEvidence(
             frozenset(observers if is_well else observers - {view.node}),
             doubters=frozenset(asked & absence.answers.keys() - missed_by),
             unheard=frozenset(asked - absence.answers.keys()),

@@ -25,7 +25,7 @@ from gary.spec import Partition, Service, sources
 
 HOMES_SINCE = 2
 """The first document format that records which node has a slot's data."""
-HEARSAY = 0
+GUESSED_TURN = 0
 """The ``turn`` of a ``state.Move`` that is not an operator command, but a node's guess of where the data is."""
 
 
@@ -38,22 +38,22 @@ def home_of(state: State, slot: Slot) -> NodeId:
     """Return the node that has the slot's data; empty if the slot is stateless or has not started yet."""
     if not state.has_data(slot):
         return ""
-    stated, moved = state.at_home.get(slot), state.turns.get(slot)
+    stated, moved = state.home_by_slot.get(slot), state.latest_moves.get(slot)
     if stated is not None:
         return stated.node
     if moved is not None:
         return moved.to
-    return next((promise.node for promise in state.standing.get(slot, ()) if _has_written(state, promise)), "")
+    return next((promise.node for promise in state.active_promises.get(slot, ()) if _has_written(state, promise)), "")
 
 
-def stated_homes(state: State, slot: Slot) -> frozenset[NodeId]:
+def recorded_home_nodes(state: State, slot: Slot) -> frozenset[NodeId]:
     """Return the nodes that have recorded that they have the data that ``slot`` uses."""
     is_own = state.has_data(slot) and bool(home_of(state, slot))
-    using = (slot,) if is_own else companions(state, slot)
-    return frozenset(state.at_home[other].node for other in using if other in state.at_home)
+    using = (slot,) if is_own else slots_on_same_host(state, slot)
+    return frozenset(state.home_by_slot[other].node for other in using if other in state.home_by_slot)
 
 
-def after_others(state: State, node: NodeId, slot: Slot) -> Home | None:
+def demoted_home(state: State, node: NodeId, slot: Slot) -> Home | None:
     """Return a home record that ranks ``node`` after other nodes with the slot's data; None if there is no conflict.
 
     This is for a node that recorded itself as the home node before it learned of the others, and has no data yet.
@@ -83,11 +83,15 @@ def reserved_for(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeI
     anywhere.
     """
     service = state.service(slot)
-    if service is None or service.partition is not Partition.HOLD or (state.has_data(slot) and slot in state.turns):
+    if (
+        service is None
+        or service.partition is not Partition.HOLD
+        or (state.has_data(slot) and slot in state.latest_moves)
+    ):
         return frozenset()
     return frozenset(
         promise.node
-        for promise in state.standing.get(slot, ())
+        for promise in state.active_promises.get(slot, ())
         if promise.node not in view.left
         and promise.node in state.holders
         and (promise.node, slot) not in state.releases
@@ -101,7 +105,7 @@ def places(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
     home = home_of(state, slot)
     if home:
         return frozenset((home,))
-    together = companions(state, slot)
+    together = slots_on_same_host(state, slot)
     nodes = {_node_with_data(state, view, companion) for companion in together} - {""}
     if not nodes and view.owners and any(_may_have_data(state, companion) for companion in together):
         return view.owners
@@ -112,12 +116,12 @@ def places(state: State, view: ClusterView, slot: Slot) -> frozenset[NodeId]:
 
 def _may_have_data(state: State, slot: Slot) -> bool:
     """Whether ``slot`` is stateful but has no confirmed home node, so a node with leftover data may have its data."""
-    moved = state.turns.get(slot)
-    is_guess = moved is not None and moved.turn == HEARSAY and slot not in state.at_home
+    moved = state.latest_moves.get(slot)
+    is_guess = moved is not None and moved.turn == GUESSED_TURN and slot not in state.home_by_slot
     return state.has_data(slot) and (is_guess or (moved is None and not home_of(state, slot)))
 
 
-def unclaimed(state: State, node: NodeId) -> tuple[Slot, ...]:
+def slots_with_leftover_data(state: State, node: NodeId) -> tuple[Slot, ...]:
     """Return the slots whose data may be on ``node``, which has leftover data but has lost its record of the slots.
 
     This happens when the agent's disk was lost or restored from an old backup. Only the document then shows that the
@@ -126,11 +130,13 @@ def unclaimed(state: State, node: NodeId) -> tuple[Slot, ...]:
     if node not in state.unheard or any(home.node == node for home in state.homes):
         return ()
     return tuple(
-        slot for slot in state.replicas if state.has_data(slot) and not home_of(state, slot) and slot not in state.turns
+        slot
+        for slot in state.replicas
+        if state.has_data(slot) and not home_of(state, slot) and slot not in state.latest_moves
     )
 
 
-def companions(state: State, slot: Slot) -> tuple[Slot, ...]:
+def slots_on_same_host(state: State, slot: Slot) -> tuple[Slot, ...]:
     """Return the other slots that must run on the same node as ``slot``, because their services share data.
 
     The slots of these services are divided into groups, and each group runs on one node. The service with the fewest
@@ -154,7 +160,7 @@ def network_owner(state: State, slot: Slot, service: Service | None) -> Slot:
     if service is None or not service.network_of:
         return ""
     same_index = f"{service.network_of}/{index_of(slot)}"
-    colocated = [other for other in companions(state, slot) if service_of(other) == service.network_of]
+    colocated = [other for other in slots_on_same_host(state, slot) if service_of(other) == service.network_of]
     return colocated[0] if colocated and same_index not in colocated else same_index
 
 
@@ -166,7 +172,7 @@ def follows_owner(state: State, slot: Slot) -> bool:
 
 def group_of(state: State, slot: Slot) -> Slot:
     """Return an id for the group of slots that must run on the same node as ``slot``: the lowest slot in the group."""
-    return min((slot, *companions(state, slot)))
+    return min((slot, *slots_on_same_host(state, slot)))
 
 
 def _node_with_data(state: State, view: ClusterView, slot: Slot) -> NodeId:
@@ -175,7 +181,7 @@ def _node_with_data(state: State, view: ClusterView, slot: Slot) -> NodeId:
     if home or follows_owner(state, slot):
         return home
     # Ignore a node that is giving up the slot: the rest of the group should move with the slot, not to that node.
-    staying = (p.node for p in state.standing.get(slot, ()) if p.node in view.alive and not p.yielding)
+    staying = (p.node for p in state.active_promises.get(slot, ()) if p.node in view.alive and not p.yielding)
     return next(staying, "")
 
 
@@ -186,7 +192,7 @@ def _homes_of_former_services(state: State, slot: Slot) -> set[NodeId]:
     wanted = set(sources(service))
     return {
         home.node
-        for home in state.at_home.values()
+        for home in state.home_by_slot.values()
         if index_of(home.slot) == index_of(slot)
         and service_of(home.slot) not in state.services
         and not wanted.isdisjoint(home.sources)

@@ -14,7 +14,7 @@ from gary.core.deployments.reconciler import (
     promised_container,
 )
 from gary.core.deployments.state import Home, Promise, State
-from gary.spec.data import is_seeded
+from gary.spec.host_data import has_initial_contents
 
 
 def record_home(
@@ -24,10 +24,12 @@ def record_home(
     node, slot, service = here.node, promise.slot, state.promised(promise)
     if state.format < HOMES_SINCE or service is None or not state.has_data(slot):
         return
-    may_make_paths = any(is_seeded(service, mount) for mount in service.mounts) or mounts_new_directory(state, service)
+    may_make_paths = any(has_initial_contents(service, mount) for mount in service.mounts) or mounts_new_directory(
+        state, service
+    )
     if may_make_paths and promised_container(state, containers, promise) is None:
         return  # Wait for the container: once the home is recorded, missing mount paths are no longer created.
-    home, moved = state.at_home.get(slot), state.turns.get(slot)
+    home, moved = state.home_by_slot.get(slot), state.latest_moves.get(slot)
     written = specs.sources(service)
     if home is None and (moved is None or moved.to in ("", node)) and is_synced_with_all:
         turn = 0 if moved is None else moved.turn
@@ -39,6 +41,6 @@ def record_home(
 
 def inherit_homes(here: MemberNode, state: State, containers: Containers, draft: Draft) -> None:
     """Take over the slots' data records from this host's previous node id, after the agent's disk was lost."""
-    for slot, home in state.at_home.items():
+    for slot, home in state.home_by_slot.items():
         if home.node in here.enrolment.former and containers.get(slot):
             draft.settle(replace(home, node=here.node, turn=home.turn + 1))

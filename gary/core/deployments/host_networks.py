@@ -10,15 +10,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from gary.core.deployments.address_claims import (
-    in_order,
     ingress_network,
     is_internal,
+    networks_in_order,
 )
 from gary.core.deployments.address_keys import address_key, address_keys
-from gary.core.deployments.addresses import guest_slot
+from gary.core.deployments.addresses import shared_slot
 from gary.core.deployments.client_names import ClientNames
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.network_services import Connected, services_in
+from gary.core.deployments.network_services import NetworkService, services_in
 from gary.core.deployments.service_names import zone
 from gary.core.deployments.state import State
 from gary.identity import DeploymentId, NodeId, Slot
@@ -72,11 +72,11 @@ class _Endpoint:
 def _endpoints(id: DeploymentId, state: State, slot: Slot, service: Service, shared: Shared) -> list[_Endpoint]:
     """Return the container's entries in those of its networks that this node knows, non-internal networks first."""
     found = []
-    for network in in_order(state, service):
+    for network in networks_in_order(state, service):
         if network in shared:
             document = shared[network]
             found.append(
-                _Endpoint(document.id, document.state, DEFAULT_NETWORK, guest_slot(id, address_key(slot, service)))
+                _Endpoint(document.id, document.state, DEFAULT_NETWORK, shared_slot(id, address_key(slot, service)))
             )
         elif network in state.networks:
             found.append(_Endpoint(id, state, network, address_key(slot, service)))
@@ -151,7 +151,9 @@ def clients(id: DeploymentId, state: State, view: ClusterView, shared: Shared) -
             yield endpoint.network, Client(endpoint.address(view.node), own, others, service.dns)
 
 
-def _ingress(state: State, view: ClusterView, network: str, services: Mapping[str, Connected]) -> Iterator[Ingress]:
+def _ingress(
+    state: State, view: ClusterView, network: str, services: Mapping[str, NetworkService]
+) -> Iterator[Ingress]:
     """Yield the ingress ports that this host forwards to services through ``network``."""
     for connected in services.values():
         if ingress_network(state, view, connected.service) == network:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.deployments.home_nodes import companions
+from gary.core.deployments.home_nodes import slots_on_same_host
 from gary.core.deployments.state import State
 from gary.frozen_text import IN_PLACE
 from gary.identity import NodeId, Slot, service_of
 from gary.spec import Mount, Service
-from gary.spec.data import FILE, is_seeded, lies_in
+from gary.spec.host_data import FILE, has_initial_contents, is_within
 
 
 def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozenset[str]:
@@ -20,25 +20,25 @@ def seedable(state: State, node: NodeId, slot: Slot, service: Service) -> frozen
     slot.
     """
     here = state.data_at(node)
-    move = state.turns.get(slot)
+    move = state.latest_moves.get(slot)
     is_released = move is not None and move.turn > 0 and slot not in here
     had = () if is_released else {source for home in here.values() for source in home.sources}
-    wanted = (mount.source for mount in service.mounts if is_seeded(service, mount))
-    return frozenset(source for source in wanted if not any(lies_in(path, source) for path in had))
+    wanted = (mount.source for mount in service.mounts if has_initial_contents(service, mount))
+    return frozenset(source for source in wanted if not any(is_within(path, source) for path in had))
 
 
-def enclosing(state: State, node: NodeId, slot: Slot, service: Service) -> tuple[Mount, ...]:
+def enclosing_mounts(state: State, node: NodeId, slot: Slot, service: Service) -> tuple[Mount, ...]:
     """Return other services' uninitialized mounts that contain a path that ``service`` writes to.
 
     They must be initialized first. Otherwise a parent directory created only for the inner path would be mistaken for
     their data.
     """
-    inner = {mount.source for mount in service.mounts if is_seeded(service, mount)}
+    inner = {mount.source for mount in service.mounts if has_initial_contents(service, mount)}
     found: dict[str, Mount] = {}
-    for companion in companions(state, slot) if inner else ():
+    for companion in slots_on_same_host(state, slot) if inner else ():
         other = state.services[service_of(companion)]
         outer = {
-            item for item in seedable(state, node, companion, other) - inner if any(lies_in(s, item) for s in inner)
+            item for item in seedable(state, node, companion, other) - inner if any(is_within(s, item) for s in inner)
         }
         found |= {
             item.source: item for item in other.mounts if item.source in outer and item.payload and not item.read_only

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from gary.core.deployments.address_keys import address_key, address_keys, slot_at, version
-from gary.core.deployments.addresses import SharedEndpoint, address_at, guest_slot, networks_of
+from gary.core.deployments.addresses import SharedEndpoint, address_at, networks_of, shared_slot
 from gary.core.deployments.assignment import current_slots
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import host_name
@@ -38,7 +38,7 @@ class Replica:
 
 
 @dataclass(frozen=True, slots=True)
-class Connected:
+class NetworkService:
     """A service that is attached to one network, with its replicas. ``virtual``: its virtual IP address, if any.
 
     ``application`` is empty for a service in a shared network that runs only on nodes older than Gary 0.4.
@@ -70,7 +70,7 @@ class Connected:
         return (self.virtual,) if self.virtual else self.available
 
 
-def services_in(state: State, view: ClusterView, network: str) -> Mapping[str, Connected]:
+def services_in(state: State, view: ClusterView, network: str) -> Mapping[str, NetworkService]:
     """Return the services in ``network`` by name. In a shared network the key also includes the application id."""
     virtual = _virtual_addresses(state, network)
     if state.is_network:
@@ -80,13 +80,13 @@ def services_in(state: State, view: ClusterView, network: str) -> Mapping[str, C
 
 def own_services_in(
     id: DeploymentId, state: State, view: ClusterView, network: str, shared: State
-) -> Mapping[str, Connected]:
+) -> Mapping[str, NetworkService]:
     """Return an application's own services in a shared network, by name. ``shared`` is that network's state.
 
     Other applications use the same virtual addresses, so those lead to healthy replicas only. A service that has only
     starting replicas is therefore listed without its virtual address.
     """
-    prefix, all_addresses = guest_slot(id, ""), _virtual_addresses(shared, DEFAULT_NETWORK)
+    prefix, all_addresses = shared_slot(id, ""), _virtual_addresses(shared, DEFAULT_NETWORK)
     virtual = {key.removeprefix(prefix): address for key, address in all_addresses.items() if key.startswith(prefix)}
     found = _promised_services(state, view, network, own_addresses_in(id, shared), virtual)
     return {
@@ -97,7 +97,7 @@ def own_services_in(
 
 def own_addresses_in(id: DeploymentId, shared: State) -> Addresses:
     """Return the IP addresses of an application's containers in the shared network whose state is ``shared``."""
-    prefix, all_addresses = guest_slot(id, ""), shared.allocation.addresses(DEFAULT_NETWORK)
+    prefix, all_addresses = shared_slot(id, ""), shared.allocation.addresses(DEFAULT_NETWORK)
     return {
         (node, slot.removeprefix(prefix)): at for (node, slot), at in all_addresses.items() if slot.startswith(prefix)
     }
@@ -110,14 +110,14 @@ def _virtual_addresses(state: State, network: str) -> Mapping[str, str]:
 
 def _promised_services(
     state: State, view: ClusterView, network: str, addresses: Addresses, virtual: Mapping[str, str]
-) -> Mapping[str, Connected]:
+) -> Mapping[str, NetworkService]:
     replicas = _replicas(state, view, network, addresses)
     found = {}
     for name, service in state.services.items():
         # A replica of an older spec keeps serving in its old networks until it is updated.
         if network in networks_of(service) or any(replica.is_healthy for replica in replicas.get(name, ())):
             address = virtual.get(name, "") if service.endpoint_mode is EndpointMode.VIP else ""
-            found[name] = Connected(state.name, service, tuple(replicas.get(name, ())), address)
+            found[name] = NetworkService(state.name, service, tuple(replicas.get(name, ())), address)
     return found
 
 
@@ -145,28 +145,28 @@ def _is_starting(state: State, promise: Promise) -> bool:
     to let it time out.
     """
     if promise.state is PromiseState.FAILING:
-        return promise.reason_code is not ReasonCode.PAUSED and state.ending(promise) is None
+        return promise.reason_code is not ReasonCode.PAUSED and state.terminal_status_of(promise) is None
     return promise.state is PromiseState.STARTING and promise.reason_code in (ReasonCode.NONE, ReasonCode.STARTED)
 
 
 # Endpoints in shared networks
 
 
-def _shared_services(state: State, view: ClusterView, virtual: Mapping[str, str]) -> Mapping[str, Connected]:
+def _shared_services(state: State, view: ClusterView, virtual: Mapping[str, str]) -> Mapping[str, NetworkService]:
     """Return the services in a shared network. Each takes its aliases and endpoint mode from its last container."""
-    replicas, applications = _shared_replicas(state, view), guest_applications(state)
+    replicas, applications = _shared_replicas(state, view), attached_applications(state)
     found = {}
     for key, endpoint in {service_of(endpoint.slot): endpoint for endpoint in state.guests}.items():
         mode = EndpointMode.VIP if endpoint.has_virtual else EndpointMode.DNSRR
         service = Service(endpoint.service, aliases=tuple(map(Alias, endpoint.aliases)), endpoint_mode=mode)
         address = virtual.get(key, "") if endpoint.has_virtual else ""
-        found[key] = Connected(
+        found[key] = NetworkService(
             applications.get(endpoint.application_id, ""), service, tuple(replicas.get(key, ())), address
         )
     return found
 
 
-def guest_applications(state: State) -> Mapping[str, str]:
+def attached_applications(state: State) -> Mapping[str, str]:
     """The names of the applications in a shared network, by ``SharedEndpoint.application_id``."""
     return {endpoint.application_id: endpoint.application for endpoint in state.guests if endpoint.application}
 
@@ -225,7 +225,7 @@ def guests(
                     network,
                     SharedEndpoint(
                         node,
-                        guest_slot(id, candidate),
+                        shared_slot(id, candidate),
                         service.name,
                         aliases,
                         is_healthy,

@@ -12,7 +12,7 @@ from dataclasses import replace
 from gary.core.deployments.state import State
 from gary.identity import NodeId, Slot
 from gary.spec import Mode, Service, Spec
-from gary.spec.data import host_sources, lies_in
+from gary.spec.host_data import host_sources, is_within
 
 
 def mounts_new_directory(state: State, service: Service) -> bool:
@@ -35,11 +35,11 @@ def creatable(state: State, node: NodeId, slot: Slot, service: Service) -> tuple
         for directory in state.spec.new_directories
         if directory.may_create
         and (service.mode is not Mode.GLOBAL or node in directory.nodes)
-        and not any(lies_in(source, directory.path) for source in used)
+        and not any(is_within(source, directory.path) for source in used)
     }
     required = ({"/"} | known_paths(state)) - allowed
     return tuple(
-        (path, max((outer for outer in required if lies_in(path, outer)), key=len))
+        (path, max((outer for outer in required if is_within(path, outer)), key=len))
         for path in sorted(allowed & host_sources(service))
     )
 
@@ -57,7 +57,7 @@ def without_used_directories(state: State, spec: Spec) -> Spec:
         return spec
     used = {source for source, _, _ in _uses(state)}
     unused = (
-        directory for directory in spec.new_directories if not any(lies_in(source, directory.path) for source in used)
+        directory for directory in spec.new_directories if not any(is_within(source, directory.path) for source in used)
     )
     return replace(spec, new_directories=tuple(unused))
 

@@ -153,7 +153,7 @@ class MemberNode(Protocol):
 
     def emit(self, effects: Sequence[Effect]) -> None: ...
 
-    def data_are_told(self, deployment: DeploymentId) -> None:
+    def forget_retained_data(self, deployment: DeploymentId) -> None:
         """Drop the local record of the deployment's leftover data, because the other members now have it."""
 
     def blank_document(self) -> Document:
@@ -162,8 +162,8 @@ class MemberNode(Protocol):
     def open_document(self, snapshot: bytes, epoch: int | None = None) -> Document:
         """Load a peer's document snapshot. Raise ``CorruptReplica`` if it is invalid or not from ``epoch``."""
 
-    def bury(self, deployment: DeploymentId, instances: Sequence[str]) -> None:
+    def drop_removed(self, deployment: DeploymentId, instances: Sequence[str]) -> None:
         """Delete the document of a removed deployment that has no containers left here, and keep a tombstone."""
 
-    def part_with(self, deployment: DeploymentId) -> None:
+    def leave_deployment(self, deployment: DeploymentId) -> None:
         """Delete the deployment's document, because this node is no longer a member."""

@@ -27,9 +27,9 @@ from gary.spec import RestartCondition, RestartPolicy
 
 ENGINE_NOTICE_S = 3.0
 """After the container engine has been down this long, the node reports the slots that it cannot see as failing."""
-ENGINE_PATIENCE_S = 30.0
+ENGINE_FAILOVER_S = 30.0
 """After the container engine has been down this long, other nodes may take over the slots not seen running."""
-UNANSWERED = "the container engine is not responding"
+ENGINE_NOT_RESPONDING = "the container engine is not responding"
 
 
 class Outages:
@@ -116,7 +116,7 @@ def engine_down_since(here: MemberNode, state: State, promise: Promise) -> float
 
 def wake_up_at_engine_timeouts(away_since: float, now: float, wake_up: WakeUp) -> None:
     """Schedule an evaluation for each timeout that is still ahead for a container engine that is down."""
-    for limit_s in (ENGINE_NOTICE_S, ENGINE_PATIENCE_S):
+    for limit_s in (ENGINE_NOTICE_S, ENGINE_FAILOVER_S):
         if now - away_since < limit_s:
             wake_up.by(away_since + limit_s)
 
@@ -124,19 +124,19 @@ def wake_up_at_engine_timeouts(away_since: float, now: float, wake_up: WakeUp) -
 def promise_without_engine(promise: Promise, away_s: float) -> Promise:
     """Return ``promise`` for a slot whose container engine is down and whose container cannot be seen.
 
-    The promise is unchanged at first. After ``ENGINE_NOTICE_S`` it is failing, and after ``ENGINE_PATIENCE_S`` another
+    The promise is unchanged at first. After ``ENGINE_NOTICE_S`` it is failing, and after ``ENGINE_FAILOVER_S`` another
     node may take over.
     """
     if away_s < ENGINE_NOTICE_S:
         return promise
-    yielding = promise.yielding or away_s >= ENGINE_PATIENCE_S
-    return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=UNANSWERED)
+    yielding = promise.yielding or away_s >= ENGINE_FAILOVER_S
+    return replace(promise, state=PromiseState.FAILING, yielding=yielding, reason=ENGINE_NOT_RESPONDING)
 
 
 def promise_with_living_process(promise: Promise) -> Promise:
     """Return ``promise`` for a slot whose container engine is down while the container's process still runs."""
     yielding = promise.yielding and promise.state is not PromiseState.HEALTHY
-    return replace(promise, yielding=yielding, reason=f"{UNANSWERED}, but the container is still running")
+    return replace(promise, yielding=yielding, reason=f"{ENGINE_NOT_RESPONDING}, but the container is still running")
 
 
 def _is_job(state: State, promise: Promise) -> bool:

@@ -129,13 +129,13 @@ def unmet_constraint(constraints: Iterable[Constraint], available: AvailableReso
     return None
 
 
-def case_mismatches(constraints: Iterable[Constraint], rooms: Sequence[AvailableResources]) -> list[str]:
+def case_mismatches(constraints: Iterable[Constraint], node_resources: Sequence[AvailableResources]) -> list[str]:
     """Return a warning for each constraint that matches a node only if case is ignored, as it is in Swarm."""
     return [
         f"a constraint expects {constraint.attribute} to be {constraint.value!r}, but a node has {actual!r}: "
         "constraints are case-sensitive"
         for constraint in constraints
-        for actual in sorted({available.attribute(constraint.attribute) for available in rooms})
+        for actual in sorted({available.attribute(constraint.attribute) for available in node_resources})
         if actual.lower() == constraint.value.lower() and not _is_equal(constraint, actual)
     ]
 
@@ -163,13 +163,13 @@ def _platform_mismatch(platforms: Collection[str], abilities: Capabilities) -> s
     return f"the node's platform is {abilities.platform}, but the image is for {' and '.join(sorted(platforms))}"
 
 
-def suits(service: Service, available: AvailableResources, *, is_kept: bool) -> bool:
+def is_suitable(service: Service, available: AvailableResources, *, is_running_there: bool) -> bool:
     """Whether the node satisfies the service's constraints, platform and policy, regardless of free capacity.
 
-    ``is_kept``: the node already runs the service. Then checks that need its container engine are skipped while the
-    engine is down, because missing information must not stop a container (rule 5).
+    ``is_running_there``: the node already runs the service. Then checks that need its container engine are skipped
+    while the engine is down, because missing information must not stop a container (rule 5).
     """
-    if is_kept and not any(name != RuntimeName.PROCESS for name in available.runtimes):
+    if is_running_there and not any(name != RuntimeName.PROCESS for name in available.runtimes):
         is_process = service.runtime is RuntimeName.PROCESS
         unknown = ("engine.",) if is_process and available.runtimes else ("engine.", "node.platform.")
         known = (constraint for constraint in service.constraints if not constraint.attribute.startswith(unknown))
@@ -263,17 +263,17 @@ def per_node_max(service: Service) -> int:
 
 def distribute(
     vacancies: Sequence[Vacancy],
-    rooms: Sequence[AvailableResources],
+    node_resources: Sequence[AvailableResources],
     kept: Mapping[NodeId, Sequence[Slot]],
     members: Mapping[NodeId, str],
     failing: Collection[tuple[NodeId, str]] = (),
-    keepers: Iterable[AvailableResources] = (),
+    occupied_nodes: Iterable[AvailableResources] = (),
 ) -> Distribution:
     """Assign unassigned slots to the nodes that made offers, spreading the replicas over nodes and zones.
 
-    ``kept``: the deployment's slots that each node already runs. ``keepers``: the advertised resources of those nodes.
-    ``members``: the zone of each node that runs a slot or stores the document. ``failing``: the (node, service) pairs
-    that have just failed.
+    ``kept``: the deployment's slots that each node already runs. ``occupied_nodes``: the advertised resources of those
+    nodes. ``members``: the zone of each node that runs a slot or stores the document. ``failing``: the (node, service)
+    pairs that have just failed.
 
     Slots that must run together go to a node that has capacity for most of them. Among such nodes, the order of
     preference is:
@@ -288,9 +288,9 @@ def distribute(
 
     So each zone gets one replica, and after that all nodes get equal numbers, however large their zones are.
     """
-    left = {available.node: available for available in rooms}
-    known = {**{available.node: available for available in keepers}, **left}
-    zones = {**members, **{available.node: available.zone for available in rooms}}
+    left = {available.node: available for available in node_resources}
+    known = {**{available.node: available for available in occupied_nodes}, **left}
+    zones = {**members, **{available.node: available.zone for available in node_resources}}
     # Replica counts by node and by zone, for each service. The empty name stands for the whole deployment.
     of_service = Counter(
         (node, name) for node, slots in kept.items() for slot in slots for name in (service_of(slot), "")
@@ -346,7 +346,7 @@ def distribute(
 
 def _crowding(
     together: Sequence[Vacancy],
-    rooms: Mapping[NodeId, AvailableResources],
+    node_resources: Mapping[NodeId, AvailableResources],
     of_service: Mapping[tuple[NodeId, str], int],
 ) -> dict[NodeId, tuple[int, ...]]:
     """Return for each node how many replicas run on nodes with the same attributes, for each level of ``spread``."""
@@ -354,15 +354,17 @@ def _crowding(
     if service is None:
         return {}
     levels = [service.spread[: depth + 1] for depth in range(len(service.spread))]
-    groups = {node: [tuple(map(available.attribute, level)) for level in levels] for node, available in rooms.items()}
+    groups = {
+        node: [tuple(map(available.attribute, level)) for level in levels] for node, available in node_resources.items()
+    }
     replicas = Counter[tuple[str, ...]]()
     for node, own in groups.items():
         replicas.update(dict.fromkeys(own, of_service[node, service.name]))
     return {node: tuple(replicas[group] for group in own) for node, own in groups.items()}
 
 
-def guardians(
-    rooms: Iterable[AvailableResources], count: int, zones: Iterable[str], deployment: DeploymentId
+def choose_witnesses(
+    node_resources: Iterable[AvailableResources], count: int, zones: Iterable[str], deployment: DeploymentId
 ) -> list[NodeId]:
     """Choose up to ``count`` nodes to store extra copies of a document whose other members are in ``zones``.
 
@@ -370,7 +372,7 @@ def guardians(
     order that differs per deployment. Free capacity is ignored: a document uses none, so the largest node would get
     all.
     """
-    offers = {available.node: available for available in rooms}
+    offers = {available.node: available for available in node_resources}
     holding, left, chosen = Counter(zones), [offers[node] for node in rendezvous(deployment, offers)], list[NodeId]()
     while left and len(chosen) < count:
         available = min(left, key=lambda available: holding[available.zone])

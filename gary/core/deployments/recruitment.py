@@ -22,7 +22,7 @@ from gary.core.deployments.assignment import (
 from gary.core.deployments.attachments import reason_to_decline
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
-from gary.core.deployments.failover_delay import FailoverDelay, Waits
+from gary.core.deployments.failover_delay import FailoverDelay, Timeouts
 from gary.core.deployments.home_nodes import group_of, places
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.placement import (
@@ -31,8 +31,8 @@ from gary.core.deployments.placement import (
     Call,
     Requirement,
     Vacancy,
+    choose_witnesses,
     distribute,
-    guardians,
     refusal,
     requirement,
     sample,
@@ -71,7 +71,7 @@ class Recruitment:
     def __init__(self, deployment: DeploymentId, here: MemberNode) -> None:
         self._deployment = deployment
         self._node = here
-        self._waits = Waits().at(here.pace)
+        self._waits = Timeouts().at(here.pace)
         self._failover = FailoverDelay(here, self._waits)
         self._vacant_since: dict[Slot, float] = {}
 
@@ -315,7 +315,9 @@ class Recruitment:
         if not spread:
             return set()
         kept = self._slots_by_node(state, view)
-        return set(distribute(spread, self._resources(candidates), kept, {}, keepers=self._resources(kept)).invited)
+        return set(
+            distribute(spread, self._resources(candidates), kept, {}, occupied_nodes=self._resources(kept)).invited
+        )
 
     def _candidates(
         self, state: State, view: ClusterView, vacancies: tuple[Vacancy, ...], witnesses: int
@@ -361,7 +363,7 @@ class Recruitment:
         coming = {*staying_members(state, view), *invited, *self._invited_until}
         short = resilience(state, view) - len(coming)
         spare = [room for room in rooms if room.node not in coming and room.accepting]
-        invited |= dict.fromkeys(guardians(spare, short, self._zones(coming).values(), self._deployment), ())
+        invited |= dict.fromkeys(choose_witnesses(spare, short, self._zones(coming).values(), self._deployment), ())
         for slot, reasons in distribution.declined.items():
             self._declined_offers.setdefault(slot, {}).update(reasons)
         for node, slots in invited.items():

@@ -36,7 +36,7 @@ class Removal:
     @cached_property
     def remaining(self) -> tuple[Promise, ...]:
         """The promises whose containers have not exited yet."""
-        active = (promise for promises in self.state.standing.values() for promise in promises)
+        active = (promise for promises in self.state.active_promises.values() for promise in promises)
         return tuple(
             promise
             for promise in active

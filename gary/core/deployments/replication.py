@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from crdt import CorruptReplica, Exchange, ExchangeConfig, Outgoing
 from gary import formats
 from gary.core.deployments.document import Document, Draft
-from gary.core.deployments.epochs import changes_until, is_overgrown, is_reachable, taken_along
+from gary.core.deployments.epochs import changes_until, facts_to_copy, has_too_much_obsolete_data, is_reachable
 from gary.core.deployments.facts import MEMBERS, Fact
 from gary.core.deployments.membership_proofs import is_proven, knows_all, proofs, proofs_of_instances
 from gary.core.deployments.node import MemberNode
@@ -184,7 +184,7 @@ class Replication:
             self._persist((), (), now, after)
         return b""
 
-    def write_aside(self, writes: Sequence[Write], after: After | None = None) -> None:
+    def write_local(self, writes: Sequence[Write], after: After | None = None) -> None:
         """Write local records that are not part of the document to disk. They are not sent to other members."""
         self._outbox.add(writes, after or (lambda at: None))
 
@@ -259,7 +259,7 @@ class Replication:
         """Retry the held writes and sync with all members, now that the agent's start is recorded on disk."""
         self.is_synced = False
         self.ask_all(now)
-        self.write_aside(())  # Only a successful write clears the failure.
+        self.write_local(())  # Only a successful write clears the failure.
         self.rewrite()
 
     def _promised(self) -> frozenset[Slot]:
@@ -279,7 +279,7 @@ class Replication:
         self._accepted_with_all.clear()
         self._waits.append(_DurabilityWait((change,), enough, done))
 
-    def wait_no_longer(self, done: Callable[[tuple[NodeId, ...]], None]) -> None:
+    def cancel_wait(self, done: Callable[[tuple[NodeId, ...]], None]) -> None:
         """Cancel the callback ``done`` that was registered with ``when_durable``."""
         self._waits = [wait for wait in self._waits if wait.done != done]
 
@@ -342,7 +342,7 @@ class Replication:
     def cancel_leaving(self) -> None:
         self._leaving_heads = ()
 
-    def knowing_of_leaving(self) -> set[NodeId]:
+    def members_aware_of_leaving(self) -> set[NodeId]:
         """Return the members that know this node is leaving: they acknowledged it, or reject it as a non-member."""
         return self._holding(self._leaving_heads) | self._dismissed_by
 
@@ -542,7 +542,7 @@ class Replication:
         if not self.is_synced or self._outbox or self.is_leaving or node not in members:
             return
         limit = changes_until(self.document.epoch, node, members, self._node.settings.changes_per_epoch)
-        if replica.change_count >= limit or is_overgrown(self.document, members):
+        if replica.change_count >= limit or has_too_much_obsolete_data(self.document, members):
             self._node.counters["epochs_begun"] += 1
             self._enter(self._node.blank_document(), now)
 
@@ -607,7 +607,7 @@ class Replication:
 
     def _enter(self, document: Document, now: float) -> None:
         """Switch to ``document``, which is from a later epoch, and copy into it the facts that only this node has."""
-        changes = document.commit_all(taken_along(self.document, document, self._slots_here()))
+        changes = document.commit_all(facts_to_copy(self.document, document, self._slots_here()))
         self.document = document
         self._exchange = Exchange(document.replica, self._node.rng, ExchangeConfig())
         heads = document.replica.heads()

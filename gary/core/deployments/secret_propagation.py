@@ -7,7 +7,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.document import Draft
 from gary.core.deployments.new_directories import without_used_directories
 from gary.core.deployments.node import MemberNode
-from gary.core.deployments.secret_values import origins, renewed
+from gary.core.deployments.secret_values import origins, with_newer_values
 from gary.core.deployments.state import State
 from gary.core.deployments.wake_up import WakeUp
 from gary.identity import Generation, rendezvous
@@ -36,7 +36,7 @@ class SecretPropagation:
         assert state.spec is not None
         assert state.effective is not None
         here, members = self._node, live_members(state, view)
-        spec = renewed(state.spec, here.secrets.values(state.secrets))
+        spec = with_newer_values(state.spec, here.secrets.values(state.secrets))
         if spec in (state.spec, self._refused) or here.node not in members:
             self._due_since = None
             return

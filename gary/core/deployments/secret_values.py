@@ -41,7 +41,7 @@ def origins(spec: Spec) -> dict[str, Generation]:
     return dict(sorted(named, key=lambda entry: entry[1].order))
 
 
-def filled(spec: Spec, values: Mapping[str, Value], old: Spec | None) -> Spec:
+def with_secret_values(spec: Spec, values: Mapping[str, Value], old: Spec | None) -> Spec:
     """Return ``spec`` with the secret values filled in. Values unchanged since ``old`` cause no container restart."""
     versions = {} if old is None else {(file.external, file.payload): file.version for file in external_files(old)}
 
@@ -53,7 +53,7 @@ def filled(spec: Spec, values: Mapping[str, Value], old: Spec | None) -> Spec:
     return _revised(spec, fill)
 
 
-def renewed(spec: Spec, values: Mapping[str, Value]) -> Spec:
+def with_newer_values(spec: Spec, values: Mapping[str, Value]) -> Spec:
     """Return ``spec`` updated with those secret ``values`` that are newer than the ones it has."""
 
     def renew(file: File) -> File:
@@ -65,7 +65,7 @@ def renewed(spec: Spec, values: Mapping[str, Value]) -> Spec:
     return _revised(spec, renew)
 
 
-def files_gone_back(before: Service, failed: Service) -> tuple[File, ...]:
+def rolled_back_files(before: Service, failed: Service) -> tuple[File, ...]:
     """Return the secret files for a rollback to ``before``: the old values, with the failed ones marked seen."""
     tried = {file.external: file.origin for file in failed.files if file.external}
     return tuple(replace(file, origin=tried.get(file.external, file.origin)) for file in before.files)

@@ -21,7 +21,7 @@ from gary.core.deployments.address_keys import address_keys, version
 from gary.core.deployments.addresses import networks_of
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.container_names import compose_name, host_name
-from gary.core.deployments.network_services import Addresses, Connected
+from gary.core.deployments.network_services import Addresses, NetworkService
 from gary.core.deployments.serving import is_reachable
 from gary.core.deployments.state import State
 from gary.identity import Slot, index_of
@@ -45,7 +45,7 @@ class Zone:
     hosts: tuple[tuple[str, str], ...]
 
 
-def zone(state: State, view: ClusterView, network: str, services: Mapping[str, Connected]) -> Zone:
+def zone(state: State, view: ClusterView, network: str, services: Mapping[str, NetworkService]) -> Zone:
     """Build the DNS records of ``network``, which contains ``services``."""
     hosts, domain = host_names_in(state, view, network), domain_of(state, network)
     names = with_domain(network_names(services.values(), hosts, network), domain)
@@ -70,11 +70,11 @@ def _fits(name: str) -> bool:
     return len(name) <= _NAME_LENGTH_MAX and all(len(label) <= LABEL_LENGTH_MAX for label in name.split("."))
 
 
-def network_names(services: Iterable[Connected], hosts: HostNames, network: str) -> Names:
+def network_names(services: Iterable[NetworkService], hosts: HostNames, network: str) -> Names:
     """Return all DNS names in ``network`` with their addresses, without the domain suffix."""
-    aliases: dict[str, list[Connected]] = {}
-    qualified: dict[str, list[Connected]] = {}
-    plain: dict[str, list[Connected]] = {}
+    aliases: dict[str, list[NetworkService]] = {}
+    qualified: dict[str, list[NetworkService]] = {}
+    plain: dict[str, list[NetworkService]] = {}
     compose_names: list[tuple[str, str]] = []
     numbered: list[tuple[str, str]] = []
     for connected in services:
@@ -109,7 +109,7 @@ def aliases_of(service: Service, network: str) -> list[str]:
     return list(dict.fromkeys(name.lower() for name in names))
 
 
-def _compose_names(connected: Connected) -> Iterator[tuple[str, str]]:
+def _compose_names(connected: NetworkService) -> Iterator[tuple[str, str]]:
     for replica in connected.replicas if connected.application else ():
         # In a shared network, a slot's name begins with the id of its application.
         yield compose_name(connected.application, f"{connected.service.name}/{index_of(replica.slot)}"), replica.address
@@ -123,17 +123,17 @@ def _grouped(named: Iterable[tuple[str, str]]) -> Names:
     return found
 
 
-def _with_tasks(owners: Mapping[str, Sequence[Connected]]) -> Names:
+def _with_tasks(owners: Mapping[str, Sequence[NetworkService]]) -> Names:
     tasks = {f"tasks.{name}": _available(services) for name, services in owners.items()}
     return {name: _all_of(services) for name, services in owners.items()} | tasks
 
 
-def _all_of(services: Sequence[Connected]) -> tuple[str, ...]:
+def _all_of(services: Sequence[NetworkService]) -> tuple[str, ...]:
     """Return the addresses for a DNS name that all of ``services`` share."""
     return services[0].named if len(services) == 1 else _available(services)
 
 
-def _available(services: Sequence[Connected]) -> tuple[str, ...]:
+def _available(services: Sequence[NetworkService]) -> tuple[str, ...]:
     """Return the addresses of the healthy replicas of ``services``, or of the starting ones if none is healthy."""
     healthy = tuple(address for connected in services for address in connected.healthy)
     return healthy or tuple(address for connected in services for address in connected.starting)
@@ -155,7 +155,7 @@ def promised_host_names(state: State, view: ClusterView, network: str, addresses
     """Return the hostname and IP address of an application's containers in ``network``, including replacements."""
     found = []
     versions: dict[int, str] = {}  # Keyed by id(), because hashing a service is slow.
-    for promise in (promise for promises in state.standing.values() for promise in promises):
+    for promise in (promise for promises in state.active_promises.values() for promise in promises):
         if not is_reachable(state, view, promise.node):
             continue
         for address_key, service in address_keys(state, promise.node, promise.slot).items():

@@ -16,7 +16,7 @@ def reachable(state: State, view: ClusterView, slot: Slot) -> Promise | None:
     promise, even if it is unhealthy, so that clients never write to a second copy of the data. A container keeps
     serving while its agent is down.
     """
-    candidates = [promise for promise in state.standing.get(slot, ()) if may_run(state, view, promise)]
+    candidates = [promise for promise in state.active_promises.get(slot, ()) if may_run(state, view, promise)]
     if not state.has_data(slot):
         candidates.sort(key=lambda promise: not serves(promise))
     return next(iter(candidates), None)

@@ -29,7 +29,7 @@ from gary.identity import Claim, Generation, NodeId, Slot, index_of, service_of,
 from gary.reasons import ReasonCode, code_of
 from gary.spec import FailureAction, Mode, Network, Payload, Service, Spec
 
-UNKEPT_MAX = 128
+UNASSIGNED_MAX = 128
 """The maximum number of unassigned slots per service that are placed at a time."""
 _NUMBER = re.compile(r"[1-9][0-9]{0,8}")
 
@@ -290,7 +290,7 @@ class State:
         return {slot: tuple(promises) for slot, promises in found.items()}
 
     @cached_property
-    def standing(self) -> Mapping[Slot, tuple[Promise, ...]]:
+    def active_promises(self) -> Mapping[Slot, tuple[Promise, ...]]:
         """The active (not withdrawn) promises by slot, the winner first. The node that has the slot's data wins."""
         found: dict[Slot, list[Promise]] = {}
         for promise in self.promises:
@@ -302,11 +302,11 @@ class State:
         """Return the sort key for competing promises on a slot: the node with the data wins, then
         ``Promise.precedence``.
         """
-        home = self.at_home.get(promise.slot) if self.has_data(promise.slot) else None
+        home = self.home_by_slot.get(promise.slot) if self.has_data(promise.slot) else None
         return (home is not None and home.node != promise.node, *promise.precedence)
 
     @cached_property
-    def turns(self) -> Mapping[Slot, Move]:
+    def latest_moves(self) -> Mapping[Slot, Move]:
         """The latest move command for each slot that an operator has moved to another node."""
         found: dict[Slot, Move] = {}
         for move in sorted(self.moves, key=lambda move: (move.turn, move.to)):
@@ -314,7 +314,7 @@ class State:
         return found
 
     @cached_property
-    def at_home(self) -> Mapping[Slot, Home]:
+    def home_by_slot(self) -> Mapping[Slot, Home]:
         """The record of which node has each stateful slot's data.
 
         If several nodes claim a slot, the highest ``turn`` wins, and then the node where the slot started first.
@@ -331,11 +331,11 @@ class State:
 
     def next_turn(self, slot: Slot) -> int:
         """Return the version number for a move of ``slot`` that invalidates all its existing home node records."""
-        home = self.at_home.get(slot)
+        home = self.home_by_slot.get(slot)
         return 1 + max(self._turn(slot), 0 if home is None else home.turn)
 
     def _turn(self, slot: Slot) -> int:
-        move = self.turns.get(slot)
+        move = self.latest_moves.get(slot)
         return 0 if move is None else move.turn
 
     @cached_property
@@ -367,12 +367,14 @@ class State:
 
         A spec may request far more replicas than the cluster can run. The rest are added as these are placed.
         """
-        if all(count <= UNKEPT_MAX for count in self._counts.values()):
+        if all(count <= UNASSIGNED_MAX for count in self._counts.values()):
             return self.replicas
-        known = {slot for slot in (*self.standing, *self.at_home, *self.turns) if self._is_replica(slot)}
+        known = {
+            slot for slot in (*self.active_promises, *self.home_by_slot, *self.latest_moves) if self._is_replica(slot)
+        }
         for name, count in self._counts.items():
             slots = (f"{name}/{index}" for index in range(1, count + 1))
-            known.update([*islice((slot for slot in slots if slot not in known), UNKEPT_MAX)])
+            known.update([*islice((slot for slot in slots if slot not in known), UNASSIGNED_MAX)])
         return tuple(sorted(known, key=slot_order))
 
     def _is_replica(self, slot: Slot) -> bool:
@@ -406,13 +408,13 @@ class State:
     @cached_property
     def _in_use(self) -> tuple[Spec, ...]:
         """The current spec and the older specs that containers still run with, oldest first."""
-        running = {promise.generation for promises in self.standing.values() for promise in promises}
+        running = {promise.generation for promises in self.active_promises.values() for promise in promises}
         # With ``start-first``, the old container keeps running after the promise has moved to the new generation.
         running.update(
             status.replaces
             for status in self.trials
             if status.stage is Stage.OPEN
-            and any(item.node == status.node for item in self.standing.get(status.slot, ()))
+            and any(item.node == status.node for item in self.active_promises.get(status.slot, ()))
         )
         generations = self.specs.keys() & {*running, self.effective}
         return tuple(self.specs[item] for item in sorted(generations, key=lambda item: item.order))
@@ -428,7 +430,7 @@ class State:
         return None if self.spec is None else self.spec.value
 
     @property
-    def takes_guests(self) -> bool:
+    def is_shared_resource(self) -> bool:
         """Whether this is a shared network or an external secret, which the members of its applications may join."""
         return self.is_network or self.value is not None
 
@@ -506,17 +508,17 @@ class State:
         return None if spec is None else spec.service(service_of(promise.slot))
 
     @cached_property
-    def last_endings(self) -> Mapping[Slot, TerminalStatus]:
+    def last_terminal_statuses(self) -> Mapping[Slot, TerminalStatus]:
         """The latest terminal status of each slot whose container has ever exited permanently."""
         return {status.slot: status for status in sorted(self.endings, key=lambda status: (status.turn, status.node))}
 
     @cached_property
-    def _endings_by_place(self) -> Mapping[tuple[NodeId, Slot], TerminalStatus]:
+    def _terminal_statuses_by_place(self) -> Mapping[tuple[NodeId, Slot], TerminalStatus]:
         return {(status.node, status.slot): status for status in self.endings}
 
-    def ending(self, promise: Promise) -> TerminalStatus | None:
+    def terminal_status_of(self, promise: Promise) -> TerminalStatus | None:
         """Return the record that the promised container has exited permanently, or None if it has not."""
-        status = self._endings_by_place.get((promise.node, promise.slot))
+        status = self._terminal_statuses_by_place.get((promise.node, promise.slot))
         promised = self.fingerprints.get((promise.generation, service_of(promise.slot)))
         return status if status is not None and status.fingerprint == promised else None
 
@@ -525,20 +527,20 @@ class State:
 
         A job that writes data counts as completed only on the node that has the data.
         """
-        status = self.last_endings.get(slot)
+        status = self.last_terminal_statuses.get(slot)
         if status is None or self.effective is None or status.reason or (self.has_data(slot) and status.node != node):
             return False
         return status.fingerprint == self.fingerprints.get((self.effective, service_of(slot)))
 
     @cached_property
-    def _trials_by_place(self) -> Mapping[tuple[NodeId, Slot], UpdateStatus]:
+    def _update_statuses_by_place(self) -> Mapping[tuple[NodeId, Slot], UpdateStatus]:
         return {(status.node, status.slot): status for status in self.trials}
 
-    def trial(self, node: NodeId, slot: Slot) -> UpdateStatus | None:
-        return self._trials_by_place.get((node, slot))
+    def update_status_of(self, node: NodeId, slot: Slot) -> UpdateStatus | None:
+        return self._update_statuses_by_place.get((node, slot))
 
     @cached_property
-    def last_trials(self) -> Mapping[Slot, UpdateStatus]:
+    def last_update_statuses(self) -> Mapping[Slot, UpdateStatus]:
         """The most recent update status of each slot: the highest generation, then the most advanced stage."""
         stages, living = (
             list(Stage),
@@ -548,13 +550,13 @@ class State:
         return {status.slot: status for status in in_order}
 
     @cached_property
-    def failed_trials(self) -> tuple[UpdateStatus, ...]:
+    def failed_updates(self) -> tuple[UpdateStatus, ...]:
         """The update statuses of the slots whose update to the current generation has failed."""
-        last = self.last_trials.values()
+        last = self.last_update_statuses.values()
         return tuple(status for status in last if status.stage is Stage.FAILED and status.generation == self.effective)
 
     @cached_property
-    def gone_back(self) -> Mapping[str, Rollback]:
+    def rolled_back(self) -> Mapping[str, Rollback]:
         """The services that were rolled back automatically since the last operator change, by name."""
         origin = max((item.origin for item in self.rollbacks), key=lambda item: item.order, default=None)
         if origin is None or self.effective is None or origin.instance != self.effective.instance:
@@ -570,8 +572,8 @@ class State:
     @property
     def is_failing(self) -> bool:
         """Whether any slot or update is failing, or a slot has failed permanently on some node."""
-        promises = (promise for slot in self.current_replicas for promise in self.standing.get(slot, ()))
-        has_failed = bool(self.failures or self.failed_trials)
+        promises = (promise for slot in self.current_replicas for promise in self.active_promises.get(slot, ()))
+        has_failed = bool(self.failures or self.failed_updates)
         return has_failed or any(promise.state is PromiseState.FAILING for promise in promises)
 
     def failed_at(self, slot: Slot) -> frozenset[NodeId]:

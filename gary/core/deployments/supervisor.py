@@ -14,14 +14,14 @@ from gary import frozen_text
 from gary import spec as specs
 from gary.core.deployments.assignment import (
     Withdrawal,
+    assignment_of,
     is_believed_healthy,
-    is_left_behind,
+    is_separated_from_its_data,
     is_wanted,
-    keeping,
     live_promises,
     reason_not_to_start,
     reason_to_withdraw,
-    relieved,
+    replaced_nodes,
 )
 from gary.core.deployments.attachments import reason_to_decline
 from gary.core.deployments.cluster_view import ClusterView
@@ -29,7 +29,7 @@ from gary.core.deployments.container_operations import ContainerOperations
 from gary.core.deployments.dependencies import awaited_before_start, is_start_awaited
 from gary.core.deployments.document import REASON_LENGTH_MAX, Draft
 from gary.core.deployments.drains import Drains
-from gary.core.deployments.home_nodes import HOMES_SINCE, after_others, places, uses_data
+from gary.core.deployments.home_nodes import HOMES_SINCE, demoted_home, places, uses_data
 from gary.core.deployments.home_records import record_home
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.outages import (
@@ -127,7 +127,7 @@ class SlotSupervisor:
         own = state.promise(self._node.node, slot)
         if own is not None and own.state is not PromiseState.WITHDRAWN:
             return None, room
-        assignment = keeping(state, view, slot)
+        assignment = assignment_of(state, view, slot)
         if assignment.holder is not None and not assignment.replaceable:
             return f"the replica already runs on {self._node.cluster.display_name(assignment.holder.node)}", room
         if assignment.places and self._node.node not in assignment.places:
@@ -203,7 +203,7 @@ class SlotSupervisor:
                 c.state is ContainerState.RUNNING and c.labels.fingerprint == specs.fingerprint(service)
                 for c in present
             )
-            if fits and keeping(state, view, slot).holder is None:
+            if fits and assignment_of(state, view, slot).holder is None:
                 found.append(slot)
         return found
 
@@ -218,7 +218,7 @@ class SlotSupervisor:
             if policy is None or promise.slot in self._operations.busy:
                 continue
             restart_state = self.restart_states.get(promise.slot, RestartState())
-            terminal_status = state.ending(promise) if restart_state == RestartState() else None
+            terminal_status = state.terminal_status_of(promise) if restart_state == RestartState() else None
             known = (
                 restart_state
                 if terminal_status is None
@@ -263,7 +263,7 @@ class SlotSupervisor:
             if policy is not None and not is_stopped and (reason := failure_of(container, policy)):
                 yield container, reason
 
-    def restate(
+    def update_promises(
         self, state: State, view: ClusterView, containers: Containers, draft: Draft, now: float, wake_up: WakeUp
     ) -> None:
         """Bring this node's promises up to date with its containers, and add the changes to ``draft``.
@@ -273,7 +273,7 @@ class SlotSupervisor:
         for promise in state.promises_of(self._node.node):
             stated = self._current_promise(state, view, promise, containers, now, wake_up)
             home = (
-                after_others(state, promise.node, promise.slot)
+                demoted_home(state, promise.node, promise.slot)
                 if promise.slot in self._operations.without_data
                 else None
             )
@@ -293,7 +293,7 @@ class SlotSupervisor:
                 if stated.once_healthy and not promise.once_healthy:
                     self._log_volumes_left_behind(state, containers, stated)
                 if self._has_failed_permanently(state, promise, stated):
-                    draft.judge(stated.generation, stated.slot)
+                    draft.record_failure(stated.generation, stated.slot)
             if stated.state is not PromiseState.WITHDRAWN or not is_wanted(state, view, promise.slot):
                 restart_state = self.restart_states.get(promise.slot, RestartState())
                 record_terminal_status(state, promise, stated, restart_state, draft)
@@ -336,9 +336,9 @@ class SlotSupervisor:
             stated = promise_with_living_process(promise)
         if update is not None and stated.state is PromiseState.HEALTHY:
             stated = with_update_delay(promise, stated, update)
-        if self._node.advertising.is_draining or is_left_behind(state, view, promise):
+        if self._node.advertising.is_draining or is_separated_from_its_data(state, view, promise):
             return replace(stated, yielding=True)
-        return replace(stated, instead_of=relieved(state, view, stated))
+        return replace(stated, instead_of=replaced_nodes(state, view, stated))
 
     def _needs_start(self, promise: Promise, container: Container | None) -> bool:
         """Whether the slot needs a container start: nothing runs, no job has finished, no operation is pending."""

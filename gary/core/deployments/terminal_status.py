@@ -23,7 +23,11 @@ def record_terminal_status(
     This node needs the record after a restart, and other nodes need it when this node is down. The record is cleared
     when the slot gets another container or is removed.
     """
-    slot, recorded, last = promise.slot, state.ending(promise), state.last_endings.get(promise.slot)
+    slot, recorded, last = (
+        promise.slot,
+        state.terminal_status_of(promise),
+        state.last_terminal_statuses.get(promise.slot),
+    )
     if stated.state is PromiseState.WITHDRAWN or stated.generation != promise.generation:
         if last is not None and last.fingerprint:
             _write(state, promise.node, slot, "", "", draft)
@@ -37,12 +41,12 @@ def record_terminal_status(
 
 def reset_terminal_status(state: State, node: NodeId, slot: Slot, draft: Draft) -> None:
     """Record for a slot that ``node`` takes over whether its job is already done, if the slot has a terminal status."""
-    if slot in state.last_endings:
+    if slot in state.last_terminal_statuses:
         is_done = state.has_completed(slot, node)
         _write(state, node, slot, wanted_fingerprint(state, slot) if is_done else "", "", draft)
 
 
 def _write(state: State, node: NodeId, slot: Slot, fingerprint: str, reason: str, draft: Draft) -> None:
     if state.format >= ENDINGS_SINCE:
-        last = state.last_endings.get(slot)
+        last = state.last_terminal_statuses.get(slot)
         draft.end(TerminalStatus(node, slot, 0 if last is None else last.turn + 1, fingerprint, reason))

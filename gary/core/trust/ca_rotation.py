@@ -14,16 +14,16 @@ from gary.core.certificate_requests import CaRotated, RotateCa
 from gary.core.messages import Entrust, Entrusted, LedgerStatements
 from gary.core.trust.callbacks import OnDone, OnFailure
 from gary.core.trust.keys import BadSeal, KeyPair, seal
-from gary.core.trust.node import TrustingNode
+from gary.core.trust.node import TrustNode
 from gary.core.trust.state import RootSecret
 from gary.core.trust.statements import BadStatement, Root, Rotation, Signed, read, root_name, sign
 from gary.identity import NodeId
 
 URGENT_OVERLAP_S = 30.0
 """How long the old CA stays trusted in an urgent rotation: enough for every live node to get a new certificate."""
-KEEPERS = 3
+KEY_COPIES_REQUESTED = 3
 """How many nodes are asked to store the new CA key. The first confirmation is enough."""
-KEPT_WITHIN_S = 5.0
+KEY_COPY_TIMEOUT_S = 5.0
 NAMED_MAX = 5
 MOVED = "this node joined another cluster during the CA rotation"
 
@@ -48,7 +48,7 @@ class _NewRoot:
 class CaRotation:
     """The rotation of the cluster's root CA. ``publish(signed, done)`` sends a signed statement to all nodes."""
 
-    def __init__(self, here: TrustingNode, publish: Callable[[Signed, OnDone], None]) -> None:
+    def __init__(self, here: TrustNode, publish: Callable[[Signed, OnDone], None]) -> None:
         self._node = here
         self._publish = publish
         self._waiting: dict[bytes, tuple[_NewRoot, Sequence[NodeId]]] = {}
@@ -64,7 +64,7 @@ class CaRotation:
         ``is_urgent``.
         """
         here, ledger = self._node, self._node.standing.ledger
-        old, old_secret = ledger.present, here.standing.present_secret
+        old, old_secret = ledger.present, here.standing.current_ca_key
         assert old_secret is not None
         seed = here.random_bytes(32)
         public = KeyPair(seed).public
@@ -75,7 +75,7 @@ class CaRotation:
             signed = sign(rotation, old_secret.key, ledger.cluster)
             secret = RootSecret(seed, answer.root_key)
             new = _NewRoot(public, secret, old.public, signed, is_urgent, done, unkept)
-            here.persist(here.standing.keep_secret(public, secret), lambda at: self._replicate_key(new))
+            here.persist(here.standing.store_ca_key(public, secret), lambda at: self._replicate_key(new))
 
         here.questions.ask(RotateCa(old.certificate, old_secret.tls_key, root_name(public)), succeeded, failed)
 
@@ -85,19 +85,19 @@ class CaRotation:
         if not here.standing.ledger.knows(new.old):
             new.unkept(MOVED)
             return
-        key_holders = here.cluster.vouchers()
-        unreachable = [here.cluster.display_name(node) for node in here.cluster.vouchers_away()]
+        key_holders = here.cluster.ca_key_holders()
+        unreachable = [here.cluster.display_name(node) for node in here.cluster.unreachable_ca_key_holders()]
         if not key_holders and (new.is_urgent or not unreachable):
             self._announce(new, ())
             return
-        asked = here.rng.sample(key_holders, min(KEEPERS, len(key_holders)))
+        asked = here.rng.sample(key_holders, min(KEY_COPIES_REQUESTED, len(key_holders)))
         for node in asked:
             profile = here.cluster.profile(node)
             assert profile is not None, "a node that reports holding the CA key must have a profile"
             sealed = seal(profile.key, new.secret.encode(), here.random_bytes)
             here.outbox.send(node, Entrust(new.rotation.raw, sealed))
         self._waiting[new.public] = new, asked
-        here.clock.after(KEPT_WITHIN_S if asked else 0.0, lambda now: self._on_timeout(new, asked, unreachable))
+        here.clock.after(KEY_COPY_TIMEOUT_S if asked else 0.0, lambda now: self._on_timeout(new, asked, unreachable))
 
     def entrusted(self, sender: NodeId, message: Entrusted) -> None:
         """Announce the new CA once a node that was asked to store its key confirms having done so."""
@@ -151,4 +151,4 @@ class CaRotation:
         if not (is_its_secret and may_keep_it and standing.ledger.knows(signed.signer)):
             here.counters["entrusted_refused"] += 1
             return
-        here.persist(standing.keep_secret(public, secret), lambda at: here.outbox.send(sender, Entrusted(public)))
+        here.persist(standing.store_ca_key(public, secret), lambda at: here.outbox.send(sender, Entrusted(public)))

@@ -35,7 +35,7 @@ from gary.errors import GaryError
 from gary.identity import NodeId, is_node_id
 
 VERSION = 1
-ORDER_ID_SIZE_BYTES = 16
+COMMAND_ID_SIZE_BYTES = 16
 ENVELOPE_SIZE_BYTES_MAX = 2 * 1024 * 1024
 ANSWER_SIZE_BYTES_MAX = 3 * 1024 * 1024
 TEXT_LENGTH_MAX = 64
@@ -83,7 +83,7 @@ class SentCommand:
     def __init__(
         self, command: SignedCommand, node_key: bytes, operator: KeyPair, answers: KeyPair, entropy: Entropy
     ) -> None:
-        self.envelope = seal_order(command, node_key, operator, entropy)
+        self.envelope = seal_command(command, node_key, operator, entropy)
         self._command = command
         self._channel = answers.channel(node_key)
         self._next = 0
@@ -116,7 +116,7 @@ class SentCommand:
         return self._is_ended
 
 
-def write_order(
+def sign_command(
     operator: KeyPair,
     node_key: bytes,
     *,
@@ -133,14 +133,14 @@ def write_order(
     Raises ``BadEnvelope`` if the key is invalid or the command is too large.
     """
     answers = KeyPair(entropy(SEED_SIZE_BYTES))
-    id = entropy(ORDER_ID_SIZE_BYTES)
+    id = entropy(COMMAND_ID_SIZE_BYTES)
     command = SignedCommand(
         operator.public, deployment, node, boot_epoch, at_s, id, operation, arguments, answers.public
     )
     return SentCommand(command, node_key, operator, answers, entropy)
 
 
-def seal_order(command: SignedCommand, node_key: bytes, operator: KeyPair, entropy: Entropy) -> bytes:
+def seal_command(command: SignedCommand, node_key: bytes, operator: KeyPair, entropy: Entropy) -> bytes:
     """Sign the command ``command`` and encrypt it for ``node_key``. Raises ``BadEnvelope``."""
     body: bytes = msgpack.packb(
         [
@@ -165,7 +165,7 @@ def seal_order(command: SignedCommand, node_key: bytes, operator: KeyPair, entro
     return envelope
 
 
-def open_order(envelope: bytes, node: KeyPair) -> SignedCommand:
+def open_command(envelope: bytes, node: KeyPair) -> SignedCommand:
     """Decrypt a command with this node's key and verify the operator's signature. Raises ``BadEnvelope``."""
     if len(envelope) > ENVELOPE_SIZE_BYTES_MAX:
         raise BadEnvelope("the encrypted command is too large")
@@ -219,7 +219,7 @@ def _command(fields: object) -> SignedCommand:
         raise BadEnvelope(f"unsupported version {version} of the signed command: expected {VERSION}")
     is_valid = (
         len(operator) == len(answers) == PUBLIC_SIZE_BYTES
-        and len(id) == ORDER_ID_SIZE_BYTES
+        and len(id) == COMMAND_ID_SIZE_BYTES
         and len(deployment) <= TEXT_LENGTH_MAX
         and len(operation) <= TEXT_LENGTH_MAX
         and is_node_id(node)

@@ -9,8 +9,16 @@ from functools import partial
 from gary.core.certificate_requests import Keys, MakeKeys
 from gary.core.io_requests import SendJoinRequest
 from gary.core.trust.callbacks import OnFailure
-from gary.core.trust.join_request import Approval, InvalidJoinRequest, Rejection, addressee, apply, encode, open_answer
-from gary.core.trust.node import TrustingNode
+from gary.core.trust.join_request import (
+    Approval,
+    InvalidJoinRequest,
+    Rejection,
+    addressee,
+    create_join_request,
+    encode,
+    open_answer,
+)
+from gary.core.trust.node import TrustNode
 from gary.core.trust.statements import BadStatement
 from gary.core.trust.tokens import Token
 from gossip.transport import NOT_TRUSTED, Peer
@@ -32,7 +40,7 @@ class _JoinAttempt:
 
 
 class JoinClient:
-    def __init__(self, here: TrustingNode) -> None:
+    def __init__(self, here: TrustNode) -> None:
         self._node = here
 
     def enter(
@@ -45,7 +53,7 @@ class JoinClient:
         here = self._node
 
         def on_keys(keys: Keys) -> None:
-            request = apply(here.key, keys.tls_public, here.settings.name, vouches=here.settings.vouches)
+            request = create_join_request(here.key, keys.tls_public, here.settings.name, vouches=here.settings.vouches)
             self._send_request(_JoinAttempt(token, keys, encode(request), entered, refused, unanswered), addresses, "")
 
         here.questions.ask(MakeKeys(token.guest_number), on_keys, refused)
@@ -82,7 +90,7 @@ class JoinClient:
                 attempt.refused(answer.reason)
             elif isinstance(answer, Approval) and answer.cluster == attempt.token.cluster:
                 issuer, entered = Peer(attempt.token.issuer, address), partial(attempt.entered, address)
-                self._node.take_over(issuer, attempt.keys.tls_key, answer, entered, attempt.refused)
+                self._node.complete_join(issuer, attempt.keys.tls_key, answer, entered, attempt.refused)
             else:
                 attempt.refused("unexpected response to the join request: expected an approval for the token's cluster")
         except (InvalidJoinRequest, BadStatement) as error:

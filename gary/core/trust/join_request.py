@@ -56,11 +56,11 @@ class JoinRequest:
         return node_id_of(self.public)
 
     @property
-    def is_genuine(self) -> bool:
+    def is_signed_by_node(self) -> bool:
         """Whether the TLS key in the request is signed with the requesting node's identity key."""
         return is_signed(self.public, _PURPOSE + self.tls_public, self.signature)
 
-    def has_vouched(self, roots: Collection[bytes]) -> bool:
+    def holds_ca_key_of(self, roots: Collection[bytes]) -> bool:
         """Whether the requesting node has proved that it holds the private key of one of the CAs in ``roots``."""
         return self.vouched in roots and is_signed(self.vouched, _PROOF + self.public, self.proof)
 
@@ -96,7 +96,9 @@ class Rejection:
 Decision = Approval | Rejection
 
 
-def apply(key: KeyPair, tls_public: bytes, name: str, *, vouches: bool, vouched: KeyPair | None = None) -> JoinRequest:
+def create_join_request(
+    key: KeyPair, tls_public: bytes, name: str, *, vouches: bool, vouched: KeyPair | None = None
+) -> JoinRequest:
     """Create a signed certificate request for the node that owns ``key``. ``vouched``: its previous CA key."""
     shown = (b"", b"") if vouched is None else (vouched.public, vouched.sign(_PROOF + key.public))
     return JoinRequest(key.public, tls_public, key.sign(_PURPOSE + tls_public), vouches, name, *shown)

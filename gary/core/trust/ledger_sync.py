@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from gary.core.messages import CompareLedger, LedgerStatements
 from gary.core.trust.callbacks import OnDone
-from gary.core.trust.node import TrustingNode
+from gary.core.trust.node import TrustNode
 from gary.core.trust.rate_limit import RateLimit
 from gary.core.trust.statements import BadStatement, Signed, Statement
 from gary.identity import NodeId
@@ -27,7 +27,7 @@ STATEMENTS_PER_MESSAGE = 256
 class LedgerSync:
     """The replication of the trust ledger. ``accepted(signed)`` is called for each new statement once it is on disk."""
 
-    def __init__(self, here: TrustingNode, accepted: Callable[[Signed], None]) -> None:
+    def __init__(self, here: TrustNode, accepted: Callable[[Signed], None]) -> None:
         self._node = here
         self._accepted = accepted
         self._compare_at = 0.0
@@ -64,12 +64,12 @@ class LedgerSync:
                 self._compare_at = max(self._compare_at, here.clock.now + SETTLED_S)
                 here.outbox.broadcast(signed.id.hex(), signed.raw)
                 self._accepted(signed)
-                here.standing_changed()
+                here.announce_trust_state()
             done()
             for raw in standing.ledger.ready():
                 self.heard(raw)
 
-        here.persist([standing.write_down(signed)], durable)
+        here.persist([standing.save_statement(signed)], durable)
 
     # Comparing ledgers
 

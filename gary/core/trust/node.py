@@ -25,7 +25,7 @@ from gary.storage.base import Write
 from gossip import Peer, Swim
 
 
-class TrustingNode(Protocol):
+class TrustNode(Protocol):
     node: NodeId
     key: KeyPair
     settings: Settings
@@ -46,10 +46,10 @@ class TrustingNode(Protocol):
     def persist(self, writes: Sequence[Write], after: After = ...) -> None:
         """Write ``writes`` to disk, then call ``after``."""
 
-    def standing_changed(self) -> None:
+    def announce_trust_state(self) -> None:
         """Announce to peers whether this node holds the CA key, and the hash of its trust ledger."""
 
-    def take_over(
+    def complete_join(
         self,
         issuer: Peer,
         tls_key: str,
@@ -62,10 +62,10 @@ class TrustingNode(Protocol):
         ``entered`` is called once the new certificate is on disk and in use.
         """
 
-    def cast_out(self, node: NodeId) -> None:
+    def remove_expelled(self, node: NodeId) -> None:
         """Remove an expelled node from the membership list and from all deployments."""
 
-    def cut(self, node: NodeId) -> None:
+    def disconnect(self, node: NodeId) -> None:
         """Close the connections to an expelled node, and refuse new ones."""
 
     def known_members(self) -> Collection[NodeId]:

@@ -12,7 +12,7 @@ from gary.core.certificate_requests import Certified, Certify
 from gary.core.trust.invitations import ClusterInvitation
 from gary.core.trust.join_request import Approval, Decision, JoinRequest, Rejection
 from gary.core.trust.keys import seal
-from gary.core.trust.node import TrustingNode
+from gary.core.trust.node import TrustNode
 from gary.core.trust.rate_limit import RateLimit
 from gary.identity import NodeId
 
@@ -20,23 +20,23 @@ LOG_INTERVAL_S = 60.0
 """Repeated join attempts with the same bad invitation are logged at most once in this interval."""
 ASKED_AGAIN_S = 1.0
 """A node that requests certificates more often than this is ignored."""
-DOES_NOT_VOUCH = "the contacted node does not hold the cluster's current CA key"
+NO_CA_KEY = "the contacted node does not hold the cluster's current CA key"
 
 
 class Registrar:
     """The server side of join and certificate requests. ``reply`` is called at most once per request."""
 
-    def __init__(self, here: TrustingNode) -> None:
+    def __init__(self, here: TrustNode) -> None:
         self._node = here
         self._logged_refusals = RateLimit(LOG_INTERVAL_S)
         self._request_limit = RateLimit(ASKED_AGAIN_S)
         self._members_before: Collection[NodeId] | None = None
 
-    def close_to_strangers(self, members: Collection[NodeId]) -> None:
+    def restrict_to_members(self, members: Collection[NodeId]) -> None:
         """Issue certificates without an invitation only to ``members`` from now on, as the old CA key was stolen."""
         self._members_before = frozenset(members)
 
-    def guest_application(self, id: str, request: JoinRequest, reply: Callable[[Decision], None]) -> None:
+    def handle_join_request(self, id: str, request: JoinRequest, reply: Callable[[Decision], None]) -> None:
         """Handle a join request from a new node that holds the invitation ``id``."""
         here = self._node
         invitation = here.invitations.get(id)
@@ -72,7 +72,7 @@ class Registrar:
                 "invitation", f"admitted {_display_name(request)} to the cluster; uses left on the invitation: {left}"
             )
 
-    def member_application(self, member: NodeId, request: JoinRequest, reply: Callable[[Decision], None]) -> None:
+    def handle_renewal_request(self, member: NodeId, request: JoinRequest, reply: Callable[[Decision], None]) -> None:
         """Handle a cluster node's request for a certificate from the current root CA."""
         here = self._node
         if not self._request_limit.allows(member, here.clock.now):
@@ -80,7 +80,7 @@ class Registrar:
             return
         if not here.standing.vouches:
             here.counters["members_sent_on"] += 1
-            reply(Rejection(DOES_NOT_VOUCH, others_may=True))
+            reply(Rejection(NO_CA_KEY, others_may=True))
             return
         reason = self._member_rejection_reason(member, request)
         if reason:
@@ -90,7 +90,7 @@ class Registrar:
             )
             reply(Rejection(reason))
             return
-        had_vouched = request.has_vouched(here.standing.ledger.entitling_roots())
+        had_vouched = request.holds_ca_key_of(here.standing.ledger.entitling_roots())
         self._certify(request, reply, gives_secret=request.vouches and had_vouched)
 
     def _member_rejection_reason(self, member: NodeId, request: JoinRequest) -> str:
@@ -106,12 +106,12 @@ class Registrar:
     def _rejection_reason(self, request: JoinRequest) -> str:
         """Return why the certificate request must be rejected, or an empty string if it is acceptable."""
         here = self._node
-        if not request.is_genuine:
+        if not request.is_signed_by_node:
             return "the certificate request is not signed with the requesting node's key"
         if request.node in here.standing.ledger.expulsions:
             return "the node was expelled from the cluster"
         if not here.standing.vouches:
-            return DOES_NOT_VOUCH
+            return NO_CA_KEY
         return ""
 
     def _certify(self, request: JoinRequest, reply: Callable[[Decision], None], *, gives_secret: bool) -> None:

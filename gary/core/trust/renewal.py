@@ -14,8 +14,8 @@ from __future__ import annotations
 from gary.core.certificate_requests import Certified, Certify, Examine, Keys, MakeKeys
 from gary.core.io_requests import InstallCredentials
 from gary.core.messages import CertificateExchange
-from gary.core.trust.join_request import Approval, Decision, Rejection, apply, encode
-from gary.core.trust.node import TrustingNode
+from gary.core.trust.join_request import Approval, Decision, Rejection, create_join_request, encode
+from gary.core.trust.node import TrustNode
 from gary.core.trust.state import Tls
 from gary.core.trust.statements import BadStatement
 from gary.identity import NodeId
@@ -37,7 +37,7 @@ NO_GUEST = bytes(31) + b"\1"
 
 
 class Renewal:
-    def __init__(self, here: TrustingNode) -> None:
+    def __init__(self, here: TrustNode) -> None:
         self._node = here
         self._installed: Credentials | None = None
         self._deadline = 0
@@ -50,9 +50,9 @@ class Renewal:
 
     def start(self) -> None:
         """Start certificate renewal. The transport already uses this node's stored credentials."""
-        self.credentials_shown(self._node.standing.credentials(self._node.clock.wall_s()))
+        self.credentials_installed(self._node.standing.credentials(self._node.clock.wall_s()))
 
-    def credentials_shown(self, credentials: Credentials) -> None:
+    def credentials_installed(self, credentials: Credentials) -> None:
         """Record that the transport now uses ``credentials``, and check at once whether their CA is still current."""
         self._installed = credentials
         self._schedule_check(0.0)
@@ -91,7 +91,7 @@ class Renewal:
     def _lacks_secret(self) -> bool:
         """Whether this node is entitled to the current CA key but does not have it yet."""
         standing = self._node.standing
-        return self._node.settings.vouches and not standing.vouches and standing.former_secret is not None
+        return self._node.settings.vouches and not standing.vouches and standing.previous_ca_key is not None
 
     # Getting a certificate
 
@@ -103,14 +103,14 @@ class Renewal:
                 self._is_making_keys = True
                 here.questions.ask(MakeKeys(NO_GUEST), self._keys_made, self._failed)
             return
-        root, secret = here.standing.ledger.present, here.standing.present_secret
+        root, secret = here.standing.ledger.present, here.standing.current_ca_key
         if secret is not None:
             certify = Certify(root.certificate, secret.tls_key, self._keys.tls_public, here.node)
             here.questions.ask(certify, lambda answer: self._certified(root.public, answer), self._failed)
             return
-        vouchers = here.cluster.vouchers()
-        if vouchers:
-            self._request_from(here.rng.choice(vouchers), self._keys)
+        ca_key_holders = here.cluster.ca_key_holders()
+        if ca_key_holders:
+            self._request_from(here.rng.choice(ca_key_holders), self._keys)
 
     def _keys_made(self, keys: Keys) -> None:
         self._is_making_keys, self._keys = False, keys
@@ -134,8 +134,8 @@ class Renewal:
     # Requesting a certificate from a peer
 
     def _request_from(self, key_holder: NodeId, keys: Keys) -> None:
-        here, former = self._node, self._node.standing.former_secret
-        request = apply(
+        here, former = self._node, self._node.standing.previous_ca_key
+        request = create_join_request(
             here.key,
             keys.tls_public,
             here.settings.name,
@@ -189,6 +189,6 @@ class Renewal:
 
         def durable(at: float) -> None:
             self._schedule_check(0.0)
-            here.standing_changed()
+            here.announce_trust_state()
 
         here.persist(writes, durable)

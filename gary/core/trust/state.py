@@ -14,8 +14,8 @@ import msgpack
 from gary.core.certificate_requests import CaCreated, CreateCa
 from gary.core.records import (
     drop_root_secret,
-    drop_standing,
     drop_statement,
+    drop_trust_state,
     put_root,
     put_root_secret,
     put_statement,
@@ -134,18 +134,18 @@ class TrustState:
         return self._secrets.get(root)
 
     @property
-    def present_secret(self) -> RootSecret | None:
+    def current_ca_key(self) -> RootSecret | None:
         return self._secrets.get(self.ledger.present.public)
 
     @property
-    def former_secret(self) -> RootSecret | None:
+    def previous_ca_key(self) -> RootSecret | None:
         """The key of a previous CA with which this node can prove that it is entitled to the current CA key, if any."""
         return next((self._secrets[root] for root in self.ledger.entitling_roots() if root in self._secrets), None)
 
     @property
     def lacks_secret(self) -> bool:
         """Whether this node neither holds the CA key nor is entitled to it. Only a new invitation can change that."""
-        return not self.vouches and self.former_secret is None
+        return not self.vouches and self.previous_ca_key is None
 
     @property
     def is_certified(self) -> bool:
@@ -174,7 +174,7 @@ class TrustState:
 
     def sign(self, statement: Statement) -> Signed:
         """Sign ``statement`` with the current CA key, which this node must hold."""
-        secret = self.present_secret
+        secret = self.current_ca_key
         assert secret is not None, "signing a ledger statement requires the CA key"
         return sign(statement, secret.key, self.ledger.cluster)
 
@@ -183,7 +183,7 @@ class TrustState:
         signed = self.ledger.news(raw)
         return None if signed is None or signed.id in self._unwritten else signed
 
-    def write_down(self, signed: Signed) -> Write:
+    def save_statement(self, signed: Signed) -> Write:
         """Return the disk write that saves a ledger statement. Call ``take`` once it has completed."""
         self._unwritten.add(signed.id)
         return put_statement(signed.id, signed.raw)
@@ -193,7 +193,7 @@ class TrustState:
         self._unwritten.discard(signed.id)
         return cluster == self.ledger.cluster and self.ledger.take(signed)
 
-    def keep_secret(self, root: bytes, secret: RootSecret) -> list[Write]:
+    def store_ca_key(self, root: bytes, secret: RootSecret) -> list[Write]:
         """Store the private key of the CA ``root``, and evict the oldest keys of CAs that were never announced."""
         self._secrets[root] = secret
         unnamed = [held for held in self._secrets if held != root and not self.ledger.knows(held)]
@@ -211,7 +211,7 @@ class TrustState:
         """Store the renewed certificate in ``approval``, and the CA key if it is included. Raises ``BadStatement``."""
         secret = self._decrypt_ca_key(approval)
         writes = [self.set_tls(Tls(tls_key, approval.certificate, approval.issuer, int(wall_s)))]
-        return writes if secret is None else [*writes, *self.keep_secret(approval.issuer, secret)]
+        return writes if secret is None else [*writes, *self.store_ca_key(approval.issuer, secret)]
 
     def join(self, tls_key: str, approval: Approval, wall_s: float) -> list[Write]:
         """Adopt the certificate and ledger of the cluster that admitted this node, which may be its current cluster.
@@ -233,7 +233,7 @@ class TrustState:
         writes += [put_root(ledger.founding.public, ledger.founding.certificate), self.set_tls(tls)]
         writes += [put_statement(id, raw) for id, raw in ledger.items()]
         if secret is not None:
-            writes += self.keep_secret(approval.issuer, secret)
+            writes += self.store_ca_key(approval.issuer, secret)
         return writes
 
     def joined(self) -> None:
@@ -243,7 +243,7 @@ class TrustState:
     def leave(self) -> list[Write]:
         """Return the disk writes that delete the certificates and keys, so the next start creates a new cluster."""
         self._is_moving = True
-        return [*self._forget(), *drop_standing()]
+        return [*self._forget(), *drop_trust_state()]
 
     def _decrypt_ca_key(self, approval: Approval) -> RootSecret | None:
         """Decrypt and return the CA key in ``approval``, or None if it has none."""

@@ -26,7 +26,7 @@ from gary.core.trust.join_request import (
     seal_answer,
 )
 from gary.core.trust.ledger_sync import LedgerSync
-from gary.core.trust.node import TrustingNode
+from gary.core.trust.node import TrustNode
 from gary.core.trust.rate_limit import RateLimit
 from gary.core.trust.registrar import Registrar
 from gary.core.trust.renewal import Renewal
@@ -49,13 +49,13 @@ REINVITE = "To rejoin, run 'gary invite' on another node, then 'gary join --toke
 
 
 class Trust:
-    def __init__(self, here: TrustingNode) -> None:
+    def __init__(self, here: TrustNode) -> None:
         self._node = here
         self.registrar = Registrar(here)
-        self.applicant = JoinClient(here)
+        self.join_client = JoinClient(here)
         self.renewal = Renewal(here)
         self.ledger_sync = LedgerSync(here, self._accepted)
-        self.succession = CaRotation(here, self.ledger_sync.publish)
+        self.ca_rotation = CaRotation(here, self.ledger_sync.publish)
         self._warnings = RateLimit(TELL_AGAIN_S)
         self._refused_at = float("-inf")
         self._is_watching_clock = False
@@ -63,7 +63,7 @@ class Trust:
     def start(self) -> None:
         here = self._node
         for node in here.standing.ledger.expulsions:
-            here.cut(node)
+            here.disconnect(node)
         unreadable = here.standing.drop_unreadable()
         if unreadable:
             here.persist(unreadable)
@@ -76,12 +76,12 @@ class Trust:
 
     # Messages
 
-    def guest_frame(self, guest: str, frame: bytes, reply: Callable[[bytes], None]) -> None:
+    def handle_join_frame(self, guest: str, frame: bytes, reply: Callable[[bytes], None]) -> None:
         """Handle a join request from a node that holds an invitation but is not in the cluster yet."""
         request = self._decode_request(frame)
         if request is not None:
             invitation = guest.removeprefix(GUEST).partition(":")[0]
-            self.registrar.guest_application(invitation, request, self._sealing(request, reply))
+            self.registrar.handle_join_request(invitation, request, self._sealing(request, reply))
 
     def deliver(
         self,
@@ -96,9 +96,9 @@ class Trust:
             case LedgerStatements():
                 self.ledger_sync.ledger_statements(message)
             case Entrust():
-                self.succession.entrust(sender, message)
+                self.ca_rotation.entrust(sender, message)
             case Entrusted():
-                self.succession.entrusted(sender, message)
+                self.ca_rotation.entrusted(sender, message)
 
     def _certificate_exchange(self, sender: NodeId, body: bytes) -> None:
         """Handle a peer's certificate request, or its response to this node's request."""
@@ -108,7 +108,7 @@ class Trust:
         request = self._decode_request(body)
         if request is not None:
             reply = self._sealing(request, lambda answer: self._node.outbox.send(sender, CertificateExchange(answer)))
-            self.registrar.member_application(sender, request, reply)
+            self.registrar.handle_renewal_request(sender, request, reply)
 
     def _answer(self, sender: NodeId, sealed: bytes) -> None:
         try:
@@ -194,7 +194,7 @@ class Trust:
     ) -> None:
         """Create an invitation to join the cluster, and pass its token to ``done``. Raises ``TooManyInvitations``."""
         here = self._node
-        root, secret = here.standing.ledger.present, here.standing.present_secret
+        root, secret = here.standing.ledger.present, here.standing.current_ca_key
         assert secret is not None
         id = here.random_bytes(INVITATION_ID_SIZE_BYTES).hex()
         writes = here.invitations.issue(ClusterInvitation(id, uses_max, expires_s, vouches), here.clock.wall_s())
@@ -224,7 +224,9 @@ class Trust:
 
     # Joining
 
-    def take_over(self, issuer: Peer, tls_key: str, approval: Approval, entered: OnDone, refused: OnFailure) -> None:
+    def complete_join(
+        self, issuer: Peer, tls_key: str, approval: Approval, entered: OnDone, refused: OnFailure
+    ) -> None:
         """Save and install the credentials of the cluster to which ``issuer`` has admitted this node.
 
         This may be the node's current cluster. Raises ``BadStatement``.
@@ -238,12 +240,12 @@ class Trust:
 
         def durable(at: float) -> None:
             here.standing.joined()
-            here.standing_changed()
+            here.announce_trust_state()
             for node in here.standing.ledger.expulsions:
-                here.cast_out(node)
-                here.cut(node)
+                here.remove_expelled(node)
+                here.disconnect(node)
             credentials = here.standing.credentials(here.clock.wall_s())
-            self.renewal.credentials_shown(credentials)
+            self.renewal.credentials_installed(credentials)
             here.questions.ask(InstallCredentials(credentials), lambda done: entered(), refused)
 
         here.persist(writes, durable)
@@ -263,7 +265,7 @@ class Trust:
 
     def _rotation(self, rotation: Rotation) -> None:
         if rotation.is_urgent:
-            self.registrar.close_to_strangers(self._node.known_members())
+            self.registrar.restrict_to_members(self._node.known_members())
         self._node.events.tell("trust", "the cluster's root CA was rotated")
         self.renewal.root_changed(is_urgent=rotation.is_urgent)
 
@@ -283,5 +285,5 @@ class Trust:
             return
         here.events.tell("expelled", f"node {expulsion.name} was expelled from the cluster by {by}")
         here.outbox.send(node, LedgerStatements((signed.raw,)))
-        here.cast_out(node)
-        here.clock.after(FAREWELL_S, lambda now: here.cut(node))
+        here.remove_expelled(node)
+        here.clock.after(FAREWELL_S, lambda now: here.disconnect(node))

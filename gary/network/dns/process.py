@@ -24,7 +24,7 @@ from collections.abc import Generator
 from time import monotonic
 
 from gary.network.dns.loop import NEVER, READ, Loop, Task, Wait, receive, within
-from gary.network.dns.names import Names
+from gary.network.dns.resolver import Names
 from gary.network.dns.server import COUNTERS, Server
 
 PROCESS_NAME = "gary-dns"

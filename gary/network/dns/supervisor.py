@@ -25,8 +25,8 @@ from subprocess import DEVNULL
 from typing import Final
 
 from gary.network.base import SEARCH_DOMAIN, NetworkFailed, PrivateNetwork
-from gary.network.dns.names import NetworkRow, Table
 from gary.network.dns.process import LENGTH_SIZE_BYTES, PROCESS_NAME
+from gary.network.dns.resolver import NetworkRow, Table
 from gary.network.dns.server import COUNTERS, PORT
 from gary.network.fdstore import take_stored_sockets
 from gary.network.namespace import Namespace

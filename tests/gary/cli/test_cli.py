@@ -24,7 +24,15 @@ from typer.testing import CliRunner
 from gary import __version__
 from gary.cli import terminal
 from gary.cli.app import app
-from gary.cli.exits import AgentUnreachable, NotConverged
+from gary.cli.deploy_wait import (
+    AGENT_DOWN_TIMEOUT_S,
+    STALL_TIMEOUT_S,
+    DeployWatch,
+    Progress,
+    ProgressTable,
+    wait_until_converged,
+)
+from gary.cli.exit_codes import AgentUnreachable, NotConverged
 from gary.cli.key_file import VARIABLE
 from gary.cli.output.endpoints import endpoints_table
 from gary.cli.output.log_prefixes import Prefixes
@@ -34,7 +42,6 @@ from gary.cli.output.ps import ps_table
 from gary.cli.output.slots import problem_lines
 from gary.cli.output.status import status_page
 from gary.cli.output.tables import TextTable
-from gary.cli.progress import AGENT_DOWN_TIMEOUT_S, SETTLE_S, Progress, ProgressTable, Watch, wait_until_whole
 from gary.cli.reference import reference
 from gary.config import decode
 from gary.errors import CommandError, ErrorCode
@@ -532,18 +539,18 @@ def test_leave_tells_its_progress_and_fails_if_it_ends_before_the_end(
 
 
 def test_waiting_goes_on_while_something_is_under_way_and_ends_when_nothing_is() -> None:
-    watch = Watch("g1", 300.0, 0.0)
+    watch = DeployWatch("g1", 300.0, 0.0)
     pulling = a_status("converging", a_slot("web/1", "starting"))
     failing = a_status("degraded", a_slot("web/1", "failing", reason="image is missing"))
     assert watch.judge(None, 1.0) is Progress.GOING_ON
     assert watch.judge(pulling, 100.0) is Progress.GOING_ON
     assert watch.judge(failing, 101.0) is Progress.GOING_ON
-    assert watch.judge(failing, 101.0 + SETTLE_S - 0.1) is Progress.GOING_ON
-    assert watch.judge(failing, 101.0 + SETTLE_S) is Progress.STUCK
+    assert watch.judge(failing, 101.0 + STALL_TIMEOUT_S - 0.1) is Progress.GOING_ON
+    assert watch.judge(failing, 101.0 + STALL_TIMEOUT_S) is Progress.STUCK
 
 
 def test_waiting_ends_at_the_time_limit_and_at_the_asked_generation_only() -> None:
-    watch = Watch("g2", 10.0, 0.0)
+    watch = DeployWatch("g2", 10.0, 0.0)
     assert watch.judge(WHOLE, 1.0) is Progress.GOING_ON
     assert watch.judge(WHOLE | {"generation": "g2"}, 2.0) is Progress.WHOLE
     assert watch.judge(a_status("converging", a_slot("web/1", "starting")), 10.0) is Progress.LATE
@@ -569,7 +576,7 @@ def _wait(*answers: object, timeout_s: float = 60.0) -> Mapping[str, Any]:
         now[0] += seconds
 
     client: Any = _Answers(*answers)
-    return wait_until_whole(client, "shop", "g1", timeout_s, clock=lambda: now[0], sleep=sleep)
+    return wait_until_converged(client, "shop", "g1", timeout_s, clock=lambda: now[0], sleep=sleep)
 
 
 def test_what_is_missing_is_said_with_every_reason() -> None:
@@ -621,7 +628,9 @@ def test_waiting_ends_soon_when_the_agent_here_is_gone_but_not_when_it_is_only_s
 
 def test_of_what_nobody_answers_for_any_more_is_not_said_that_nothing_is_under_way() -> None:
     failing = a_status("degraded", a_slot("web/1", "failing", reason="image is missing"))
-    with pytest.raises(NotConverged, match=f"shop: none of the deployment's nodes responded for {SETTLE_S:.0f} s"):
+    with pytest.raises(
+        NotConverged, match=f"shop: none of the deployment's nodes responded for {STALL_TIMEOUT_S:.0f} s"
+    ):
         _wait(failing, CommandError(ErrorCode.UNAVAILABLE, "away"))
     with pytest.raises(CommandError, match="there is no deployment 'shop'"):
         _wait(failing, CommandError(ErrorCode.NOT_FOUND, "there is no deployment 'shop'"))

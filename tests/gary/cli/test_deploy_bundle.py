@@ -14,7 +14,7 @@ import pytest
 from gary.cli.mounts.payload_spool import INLINE_TOTAL_BYTES_MAX
 from gary.cli.mounts.tar_archives import CannotUpload, packed, survey
 from gary.spec import Mount, Partition, Payload, Service, from_json, needed_format
-from gary.spec.data import UNKNOWN
+from gary.spec.host_data import UNKNOWN
 from tests.gary.agent_double import FIRST_QUESTIONS, AgentDouble, PreparedCommands
 from tests.gary.cli.support import DEPLOYED, WHOLE, gary
 from tests.gary.compose.judge import write

@@ -15,7 +15,7 @@ from typer.main import get_command
 
 from gary.cli.app import app
 from gary.cli.client import Client
-from gary.cli.exits import AgentUnreachable
+from gary.cli.exit_codes import AgentUnreachable
 from simulations import commands as simulator
 from tests.gary.compose.test_errors import errors_of
 

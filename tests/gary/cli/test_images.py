@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from gary.cli.client import Client
-from gary.cli.exits import BadInput, NotConverged
+from gary.cli.deploy_wait import DeployWatch, Progress
+from gary.cli.exit_codes import BadInput, NotConverged
 from gary.cli.images import build_contexts, build_plans, building
 from gary.cli.images.docker import Docker
 from gary.cli.images.registry_credentials import DEFAULT_REGISTRY, read_credentials
 from gary.cli.images.replication_wait import wait_for_copies
-from gary.cli.progress import Progress, Watch
 from gary.errors import CommandError
 from gary.transfer.api_versions import NEWEST_TESTED
 from tests.gary.agent_double import AgentDouble, PreparedCommands
@@ -189,7 +189,7 @@ def test_copies_are_waited_for_while_they_travel_and_not_when_they_cannot(
 @pytest.mark.parametrize("what", ["image nginx", "path site"])
 def test_an_update_that_waits_for_its_image_is_not_stuck(what: str) -> None:
     slot = a_slot("web/1", "healthy", current=False, reason=f"before its update it waits for the {what}")
-    watch = Watch("g1", 300, 0)
+    watch = DeployWatch("g1", 300, 0)
     assert {watch.judge(a_status("updating", slot), now) for now in (0, 100)} == {Progress.GOING_ON}
 
 

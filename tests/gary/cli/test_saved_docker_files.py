@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gary.cli.exits import BadInput
+from gary.cli.exit_codes import BadInput
 from gary.cli.images.build_contexts import check
 from gary.cli.images.registry_credentials import read_credentials
 from gary.compose import Source, read

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from gary.cli.client import Client, UnixConnection
-from gary.cli.exits import AgentUnreachable
+from gary.cli.exit_codes import AgentUnreachable
 from gary.config import nearest_socket
 from gary.errors import CommandError, ErrorCode
 from tests.gary.agent_double import AgentDouble, PreparedCommands

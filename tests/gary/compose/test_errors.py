@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.compose import ComposeError, ComposeErrors, load
-from gary.compose.keys import DEPLOY, KEYS, SERVICE, TOP, Refused
+from gary.compose.keys import DEPLOY, KEYS, SERVICE, TOP, Rejected
 from gary.compose.reference import reference
 from gary.spec import Spec, from_json, to_json
 
@@ -409,7 +409,7 @@ SCOPES = {TOP: "{key}: x\nservices: {{web: {{image: x}}}}", SERVICE: "services:\
 
 @pytest.mark.parametrize(
     ("scope", "key"),
-    [(scope, key) for scope in SCOPES for key, rule in KEYS[scope].items() if isinstance(rule, Refused)],
+    [(scope, key) for scope in SCOPES for key, rule in KEYS[scope].items() if isinstance(rule, Rejected)],
 )
 def test_every_refused_key_is_refused_by_name_with_a_way_out(scope: str, key: str) -> None:
     (error,) = errors_of(SCOPES[scope].format(key=key))
@@ -422,7 +422,7 @@ def test_every_refused_key_is_refused_by_name_with_a_way_out(scope: str, key: st
 def test_each_honoured_key_of_a_service_is_read_and_nothing_else() -> None:
     text = "services:\n web:\n  image: x\n  {key}: {{unknown: [x]}}"
     for key, rule in KEYS[SERVICE].items():
-        if not isinstance(rule, Refused) and key not in ("image", "environment", "labels", "develop"):
+        if not isinstance(rule, Rejected) and key not in ("image", "environment", "labels", "develop"):
             assert any(error.key.startswith(f"services.web.{key}") for error in errors_of(text.format(key=key))), key
 
 

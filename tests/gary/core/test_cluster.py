@@ -57,7 +57,7 @@ class Seen:
 
     def news(self, node: NodeId, status: Status, now: float, epoch: int = 1) -> NodeChange:
         change = self.cluster.update(node, status, epoch, now)
-        self.cluster.tell_of(node, status, self._statuses.get(node))
+        self.cluster.log_status_change(node, status, self._statuses.get(node))
         self._statuses[node] = status
         return change
 
@@ -138,7 +138,7 @@ def test_who_is_forgotten_before_it_has_introduced_itself_is_not_told_of_any_mor
     seen = Seen()
     seen.news(B, ALIVE, 11.0)
     seen.cluster.forget(B)
-    seen.cluster.introduced(B, profile(B, "rack1-b"))
+    seen.cluster.update_profile(B, profile(B, "rack1-b"))
     assert seen.told == []
 
 
@@ -146,9 +146,9 @@ def test_who_is_forgotten_before_it_has_introduced_itself_is_not_told_of_any_mor
 def test_a_node_that_came_is_told_of_once_and_by_its_name(is_introduced_first: bool) -> None:
     seen = Seen()
     if is_introduced_first:
-        seen.cluster.introduced(B, profile(B, "rack1-b"))
+        seen.cluster.update_profile(B, profile(B, "rack1-b"))
     seen.news(B, ALIVE, 11.0)
-    seen.cluster.introduced(B, profile(B, "rack1-b"))
+    seen.cluster.update_profile(B, profile(B, "rack1-b"))
     seen.news(B, SUSPECT, 12.0)
     seen.news(B, ALIVE, 13.0)
     seen.news(B, DEAD, 14.0)
@@ -159,22 +159,22 @@ def test_a_node_that_went_before_it_introduced_itself_is_told_of_by_its_id() -> 
     seen = Seen()
     seen.news(B, ALIVE, 11.0)
     seen.news(B, DEAD, 12.0)
-    seen.cluster.introduced(B, profile(B, "rack1-b"))
+    seen.cluster.update_profile(B, profile(B, "rack1-b"))
     assert seen.told == [f"node {B[:8]} is dead"]
 
 
 def test_only_another_room_is_news_and_draining_is_seen_by_both_sides() -> None:
     seen = Seen()
     seen.news(B, ALIVE, 11.0)
-    assert seen.cluster.introduced(B, profile(B, "b"))
-    assert not seen.cluster.introduced(B, replace(profile(B, "b"), containers=7))
-    assert seen.cluster.introduced(B, profile(B, "b", accepting=False))
+    assert seen.cluster.update_profile(B, profile(B, "b"))
+    assert not seen.cluster.update_profile(B, replace(profile(B, "b"), containers=7))
+    assert seen.cluster.update_profile(B, profile(B, "b", accepting=False))
     assert seen.cluster.view(state()).draining == {B}
     seen.advertising.is_draining = True
     assert seen.cluster.view(state()).draining == {A, B}
-    seen.cluster.introduced(B, profile(B, "b"))
+    seen.cluster.update_profile(B, profile(B, "b"))
     assert seen.cluster.view(state()).draining == {A}
-    seen.cluster.introduced(B, profile(B, "b", accepting=False))
+    seen.cluster.update_profile(B, profile(B, "b", accepting=False))
     seen.cluster.forget(B)
     assert seen.cluster.view(state()).draining == {A}
     assert seen.cluster.advertised(B) is None
@@ -186,6 +186,6 @@ def test_a_global_service_is_for_nodes_that_introduced_themselves_and_have_an_en
     for node in (B, C):
         seen.news(node, ALIVE, 11.0)
     assert seen.cluster.view(everywhere).eligible == {"web": ()}
-    seen.cluster.introduced(B, profile(B, "b"))
-    seen.cluster.introduced(C, profile(C, "c", runtimes=("process",)))
+    seen.cluster.update_profile(B, profile(B, "b"))
+    seen.cluster.update_profile(C, profile(C, "c", runtimes=("process",)))
     assert seen.cluster.view(everywhere).eligible == {"web": (B,)}

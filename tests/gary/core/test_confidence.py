@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.cluster import NodeChange
-from gary.core.deployments.failover_delay import ALONE_S, OBSERVERS_MIN, Confidence
+from gary.core.deployments.failover_delay import OBSERVERS_MIN, SINGLE_OBSERVER_S, FailureEvidence
 from gary.core.messages import CallForVolunteers, ContactAnswer, ContactQuery
 from tests.gary.facts import NODES
 from tests.gary.members import Member, group
@@ -16,26 +16,28 @@ ME, FELLOW, OTHER, GONE = NODES[:4]
 LONG_AGO_S = 20.0
 
 nodes = st.frozensets(st.sampled_from(NODES))
-confidences = st.builds(Confidence, nodes, nodes, nodes, st.floats(0, 1000), st.booleans())
+confidences = st.builds(FailureEvidence, nodes, nodes, nodes, st.floats(0, 1000), st.booleans())
 
 
 @given(confidences)
-def test_two_observers_suffice_and_one_never_does_against_somebody_who_holds_it_alive(confidence: Confidence) -> None:
+def test_two_observers_suffice_and_one_never_does_against_somebody_who_holds_it_alive(
+    confidence: FailureEvidence,
+) -> None:
     if len(confidence.observers) >= OBSERVERS_MIN:
         assert confidence.suffices
     elif confidence.doubters:
         assert not confidence.suffices
     elif confidence.unheard:
-        assert confidence.suffices == (confidence.is_well and confidence.missing_for_s >= ALONE_S)
+        assert confidence.suffices == (confidence.is_well and confidence.missing_for_s >= SINGLE_OBSERVER_S)
     else:
         assert confidence.suffices
 
 
 @given(confidences, st.floats(0, 1000), nodes)
 def test_more_evidence_and_more_time_never_make_it_less_sure(
-    confidence: Confidence, more_s: float, by: frozenset[str]
+    confidence: FailureEvidence, more_s: float, by: frozenset[str]
 ) -> None:
-    later = Confidence(
+    later = FailureEvidence(
         confidence.observers | by,
         confidence.doubters - by,
         confidence.unheard - by,
@@ -86,20 +88,20 @@ def test_a_fellow_that_misses_it_too_is_evidence_enough() -> None:
 
 def test_the_word_of_one_is_not_enough_while_fellows_hold_it_alive_however_long_ago_they_heard_it() -> None:
     member = left_alone_with(FELLOW, OTHER)
-    passes(member, 2 * ALONE_S, {FELLOW: False, OTHER: False})
+    passes(member, 2 * SINGLE_OBSERVER_S, {FELLOW: False, OTHER: False})
     assert not acts(member)
 
 
 def test_fellows_that_do_not_answer_are_waited_for_and_longer_by_one_that_is_not_well() -> None:
     member = left_alone_with(FELLOW, OTHER)
-    passes(member, ALONE_S - 1.0, {})
+    passes(member, SINGLE_OBSERVER_S - 1.0, {})
     assert not acts(member)
     passes(member, 10.0, {})
     assert acts(member)
 
     member = left_alone_with(FELLOW, OTHER)
     member.is_well = False
-    passes(member, 2 * ALONE_S, {})
+    passes(member, 2 * SINGLE_OBSERVER_S, {})
     assert not acts(member)
 
 

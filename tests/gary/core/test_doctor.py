@@ -36,7 +36,7 @@ from gary.core.commands.doctor.findings import Finding, Severity, finding_from, 
 from gary.core.commands.doctor.host import FREE_BYTES_LOW, FREE_BYTES_MIN, FREE_FILES_LOW, FREE_FILES_MIN, privacy
 from gary.core.engines import EngineFacts
 from gary.core.io_requests import Dial, DiskFacts
-from gary.daemon.inspection import dial, inspect_disk, resolved
+from gary.daemon.host_diagnostics import dial, inspect_disk, resolved
 from gary.errors import CommandError
 from gossip import Member, Status
 from gossip.member import Incarnation
@@ -103,7 +103,7 @@ REFUSED = ("10.0.0.1:7947: connection refused",)
         (replace(HERE, peers=(PEER, OTHER)), "versions", OK, "all live nodes run Gary 1.0"),
         (replace(HERE, peers=(PEER, replace(OTHER, version="2.0"))), "versions", WARNING, "node-c runs 2.0"),
         (replace(HERE, peers=(replace(PEER, protocol=2), OTHER)), "versions", PROBLEM, "node-b (protocol 2)"),
-        (replace(HERE, unspoken=3), "versions", PROBLEM, "3 messages"),
+        (replace(HERE, unsupported_frames=3), "versions", PROBLEM, "3 messages"),
         (replace(HERE, peers=(replace(PEER, version="0.9", away_s=9.0),)), "versions", OK, "this node runs Gary 1.0"),
         (HostFacts(health=HealthFacts(0, 0)), "health", OK, "in time"),
         (HostFacts(health=HealthFacts(2, 3)), "health", OK, "stalled 3 times"),
@@ -173,7 +173,7 @@ _FACTS = st.builds(
     engines=st.lists(st.builds(EngineFacts, _TEXT, st.booleans(), st.booleans(), _TEXT), max_size=3).map(tuple),
     version=_TEXT,
     protocol=st.integers(0, 3),
-    unspoken=st.none() | st.integers(0, 3),
+    unsupported_frames=st.none() | st.integers(0, 3),
     peers=st.none()
     | st.lists(st.builds(PeerFacts, _TEXT, _TEXT, st.integers(0, 3), st.none() | _SECONDS), max_size=9).map(tuple),
     clocks=st.none() | st.lists(st.builds(ClockFacts, _TEXT, _SECONDS, st.floats(0, 10)), max_size=9).map(tuple),

@@ -39,16 +39,16 @@ def test_peers_are_written_when_they_change_and_seeing_nobody_forgets_nobody() -
 def test_who_this_host_was_before_is_written_once_and_its_containers_are_looked_after() -> None:
     here = enrolment()
     assert list(here.nodes) == [here.node]
-    assert here.recognise(C) == [PutRecord(Table.NODE, "ids", f"{here.node} {C}".encode())]
-    assert here.recognise(C) == []
+    assert here.add_previous_id(C) == [PutRecord(Table.NODE, "ids", f"{here.node} {C}".encode())]
+    assert here.add_previous_id(C) == []
     assert list(here.nodes) == [here.node, C]
     assert here.remember([Peer(B, "b:1"), Peer(C, "here:1")]) == [], "it is no peer"
 
 
 def test_who_was_there_besides_this_host_or_speaks_to_it_never_was_it() -> None:
     here = enrolment()
-    assert here.recognise(B) == []
-    here.recognise(C)
-    assert here.distinguish(C) == [PutRecord(Table.NODE, "ids", here.node.encode())]
-    assert here.recognise(C) == []
+    assert here.add_previous_id(B) == []
+    here.add_previous_id(C)
+    assert here.remove_previous_id(C) == [PutRecord(Table.NODE, "ids", here.node.encode())]
+    assert here.add_previous_id(C) == []
     assert list(here.nodes) == [here.node]

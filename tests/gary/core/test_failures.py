@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.cli import failures as shown
+from gary.cli import failed_container_logs as shown
 from gary.cli.terminal import print_json
 from gary.core import records
 from gary.core.clock import Clock

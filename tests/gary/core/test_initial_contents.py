@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from gary.core.commands.deploy_warnings import immovable
+from gary.core.commands.deploy_warnings import failover_warnings
 from gary.core.commands.mounts.carry_over import former_sources, with_host_paths
-from gary.core.commands.mounts.initial_contents import Hosts, seeded
-from gary.core.commands.mounts.path_search import Found
+from gary.core.commands.mounts.initial_contents import Hosts, plan_initial_contents
+from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.deployments.initial_contents import with_versions
 from gary.core.deployments.placement import AvailableResources
 from gary.core.deployments.state import Home, Promise, PromiseState, State
@@ -31,12 +31,12 @@ def after(*mounts: Mount) -> State:
 
 def test_nothing_is_deployed_while_a_live_host_does_not_say_what_it_has() -> None:
     with pytest.raises(CommandError, match=r"cannot check whether a already has \./db"):
-        seeded(State(), shop(), Found(silent={"a": "no answer"}), FULL)
+        plan_initial_contents(State(), shop(), PathSearchResult(silent={"a": "no answer"}), FULL)
 
 
 @pytest.mark.parametrize(("imprint", "homes"), [("file:rows", {"web/1": "a"}), ("file:1", {})])
 def test_a_full_host_is_waited_for_if_it_has_more_than_a_copy(imprint: str, homes: dict[str, str]) -> None:
-    assert seeded(State(), shop(), Found({"db": {"a": imprint}}), FULL)[1].homes == homes
+    assert plan_initial_contents(State(), shop(), PathSearchResult({"db": {"a": imprint}}), FULL)[1].homes == homes
 
 
 @pytest.mark.parametrize("has_run", [False, True])
@@ -50,10 +50,12 @@ def test_another_checkout_keeps_the_path_that_an_older_gary_has_deployed() -> No
     assert former_sources(after(MOUNT.of_the_host()), shop(replace(MOUNT, source="/home/db"))) == {"db": MOUNT.source}
 
 
-@pytest.mark.parametrize(("at_home", "undone"), [("file:1", ("file:2",)), ("file:2", ())])
-def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(at_home: str, undone: tuple[str, ...]) -> None:
+@pytest.mark.parametrize(("on_home_node", "undone"), [("file:1", ("file:2",)), ("file:2", ())])
+def test_a_rollback_undoes_only_what_the_deploy_has_done_to_a_file(on_home_node: str, undone: tuple[str, ...]) -> None:
     running = replace(after(MOUNT), homes=(Home("a", "web/1", 0, 0, (MOUNT.source,), "a"),))
-    spec, _ = seeded(running, shop(replace(MOUNT, imprint="file:2")), Found({"db": {"a": at_home}}), FULL)
+    spec, _ = plan_initial_contents(
+        running, shop(replace(MOUNT, imprint="file:2")), PathSearchResult({"db": {"a": on_home_node}}), FULL
+    )
     state = after(MOUNT, *spec.services[0].mounts, MOUNT)
     assert with_versions(state, state.services["web"]).mounts[0].replaces == undone
 
@@ -73,4 +75,4 @@ def test_the_warning_about_a_writable_file_says_what_read_only_would_gain(
     others: tuple[Mount, ...], advice: str
 ) -> None:
     service = replace(shop().services[0], mounts=(MOUNT, *others))
-    assert immovable(Spec("shop", (service,)), []) == [f"web will not move if its host fails: {advice}"]
+    assert failover_warnings(Spec("shop", (service,)), []) == [f"web will not move if its host fails: {advice}"]

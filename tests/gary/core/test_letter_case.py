@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from gary.core.commands.deploy_warnings import too_many
+from gary.core.commands.deploy_warnings import capacity_warnings
 from gary.spec import Constraint, Service, Spec
 from tests.gary.facts import A, B, room
 
@@ -12,7 +12,7 @@ from tests.gary.facts import A, B, room
 def _warnings(value: str) -> list[str]:
     rooms = [replace(room(A), labels={"zone": "ams"}), room(B)]
     service = Service("web", image="x", constraints=(Constraint("node.labels.zone", False, value),))
-    return too_many(Spec("app", (service,)), rooms)
+    return capacity_warnings(Spec("app", (service,)), rooms)
 
 
 def test_a_constraint_that_misses_a_node_only_by_letter_case_gets_a_warning() -> None:

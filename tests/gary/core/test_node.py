@@ -11,10 +11,10 @@ from crdt import CorruptReplica
 from gary.core.advertising import Settings
 from gary.core.boot import EPOCH_MAX, Boot
 from gary.core.deployments.document import Document
-from gary.core.deployments.epochs import taken_along
+from gary.core.deployments.epochs import facts_to_copy
 from gary.core.messages import Request, Response, decode, encode
 from gary.core.node import Node
-from gary.core.requests import Serving
+from gary.core.requests import RequestServer
 from gary.core.trust.keys import KeyPair
 from gary.storage.memory import MemoryStorage
 from gossip import SwimConfig
@@ -54,7 +54,7 @@ def test_a_document_in_which_somebody_promises_for_another_is_refused(epoch: int
     document = document_of(one)
     if epoch:
         document, before = one.blank_document(), document
-        document.commit_all(taken_along(before, document))
+        document.commit_all(facts_to_copy(before, document))
     assert other.open_document(document.replica.save(), epoch).state == document.state
     document.replica.put({("promises", f"{other.node}/web/1"): b"forged"})
     with pytest.raises(CorruptReplica, match="a promise is written by its promiser"):
@@ -62,7 +62,7 @@ def test_a_document_in_which_somebody_promises_for_another_is_refused(epoch: int
 
 
 def test_what_a_node_asks_after_a_restart_is_no_repeat_of_what_it_asked_before() -> None:
-    serving = Serving()
+    serving = RequestServer()
     for epoch in (1, 2, EPOCH_MAX - 1):
         node, sent = node_number(1, epoch), list[Response]()
         request = Request(node.next_number(), "clock", b"")

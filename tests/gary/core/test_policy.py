@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from gary import config
 from gary.core.capabilities import Capabilities
-from gary.core.deployments.placement import AvailableResources, Vacancy, distribute, refusal, requirement, suits
+from gary.core.deployments.placement import AvailableResources, Vacancy, distribute, is_suitable, refusal, requirement
 from gary.core.host_policy import Access, Policy
 from gary.core.messages import Offer, decode, encode
 from gary.daemon.host_access import check_links, policy_of
@@ -129,9 +129,9 @@ def test_one_of_several_platforms_will_do_be_it_emulated() -> None:
 def test_an_engine_that_is_away_takes_nothing_from_a_node() -> None:
     service = Service("web", platform="linux/arm64", constraints=(Constraint("engine.labels.disk", True, "ssd"),))
     away = replace(ROOM, runtimes=("process",))
-    assert suits(service, away, is_kept=True)
-    assert not suits(service, away, is_kept=False)
-    assert not suits(service, ROOM, is_kept=True)
+    assert is_suitable(service, away, is_running_there=True)
+    assert not is_suitable(service, away, is_running_there=False)
+    assert not is_suitable(service, ROOM, is_running_there=True)
 
 
 def test_a_second_preference_spreads_within_the_first() -> None:

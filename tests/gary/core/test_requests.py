@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.messages import Cancel, MalformedMessage, More, Request, Response
-from gary.core.requests import ANSWERS_REMEMBERED_MAX, OPEN_MAX, RemoteResponder, Requests, Serving, arguments_of
+from gary.core.requests import ANSWERS_REMEMBERED_MAX, OPEN_MAX, RemoteResponder, Requests, RequestServer, arguments_of
 from gary.errors import CommandError, ErrorCode, error_in
 from gary.identity import NodeId
 from tests.gary.facts import A, B
@@ -241,7 +241,7 @@ def test_an_error_crosses_the_network_unchanged(code: ErrorCode, text: str) -> N
 
 
 def test_a_repeated_request_acts_once_and_is_answered_again() -> None:
-    serving, sent = Serving(), list[Response]()
+    serving, sent = RequestServer(), list[Response]()
     request = Request(7, "scale", b"\x80")
     responder = serving.accept(A, request, sent.append)
     assert responder is not None
@@ -261,7 +261,7 @@ def test_nothing_follows_the_end_of_an_answer_nor_a_cancel() -> None:
     responder.item({"n": 2})
     responder.fail(CommandError(ErrorCode.INTERNAL, "late"))
     assert [(r.sequence, r.last) for r in sent] == [(0, False), (1, True)]
-    serving = Serving()
+    serving = RequestServer()
     cancelled = serving.accept(A, Request(2, "logs", b"\x80"), sent.append)
     assert cancelled is not None
     assert serving.cancel(A, 2) is cancelled
@@ -271,7 +271,7 @@ def test_nothing_follows_the_end_of_an_answer_nor_a_cancel() -> None:
 
 
 def test_what_is_remembered_of_answers_is_bounded_and_a_stream_under_way_is_not_dropped_for_it() -> None:
-    serving, sent = Serving(), list[Response]()
+    serving, sent = RequestServer(), list[Response]()
     stream = serving.accept(A, Request(0, "logs", b"\x80"), sent.append)
     assert stream is not None
     for id in range(1, 3 * ANSWERS_REMEMBERED_MAX):
@@ -287,7 +287,7 @@ def test_what_is_remembered_of_answers_is_bounded_and_a_stream_under_way_is_not_
 
 
 def test_who_asks_very_often_has_nothing_forgotten_but_its_own() -> None:
-    serving, sent = Serving(), list[Response]()
+    serving, sent = RequestServer(), list[Response]()
     stream = serving.accept(A, Request(0, "logs", b"\x80"), sent.append)
     answered = serving.accept(A, Request(1, "status", b"\x80"), sent.append)
     assert stream is not None
@@ -303,7 +303,7 @@ def test_who_asks_very_often_has_nothing_forgotten_but_its_own() -> None:
 @given(st.randoms(use_true_random=False), st.floats(0.0, 0.6), st.integers(1, 4))
 def test_over_any_network_a_request_acts_at_most_once_and_ends(rng: random.Random, loss: float, answers: int) -> None:
     """A stream's lost last item is not repeated, so only answers of one item are sure to arrive."""
-    asking, serving, acted = Asking(), Serving(), list[int]()
+    asking, serving, acted = Asking(), RequestServer(), list[int]()
     back: list[Response] = []
     id = asking.ask(timeout_s=20.0)
     while not asking.items and not asking.errors:

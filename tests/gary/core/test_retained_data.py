@@ -44,27 +44,27 @@ def test_what_another_host_has_is_not_lost_with_a_volume_here() -> None:
 
 def test_of_another_host_is_told_only_while_that_says_nothing_itself() -> None:
     data = RetainedData({})
-    assert data.owner_tells(A, ["d1", "d2"], is_forgotten=False) == []
+    assert data.record_peer_data(A, ["d1", "d2"], is_forgotten=False) == []
     data.remember("d1", (AWAY,))
     assert data.deployments == ()
-    assert data.owner_tells(A, [], is_forgotten=True) == []
+    assert data.record_peer_data(A, [], is_forgotten=True) == []
     assert data.deployments == ("d1",), "gossip has forgotten it"
 
 
 def test_what_another_host_no_longer_says_to_have_is_gone() -> None:
     data = RetainedData({})
     data.remember("d1", (*HOMES, AWAY))
-    data.owner_tells(B, [], is_forgotten=False)
-    data.owner_tells(A, [], is_forgotten=False)
+    data.record_peer_data(B, [], is_forgotten=False)
+    data.record_peer_data(A, [], is_forgotten=False)
     assert data.of("d1") == (*HOMES, AWAY), "it has not heard of the removal yet"
-    data.owner_tells(A, ["d1"], is_forgotten=False)
-    assert data.owner_tells(A, [], is_forgotten=False)
+    data.record_peer_data(A, ["d1"], is_forgotten=False)
+    assert data.record_peer_data(A, [], is_forgotten=False)
     assert data.of("d1") == HOMES
 
 
 def test_nothing_is_written_when_a_node_without_data_stops_advertising_a_deployment() -> None:
     data = RetainedData({})
     data.remember("d1", (*HOMES, AWAY))
-    data.owner_tells(B, ["d1"], is_forgotten=False)
-    assert data.owner_tells(B, [], is_forgotten=False) == []
+    data.record_peer_data(B, ["d1"], is_forgotten=False)
+    assert data.record_peer_data(B, [], is_forgotten=False) == []
     assert data.of("d1") == (*HOMES, AWAY)

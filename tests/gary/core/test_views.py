@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from gary.core.commands import views
+from gary.core.commands import status_output
 from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import DocumentMember, Home, PromiseState, Role
 from gary.identity import NodeId
@@ -23,13 +23,13 @@ def names(node: NodeId) -> str:
     return f"host-{int(node, 16)}"
 
 
-def report(node: NodeId, *slots: str, **more: Any) -> views.Json:
+def report(node: NodeId, *slots: str, **more: Any) -> status_output.Json:
     ports = (PublishedPort(80, "tcp", "0.0.0.0", 32768),)
     containers = [
         Container(f"c-{slot}", slot, Labels("d", slot, str(G1), "f", node), ContainerState.RUNNING, ports=ports)
         for slot in slots
     ]
-    said = views.report(state(), view(node), containers, {}, {}, f"10.0.0.{int(node, 16)}", "")
+    said = status_output.report(state(), view(node), containers, {}, {}, f"10.0.0.{int(node, 16)}", "")
     return {**said, **more}
 
 
@@ -45,12 +45,12 @@ def report(node: NodeId, *slots: str, **more: Any) -> views.Json:
     ids=["healthy", "of another start", "starting", "failing", "away"],
 )
 def test_an_assessment_is_what_one_node_concludes(promised: Any, expected: str) -> None:
-    assert views.assessment(promised, view(A)) == expected
+    assert status_output.assessment(promised, view(A)) == expected
 
 
 def test_a_deployment_is_whole_when_each_slot_has_one_healthy_current_keeper_and_members_are_enough() -> None:
     said = state(promise(A), promise(B, "web/2"), specs=TWO)
-    assert views.condition(said, view()) == "whole"
+    assert status_output.condition(said, view()) == "whole"
     for other in (
         state(promise(A), promise(B, "web/2", state=STARTING), specs=TWO),
         state(promise(A), promise(B, "web/2"), promise(C, "web/2", lamport=2), specs=TWO),
@@ -60,18 +60,18 @@ def test_a_deployment_is_whole_when_each_slot_has_one_healthy_current_keeper_and
         state(promise(A), promise(B, "web/2"), specs=TWO, members=members(A, B)),
         state(promise(A), promise(B, "web/2"), specs={**TWO, G2: spec(service(image="other:1", replicas=2))}),
     ):
-        assert views.condition(other, view()) == "converging"
+        assert status_output.condition(other, view()) == "converging"
     for broken in (
         state(promise(A), specs=TWO),
         state(promise(A), promise(D, "web/2"), specs=TWO),
         state(promise(A), promise(B, "web/2", state=FAILING), specs=TWO),
     ):
-        assert views.condition(broken, view()) == "degraded"
+        assert status_output.condition(broken, view()) == "degraded"
 
 
 def test_a_summary_is_one_line() -> None:
     said = state(promise(A), promise(B, "web/2", state=STARTING), specs=TWO)
-    assert views.summary(said, view(), "id1", names) == {
+    assert status_output.summary(said, view(), "id1", names) == {
         "name": "shop",
         "id": "id1",
         "generation": 1,
@@ -87,7 +87,7 @@ def test_a_summary_is_one_line() -> None:
 def test_a_status_shows_each_slot_with_its_container_and_what_nobody_reported_as_unknown() -> None:
     holders = {**members(A, B, D), C: DocumentMember(Role.INVITED, A)}
     said = state(promise(A), promise(B, "web/2"), specs=TWO, members=holders)
-    shown = views.status(said, view(left=frozenset()), "id1", names, {A: report(A, "web/1")})
+    shown = status_output.status(said, view(left=frozenset()), "id1", names, {A: report(A, "web/1")})
     first, second = shown["slots"]
     assert (first["slot"], first["state"], first["node_name"], first["container"]) == (
         "web/1",
@@ -110,7 +110,7 @@ def test_a_status_shows_each_slot_with_its_container_and_what_nobody_reported_as
 
 def test_a_status_shows_surplus_promises_and_unkept_slots() -> None:
     said = state(promise(A), promise(B, lamport=2), promise(C, "db/1"), promise(D, "web/2"), specs=TWO)
-    shown = [(s["slot"], s["state"], s["node"]) for s in views.status(said, view(), "id1", names, {})["slots"]]
+    shown = [(s["slot"], s["state"], s["node"]) for s in status_output.status(said, view(), "id1", names, {})["slots"]]
     assert shown == [
         ("web/1", "healthy", A),
         ("web/2", "unkept", None),
@@ -124,7 +124,7 @@ def test_a_missing_slot_says_how_many_nodes_declined_and_why() -> None:
         A: report(A, declined={"web/1": {"not enough memory": 2, "no docker runtime": 1}}),
         B: report(B, declined={"web/1": {"not enough memory": 3}}),
     }
-    (slot,) = views.status(state(), view(), "id1", names, reports)["missing"]
+    (slot,) = status_output.status(state(), view(), "id1", names, reports)["missing"]
     assert slot == {
         "slot": "web/1",
         "asked": 4,
@@ -135,7 +135,7 @@ def test_a_missing_slot_says_how_many_nodes_declined_and_why() -> None:
 
 def test_a_missing_slot_says_what_it_waits_for() -> None:
     def detail(said: Any) -> str:
-        return str(views.status(said, view(), "id1", names, {})["missing"][0]["detail"])
+        return str(status_output.status(said, view(), "id1", names, {})["missing"][0]["detail"])
 
     assert detail(state(promise(A, state=FAILING, reason="the container ended with code 1"))) == (
         "the container ended with code 1"
@@ -144,13 +144,13 @@ def test_a_missing_slot_says_what_it_waits_for() -> None:
     hold = {G1: spec(service(partition=Partition.HOLD))}
     reserved = state(promise(D), specs=hold, members=members(A, D))
     assert "permanently lost: 'gary release' starts web/1 EMPTY" in detail(reserved)
-    assert views.status(reserved, view(), "id1", names, {})["slots"][0]["state"] == "held"
+    assert status_output.status(reserved, view(), "id1", names, {})["slots"][0]["state"] == "held"
 
 
 def test_promises_show_the_assessment_of_every_member_and_unknown_for_the_silent() -> None:
     said = state(promise(B), promise(C, state=WITHDRAWN))
     reports = {A: report(A, assessments={f"{B}/web/1": "kept"})}
-    (shown,) = views.promises(said, names, reports, [A, B])["promises"]
+    (shown,) = status_output.promises(said, names, reports, [A, B])["promises"]
     assert (shown["node_name"], shown["state"], shown["claim"]) == ("host-2", "healthy", "1")
     assert shown["assessments"] == {"host-1": "kept", "host-2": "unknown"}
 
@@ -158,29 +158,29 @@ def test_promises_show_the_assessment_of_every_member_and_unknown_for_the_silent
 def test_endpoints_are_where_healthy_slots_of_live_nodes_answer() -> None:
     said = state(promise(A), promise(B, "web/2"), specs=TWO)
     reports = {A: report(A, "web/1"), B: report(B, "web/2")}
-    shown = views.endpoints(said, view(), names, reports)["endpoints"]
+    shown = status_output.endpoints(said, view(), names, reports)["endpoints"]
     assert [(e["slot"], e["address"], e["port"]) for e in shown] == [
         ("web/1", "10.0.0.1", 32768),
         ("web/2", "10.0.0.2", 32768),
     ]
-    dead = views.endpoints(said, view(A, alive=[A]), names, reports)["endpoints"]
+    dead = status_output.endpoints(said, view(A, alive=[A]), names, reports)["endpoints"]
     assert [e["slot"] for e in dead] == ["web/1"]
     failing = replace(said, promises=(promise(A, state=FAILING), promise(B, "web/2")))
-    assert [e["slot"] for e in views.endpoints(failing, view(), names, reports)["endpoints"]] == ["web/2"]
+    assert [e["slot"] for e in status_output.endpoints(failing, view(), names, reports)["endpoints"]] == ["web/2"]
 
 
 def test_a_status_shows_where_the_data_are_and_how_large() -> None:
     db = service("db", mounts=(Mount(MountType.VOLUME, "data", "/data"),), partition=Partition.HOLD)
     said = state(specs={G1: spec(db)}, homes=(Home(E, "db/1", 0, 1, ("data",), "host-5"),), format=2)
-    rows = views.data(said, names, {E: report(E, sizes={"data": 7})})
+    rows = status_output.data(said, names, {E: report(E, sizes={"data": 7})})
     assert rows == [{"slot": "db/1", "source": "data", "node": E, "node_name": "host-5", "size_bytes": 7}]
-    assert views.data(said, names, {})[0]["size_bytes"] is None
+    assert status_output.data(said, names, {})[0]["size_bytes"] is None
 
 
 def test_an_endpoint_of_one_host_address_keeps_it() -> None:
     own = report(A, "web/1")
     own["containers"][0]["ports"][0]["host_ip"] = "127.0.0.1"
-    (shown,) = views.endpoints(state(promise(A)), view(), names, {A: own})["endpoints"]
+    (shown,) = status_output.endpoints(state(promise(A)), view(), names, {A: own})["endpoints"]
     assert shown["address"] == "127.0.0.1"
 
 
@@ -189,7 +189,7 @@ def test_a_report_has_what_only_its_node_knows() -> None:
         "web/1": RestartState(restarts=3, reason="the container ended with code 1"),
         "web/2": RestartState(),
     }
-    said = views.report(
+    said = status_output.report(
         state(promise(B)),
         view(A),
         [],
@@ -213,24 +213,24 @@ def test_a_report_has_what_only_its_node_knows() -> None:
 
 def test_a_report_is_read_back_as_far_as_it_is_one() -> None:
     said = report(B, "web/1", restarts={"web/1": 2}, declined={"web/2": {"not enough CPU": 3}})
-    read = views.reported({**said, "of a later version": 1})
+    read = status_output.validate_report({**said, "of a later version": 1})
     assert {key: read[key] for key in ("restarts", "declined", "address")} == {
         key: said[key] for key in ("restarts", "declined", "address")
     }
-    shown = [views.status(state(promise(B)), view(), "id1", names, {B: one})["slots"] for one in (said, read)]
+    shown = [status_output.status(state(promise(B)), view(), "id1", names, {B: one})["slots"] for one in (said, read)]
     assert shown[0] == shown[1]
-    assert views.reported({**said, "reasons": {"web/1": 5}}) == {}
+    assert status_output.validate_report({**said, "reasons": {"web/1": 5}}) == {}
 
 
 def test_reports_that_say_nothing_do_no_harm() -> None:
     said = state(promise(A), promise(B, "web/2"), specs=TWO)
-    nothing: dict[NodeId, views.Json] = {A: {}, B: {}}
-    assert views.endpoints(said, view(), names, nothing) == {"endpoints": []}
-    assert len(views.status(said, view(), "id1", names, nothing)["slots"]) == 2
+    nothing: dict[NodeId, status_output.Json] = {A: {}, B: {}}
+    assert status_output.endpoints(said, view(), names, nothing) == {"endpoints": []}
+    assert len(status_output.status(said, view(), "id1", names, nothing)["slots"]) == 2
 
 
 def test_a_plain_process_is_not_told_of_a_docker_that_is_away() -> None:
     services = spec(service("web"), service("worker", runtime=RuntimeName.PROCESS))
     both = state(promise(A, "web/1"), promise(A, "worker/1"), specs={G1: services})
-    status = views.status(both, view(), "id", str, {A: {"trouble": "its docker engine does not answer"}})
+    status = status_output.status(both, view(), "id", str, {A: {"trouble": "its docker engine does not answer"}})
     assert [slot["reason"] for slot in status["slots"]] == ["its docker engine does not answer", ""]

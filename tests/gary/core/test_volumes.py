@@ -9,12 +9,12 @@ from typing import Any
 
 from gary.core.clock import DEADLINE, Clock
 from gary.core.commands.command import Command
-from gary.core.commands.volumes import VolumeCommands, needing
+from gary.core.commands.volumes import VolumeCommands, slots_needing
 from gary.core.deployments.deployment import Deployment
 from gary.core.deployments.state import Home, Move
 from gary.core.effects import RequestIo, SetAlarm
 from gary.core.io_requests import IoRequests, ListVolumes, RemoveVolume, VolumesSeen
-from gary.core.volumes import COUNT_AGAIN_S, PATIENCE_S, Volumes
+from gary.core.volumes import COUNT_AGAIN_S, SIZES_TIMEOUT_S, Volumes
 from gary.errors import CommandError, ErrorCode
 from gary.runtime.base import Volume, VolumeLabels
 from gary.spec import Mount, MountType, Partition
@@ -27,20 +27,20 @@ HOME = Home(A, "db/1", 0, 1, ("data",), "alpha")
 
 def test_a_volume_is_needed_where_the_slots_data_are_and_while_no_operator_says_otherwise() -> None:
     known = state(specs={G1: spec(DB)}, homes=(HOME,), format=2)
-    assert needing(known, A, Volume("shop_data")) == ["db/1"]
-    assert needing(known, A, Volume("data")) == ["db/1"], "one with a name of its own"
-    assert needing(known, A, Volume("shop_logs")) == []
-    assert needing(known, B, Volume("shop_data")) == []
-    assert needing(replace(known, moves=(Move("db/1", 1, B),)), A, Volume("shop_data")) == []
-    assert needing(replace(known, homes=(HOME, replace(HOME, node=B, since=0))), A, Volume("shop_data")) == []
+    assert slots_needing(known, A, Volume("shop_data")) == ["db/1"]
+    assert slots_needing(known, A, Volume("data")) == ["db/1"], "one with a name of its own"
+    assert slots_needing(known, A, Volume("shop_logs")) == []
+    assert slots_needing(known, B, Volume("shop_data")) == []
+    assert slots_needing(replace(known, moves=(Move("db/1", 1, B),)), A, Volume("shop_data")) == []
+    assert slots_needing(replace(known, homes=(HOME, replace(HOME, node=B, since=0))), A, Volume("shop_data")) == []
 
 
 def test_an_anonymous_volume_is_needed_while_its_slot_is_kept_here() -> None:
     known = state(promise(A, "web/1"))
     volume = Volume("f00", labels=VolumeLabels("id", "web/1", A), is_anonymous=True)
-    assert needing(known, A, volume) == ["web/1"]
-    assert needing(known, B, volume) == []
-    assert needing(known, A, replace(volume, labels=VolumeLabels("id", "web/2", A))) == []
+    assert slots_needing(known, A, volume) == ["web/1"]
+    assert slots_needing(known, B, volume) == []
+    assert slots_needing(known, A, replace(volume, labels=VolumeLabels("id", "web/2", A))) == []
 
 
 class Host:
@@ -143,7 +143,7 @@ def test_sizes_that_were_counted_for_a_list_are_those_of_the_next_status() -> No
 def test_nobody_waits_long_for_an_engine_that_counts_for_minutes() -> None:
     host = Host()
     host.ask()
-    host.wait(PATIENCE_S)
+    host.wait(SIZES_TIMEOUT_S)
     assert host.told == [{}]
     host.wait(600.0)
     host.ask()

@@ -20,7 +20,7 @@ from gary.core.agent import Agent
 from gary.core.effects import Effect
 from gary.daemon.daemon import Daemon
 from gary.network.memory import MemoryNetwork, MemoryWire
-from gary.runtime import linux
+from gary.runtime import linux_processes
 from gary.runtime.process import live_processes
 from gary.spec import Constraint, Port, RuntimeName, Service, Spec, to_json
 from gary.storage.sqlite import SqliteStorage
@@ -39,7 +39,7 @@ async def daemon(**settings: Any) -> AsyncIterator[Daemon]:
         finally:
             await started.close()
             for process in live_processes(config.processes_dir):
-                linux.send(process, signal.SIGKILL)
+                linux_processes.send(process, signal.SIGKILL)
 
 
 async def answer(started: Daemon, operation: str, arguments: dict[str, object]) -> Any:

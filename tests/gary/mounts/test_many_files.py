@@ -14,8 +14,8 @@ from gary import syscalls
 from gary.cli.mounts.tar_archives import packed, survey
 from gary.mounts import archives, content_hashes
 from gary.mounts.archives import FLUSHED_SINGLY_MAX, unpack
-from gary.mounts.content_hashes import imprint
-from gary.spec.data import TREE, UNKNOWN
+from gary.mounts.content_hashes import content_hash_of
+from gary.spec.host_data import TREE, UNKNOWN
 
 
 def filled(directory: Path, count: int) -> Path:
@@ -27,12 +27,12 @@ def filled(directory: Path, count: int) -> Path:
 
 def test_the_size_limit_alone_decides_how_many_entries_a_tree_may_have(tmp_path: Path) -> None:
     data = filled(tmp_path / "data", content_hashes.FREE_ENTRIES + 1)
-    assert imprint(data).startswith(TREE)
-    assert imprint(data, size_bytes_max=0) == UNKNOWN
+    assert content_hash_of(data).startswith(TREE)
+    assert content_hash_of(data, size_bytes_max=0) == UNKNOWN
 
 
 def test_a_tree_that_is_not_read_in_time_is_unknown(tmp_path: Path) -> None:
-    assert imprint(filled(tmp_path / "data", 1), deadline=time.monotonic() - 1) == UNKNOWN
+    assert content_hash_of(filled(tmp_path / "data", 1), deadline=time.monotonic() - 1) == UNKNOWN
 
 
 def test_imprints_are_those_that_released_versions_have_stored(tmp_path: Path) -> None:
@@ -43,7 +43,7 @@ def test_imprints_are_those_that_released_versions_have_stored(tmp_path: Path) -
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("text")
         lines.append(os.fsencode(f"{name}\0{hashlib.sha256(b'text').hexdigest()}\0"))
-    assert imprint(tmp_path) == TREE + hashlib.sha256(b"".join(sorted(lines))).hexdigest()
+    assert content_hash_of(tmp_path) == TREE + hashlib.sha256(b"".join(sorted(lines))).hexdigest()
 
 
 @pytest.mark.parametrize("count", [3, 10 * FLUSHED_SINGLY_MAX])

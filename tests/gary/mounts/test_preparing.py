@@ -17,14 +17,14 @@ import pytest
 from gary.core.host_policy import Policy
 from gary.daemon.host_access import check_links
 from gary.mounts.archives import remove
-from gary.mounts.content_hashes import imprint
+from gary.mounts.content_hashes import content_hash_of
 from gary.mounts.directories import MountDirs
 from gary.mounts.errors import MountError
 from gary.mounts.host import HostFiles
 from gary.runtime.errors import StartRefused
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
-from gary.spec.data import FILE, UNKNOWN
-from gary.transfer.store import Store
+from gary.spec.host_data import FILE, UNKNOWN
+from gary.transfer.blob_store import Store
 
 Entry = tuple[tarfile.TarInfo, bytes]
 SECRET = File(FileKind.SECRET, "key", "/run/secrets/key", payload=Payload.of(b"sesame"))
@@ -147,7 +147,7 @@ def test_no_seed_goes_into_the_state_directory(node: Node) -> None:
 
 def test_a_single_file_is_replaced_only_while_the_service_has_not_changed_it(node: Node) -> None:
     path = node.lay(node.mount(packed(entry(".", b"one"))))
-    second = node.mount(packed(entry(".", b"two")), imprint=f"{FILE}2", replaces=(imprint(path),))
+    second = node.mount(packed(entry(".", b"two")), imprint=f"{FILE}2", replaces=(content_hash_of(path),))
     assert node.lay(second, may_seed=False).read_text() == "two"
     path.write_text("its own")
     assert node.lay(second, may_seed=False).read_text() == "its own"

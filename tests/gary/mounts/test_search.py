@@ -7,14 +7,14 @@ import shutil
 from pathlib import Path
 
 from gary.core.host_policy import Policy
-from gary.core.path_search import HIDDEN, Search, Sought, trail
-from gary.mounts.content_hashes import imprint
+from gary.core.path_search import HIDDEN, HashedPath, Search, trail
+from gary.mounts.content_hashes import content_hash_of
 from gary.mounts.search import search
-from gary.spec.data import EMPTY, FILE, TREE, UNKNOWN
+from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN
 
 
 def found(path: Path, policy: Policy | None = None, size_bytes_max: int = 100) -> str:
-    question = Search("salt", (Sought(trail("salt", str(path)), size_bytes_max),), policy or Policy())
+    question = Search("salt", (HashedPath(trail("salt", str(path)), size_bytes_max),), policy or Policy())
     assert path.name not in repr(question.sought)
     return search(question)[0]
 
@@ -39,9 +39,9 @@ def test_a_copy_has_the_same_imprint_until_it_is_written(tmp_path: Path) -> None
     (tmp_path / "one" / "deep" / "rows").write_text("a")
     copy = shutil.copytree(tmp_path / "one", tmp_path / "copy")
     (copy / "deep" / "rows").chmod(0o600)
-    assert found(copy) == imprint(tmp_path / "one")
+    assert found(copy) == content_hash_of(tmp_path / "one")
     (copy / "deep" / "rows").write_text("b")
-    assert found(copy) != imprint(tmp_path / "one")
+    assert found(copy) != content_hash_of(tmp_path / "one")
 
 
 def test_it_says_nothing_of_what_nobody_may_mount(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from dnslib import EDNS0, QTYPE, RCODE, RR, TXT, DNSRecord
 
 from gary.network.base import Client, PrivateNetwork
 from gary.network.dns.loop import NEVER, READ, Loop, Task
-from gary.network.dns.names import Names
+from gary.network.dns.resolver import Names
 from gary.network.dns.server import CLIENT_LOAD_MAX, CONNECTION_LOAD, Server
 from gary.network.dns.supervisor import table
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from gary.network.base import SEARCH_DOMAIN, Client
 from gary.network.dns.forwarder import nameservers
 from gary.network.dns.messages import QUERY_SIZE_BYTES_MAX, BadQuery, Query
-from gary.network.dns.names import Names
+from gary.network.dns.resolver import Names
 from gary.network.dns.supervisor import table
 from gary.network.testing import BLOG, SHOP, container, network
 

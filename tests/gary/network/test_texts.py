@@ -25,16 +25,16 @@ from gary.network.base import (
     Wanted,
     load_network,
 )
+from gary.network.checks import checked
 from gary.network.commands import run
 from gary.network.devices import Devices, changes, present_devices, taken, wanted_devices
 from gary.network.firewall import marked, marks, ruleset
 from gary.network.linux import LinuxNetwork
 from gary.network.local_agents import rules as neighbour_rules
-from gary.network.local_agents import with_neighbours
+from gary.network.local_agents import with_local_peers
 from gary.network.namespace import Namespace
 from gary.network.testing import BLOG, SHOP, container, network, part
-from gary.network.tunnel import Tunnel, configuration, connected, key_text
-from gary.network.validation import checked
+from gary.network.wireguard import Tunnel, configuration, connected, key_text
 
 PEER = Peer(bytes(range(32)), "192.0.2.1:51820", (part(SHOP, 2), part(BLOG, 2)))
 
@@ -155,11 +155,11 @@ def test_devices_are_read() -> None:
 def test_what_other_agents_on_the_host_have_of_a_network_is_not_behind_the_tunnel() -> None:
     neighbour = Peer(bytes(32), "192.0.2.9:51821", (part(BLOG, 3), part(SHOP, 3)))
     wanted = Wanted((network(SHOP, 1),), (PEER, neighbour))
-    merged = with_neighbours(wanted, [neighbour])
+    merged = with_local_peers(wanted, [neighbour])
     assert merged == Wanted((replace(network(SHOP, 1), subnets=(part(SHOP, 1), part(SHOP, 3))),), (PEER,))
     only_for_itself = "arp saddr ip { 10.130.16.48/28, 10.130.32.48/28 } arp daddr ip != { 10.130.16.17 } drop"
     assert only_for_itself in neighbour_rules(merged, [neighbour])
-    assert with_neighbours(wanted, []) == wanted
+    assert with_local_peers(wanted, []) == wanted
     assert "drop" not in neighbour_rules(wanted, [])
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from gary.cli.demo.cluster import free_ports
-from gary.runtime import linux
+from gary.runtime import linux_processes
 from gary.runtime.base import Container
 from gary.runtime.docker import DockerRuntime
 from gary.runtime.memory import MemoryEngine, MemoryRuntime
@@ -74,9 +74,9 @@ class TestProcess(RuntimeContract, ExecutionContract):
     async def bench(self, tmp_path: Path) -> AsyncIterator[Bench]:
         async def crash(container: Container) -> None:
             # The program, as soon as there is one, and not the shell that leads its session.
-            while len(processes := linux.marked(container.id)) < 2:  # noqa: ASYNC110 - /proc tells nobody anything
+            while len(processes := linux_processes.marked(container.id)) < 2:  # noqa: ASYNC110 - /proc tells nobody anything
                 await asyncio.sleep(0.005)
-            linux.send(processes[-1], signal.SIGKILL)
+            linux_processes.send(processes[-1], signal.SIGKILL)
 
         def listener(port: int) -> Service:
             command = (sys.executable, "-c", LISTEN, str(port))

@@ -21,7 +21,7 @@ from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble
 from gary.runtime.images import ImageHolder, ImageRuntime
 from gary.spec import Origin, Pin, PullPolicy, Service, Variant
 from gary.transfer import archives
-from gary.transfer.base import Image, Login
+from gary.transfer.base import Image, RegistryCredentials
 from gary.transfer.engine import Engine as Client
 from gary.transfer.engine import EngineError
 from gary.transfer.image_identity import own_name
@@ -206,7 +206,7 @@ async def test_an_image_pulled_onto_layers_that_were_loaded_can_be_passed_on(
     async with contextlib.AsyncExitStack() as stack:
         runtime = DockerRuntime(engine.url, registry_s_max=100)
         stack.push_async_callback(runtime.close)
-        before, login = engine.image_names(), Login(private.login)
+        before, login = engine.image_names(), RegistryCredentials(private.login)
         load(engine, "web:1", layers_saying("shared", "also shared", "1"))
         for version in ("2", "3"):
             layers = layers_saying("shared", "also shared", version)
@@ -237,7 +237,7 @@ async def test_layers_that_no_image_has_are_downloaded_by_following_the_advice(t
     with single_engine(CURRENT) as engine, registry(engine.machine, 1, password=PASSWORD) as private:
         runtime, login, layers = (
             DockerRuntime(engine.url, registry_s_max=100),
-            Login(private.login),
+            RegistryCredentials(private.login),
             layers_saying("a", "b"),
         )
         engine.import_image(layers[0], "base:1")
@@ -263,7 +263,7 @@ async def test_each_platform_of_a_public_list_is_pulled_by_digest_and_can_be_pas
     either: Engine, runtime: DockerRuntime, listed: str
 ) -> None:
     before = either.image_names()
-    pin = await runtime.ask_registry(listed, Login({"username": "nobody", "password": "unasked"}))
+    pin = await runtime.ask_registry(listed, RegistryCredentials({"username": "nobody", "password": "unasked"}))
     assert (pin.origin, pin.variants) == (Origin.PUBLIC, (Variant(PLATFORM), Variant("linux/s390x")))
     for index, (architecture, layers) in enumerate(LISTED.items()):
         image = Image(listed, pin, f"linux/{architecture}")
@@ -287,9 +287,9 @@ async def test_a_private_registry_wants_a_login_and_its_troubles_are_told_apart(
     engine: Engine, either: Engine, runtime: DockerRuntime, private: Registry
 ) -> None:
     engine.import_image(layers_saying("private")[0], "pushed:1")
-    name, login = private.push(engine, "web:1", "pushed:1"), Login(private.login)
+    name, login = private.push(engine, "web:1", "pushed:1"), RegistryCredentials(private.login)
     engine.remove_tag("pushed:1")
-    for wrong in (None, Login({**private.login, "password": "mistyped"})):
+    for wrong in (None, RegistryCredentials({**private.login, "password": "mistyped"})):
         with pytest.raises(RegistryFailure, match=RegistryTrouble.LOGIN_REFUSED):
             await runtime.ask_registry(name, wrong)
     with pytest.raises(RegistryFailure, match=RegistryTrouble.NO_IMAGE):

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.runtime.docker import PULL_SILENCE_S_MAX
-from gary.runtime.docker_errors import CHARACTERS_MAX, in_short
+from gary.runtime.docker_errors import CHARACTERS_MAX, shorten_error
 from gary.runtime.docker_pulls import PullProgress
 
 LAYERS = (
@@ -19,12 +19,12 @@ LAYERS = (
 
 
 def test_a_cause_that_is_not_known_keeps_the_engines_words() -> None:
-    assert in_short(f"{LAYERS}open /proc/sys/x:\n no such file: unknown") == "open /proc/sys/x: no such file"
+    assert shorten_error(f"{LAYERS}open /proc/sys/x:\n no such file: unknown") == "open /proc/sys/x: no such file"
 
 
 @given(st.text("aä:. \n\t"), st.integers(0, 300))
 def test_any_error_becomes_one_short_line_that_has_its_end(words: str, times: int) -> None:
-    short = in_short(f"{words * times} the cause")
+    short = shorten_error(f"{words * times} the cause")
     assert len(short) <= CHARACTERS_MAX
     assert "\n" not in short
     assert short.endswith("the cause")
@@ -48,6 +48,6 @@ def test_any_error_becomes_one_short_line_that_has_its_end(words: str, times: in
 def test_silence_is_blamed_on_what_the_pull_waits_for(said: list[tuple[str, str]], words: str) -> None:
     progress = PullProgress(PULL_SILENCE_S_MAX)
     for layer, status in said:
-        progress.hear(json.dumps({"id": layer, "status": status}).encode())
-    progress.hear(b"\xff no JSON")
-    assert words in progress.reason_to_give_up()
+        progress.feed(json.dumps({"id": layer, "status": status}).encode())
+    progress.feed(b"\xff no JSON")
+    assert words in progress.timeout_message()

@@ -40,7 +40,7 @@ def container(state: str, letter: str, *, name: str = "web") -> dict[str, Any]:
 
 def chosen(volumes: list[dict[str, Any]], containers: list[dict[str, Any]], left: dict[str, str]) -> str:
     """The letter of the volume that the slot's next container gets."""
-    provision = docker_volumes.provide(request(ANONYMOUS), [ANONYMOUS], volumes, containers, left, lambda: "new")
+    provision = docker_volumes.plan_volumes(request(ANONYMOUS), [ANONYMOUS], volumes, containers, left, lambda: "new")
     (mount,) = provision.mounts
     assert [made["Name"] for made in provision.missing] == (["new"] if mount.external_name == "new" else [])
     return mount.external_name[:1] if mount.external_name != "new" else "new"
@@ -82,13 +82,13 @@ def test_another_slots_volume_is_left_alone(other: Labels) -> None:
 
 def test_what_the_image_declares_is_mounted_unless_the_service_mounts_something_there() -> None:
     image: dict[str, Any] = {"Config": {"Volumes": {"/data/": {}, "/logs": {}, "relative": {}}}}
-    assert docker_volumes.mounts_with([ANONYMOUS], image) == (ANONYMOUS, Mount(MountType.VOLUME, "", "/logs"))
-    assert docker_volumes.mounts_with([ANONYMOUS], {"Config": None}) == (ANONYMOUS,)
+    assert docker_volumes.with_image_volumes([ANONYMOUS], image) == (ANONYMOUS, Mount(MountType.VOLUME, "", "/logs"))
+    assert docker_volumes.with_image_volumes([ANONYMOUS], {"Config": None}) == (ANONYMOUS,)
 
 
 def test_a_named_volume_keeps_its_name_and_is_made_once() -> None:
     twice = [Mount(MountType.VOLUME, "data", "/a"), Mount(MountType.VOLUME, "data", "/b")]
-    provision = docker_volumes.provide(request(), twice, [], [], {}, lambda: "new")
+    provision = docker_volumes.plan_volumes(request(), twice, [], [], {}, lambda: "new")
     assert [mount.external_name for mount in provision.mounts] == ["shop_data", "shop_data"]
     (made,) = provision.missing
     assert made["Name"] == "shop_data"
@@ -100,13 +100,13 @@ def test_a_named_volume_keeps_its_name_and_is_made_once() -> None:
         "gary.target": "/a",
     }
     present = [{"Name": "shop_data", "Labels": None}]
-    assert docker_volumes.provide(request(), twice, present, [], {}, lambda: "new").missing == ()
+    assert docker_volumes.plan_volumes(request(), twice, present, [], {}, lambda: "new").missing == ()
 
 
 def test_an_external_volume_that_is_missing_is_told_with_its_cure() -> None:
     external = Mount(MountType.VOLUME, "", "/data", external_name="ledger")
     with pytest.raises(VolumeMissing, match=r"external volume 'ledger' is not on this host; create it with its data"):
-        docker_volumes.provide(request(), [ANONYMOUS, external], [], [], {}, lambda: "new")
+        docker_volumes.plan_volumes(request(), [ANONYMOUS, external], [], [], {}, lambda: "new")
 
 
 @pytest.mark.parametrize(
@@ -119,11 +119,11 @@ def test_an_external_volume_that_is_missing_is_told_with_its_cure() -> None:
     ],
 )
 def test_a_volume_without_garys_labels_is_known_by_its_name(listed: dict[str, Any], seen: Volume) -> None:
-    assert docker_volumes.seen([listed], [], {}) == (seen,)
+    assert docker_volumes.parse_volumes([listed], [], {}) == (seen,)
 
 
 def test_a_volume_without_labels_is_its_containers() -> None:
-    (seen,) = docker_volumes.seen([volume("a")], [container("exited", "a")], {NAMES["a"]: 5})
+    (seen,) = docker_volumes.parse_volumes([volume("a")], [container("exited", "a")], {NAMES["a"]: 5})
     owner = VolumeLabels("d", "web/1", "n")
     assert seen == Volume(NAMES["a"], owner, "", "/data", is_anonymous=True, in_use=True, size_bytes=5)
 
@@ -139,9 +139,9 @@ def test_a_size_that_the_engine_does_not_know_is_none() -> None:
 def test_whatever_the_engine_says_is_read_or_malformed(said: dict[str, Any]) -> None:
     listed, present = {**volume("a"), **said}, {**container("running", "a"), **said}
     for read in (
-        lambda: docker_volumes.seen([listed], [present], {}),
-        lambda: docker_volumes.provide(request(), [ANONYMOUS], [listed], [present], {}, lambda: "new"),
-        lambda: docker_volumes.mounts_with([ANONYMOUS], said),
+        lambda: docker_volumes.parse_volumes([listed], [present], {}),
+        lambda: docker_volumes.plan_volumes(request(), [ANONYMOUS], [listed], [present], {}, lambda: "new"),
+        lambda: docker_volumes.with_image_volumes([ANONYMOUS], said),
         lambda: docker_volumes.sizes_of(said),
     ):
         try:

@@ -49,7 +49,7 @@ async def ask_as_runtime(url: str) -> str:
     versions: list[str] = []
     connection = Connection(url, lambda told: versions.append(told["Version"]))
     try:
-        await connection.greet()
+        await connection.connect()
     finally:
         await connection.close()
     return versions[0]

@@ -18,12 +18,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gary.runtime import health, linux, logfiles, records
+from gary.runtime import health, linux_processes, logfiles, process_records
 from gary.runtime.base import Container, ContainerRuntime, ContainerState, Health
 from gary.runtime.errors import EngineUnavailable, StartRefused
 from gary.runtime.host import is_in_container, ports_in
 from gary.runtime.process import ProcessRuntime, live_processes
-from gary.runtime.programs import program_of, signal_number, unhonourable
+from gary.runtime.process_commands import program_of, signal_number, unsupported_settings
 from gary.runtime.testing import PATIENCE_S, Bench, exited, until, written
 from gary.spec import Healthcheck, Mount, MountType, Port, Resources, RuntimeName, Service
 
@@ -68,10 +68,10 @@ async def test_a_container_survives_the_death_of_its_agent(bench: Bench, tmp_pat
     (found,) = await runtime.containers(bench.node)
     assert found.state is ContainerState.RUNNING
     assert await runtime.start(request) == found
-    program = linux.identify(int(await _first_words(runtime, found)))
+    program = linux_processes.identify(int(await _first_words(runtime, found)))
     assert program is not None
     waiting = asyncio.create_task(until(runtime, bench.node, exited))
-    linux.send(program, signal.SIGKILL)
+    linux_processes.send(program, signal.SIGKILL)
     (ended,) = await waiting
     assert ended.exit_code == 128 + signal.SIGKILL
 
@@ -94,7 +94,9 @@ async def test_whatever_the_program_leaves_behind_ends_with_it(bench: Bench) -> 
     runtime = bench.open()
     await runtime.start(bench.request(bench.shell("setsid sleep 600 & setsid sleep 601 & exit 0")))
     (ended,) = await until(
-        runtime, bench.node, lambda seen: exited(seen) and not any(linux.marked(container.id) for container in seen)
+        runtime,
+        bench.node,
+        lambda seen: exited(seen) and not any(linux_processes.marked(container.id) for container in seen),
     )
     assert ended.exit_code == 0
 
@@ -126,21 +128,21 @@ async def test_workers_that_write_over_their_environment_end_with_their_killed_m
     async with asyncio.timeout(PATIENCE_S), aclosing(runtime.logs(started.id, follow=True, tail=None)) as log:
         while words.count(b"\n") < 2:
             words += (await anext(log)).data
-    workers = [worker for word in words.split() if (worker := linux.identify(int(word))) is not None]
+    workers = [worker for word in words.split() if (worker := linux_processes.identify(int(word))) is not None]
     assert len(workers) == 2
     try:
-        assert not {*workers} & {*linux.marked(started.id)}
-        master = linux.status(workers[0].pid)
+        assert not {*workers} & {*linux_processes.marked(started.id)}
+        master = linux_processes.status(workers[0].pid)
         assert master is not None
         os.kill(master.parent, signal.SIGKILL)
         async with asyncio.timeout(PATIENCE_S):
             for worker in workers:
-                await linux.ended(worker)
+                await linux_processes.wait_for_exit(worker)
         (ended,) = await until(runtime, bench.node, exited)
         assert ended.exit_code == 128 + signal.SIGKILL
     finally:
         for worker in workers:
-            linux.send(worker, signal.SIGKILL)
+            linux_processes.send(worker, signal.SIGKILL)
 
 
 async def test_a_session_of_somebody_else_is_not_that_of_a_container_that_is_over(bench: Bench, tmp_path: Path) -> None:
@@ -153,25 +155,25 @@ async def test_a_session_of_somebody_else_is_not_that_of_a_container_that_is_ove
         while not json.loads(path.read_bytes())["is_over"]:  # noqa: ASYNC110 - a file tells nobody anything
             await asyncio.sleep(0.01)
     await first.close()
-    leader = linux.spawn(["/bin/sh", "-c", "sleep 600 &"], {}, tmp_path / "out", tmp_path / "out")
-    await linux.ended(leader)
-    linux.reap(leader)
-    (stranger,) = linux.in_session(leader)
+    leader = linux_processes.spawn(["/bin/sh", "-c", "sleep 600 &"], {}, tmp_path / "out", tmp_path / "out")
+    await linux_processes.wait_for_exit(leader)
+    linux_processes.reap(leader)
+    (stranger,) = linux_processes.in_session(leader)
     try:
         path.write_text(json.dumps({**json.loads(path.read_bytes()), **asdict(leader)}))
         await bench.open().stop(started.id, 0)
-        assert linux.is_alive(stranger)
+        assert linux_processes.is_alive(stranger)
     finally:
-        linux.send(stranger, signal.SIGKILL)
+        linux_processes.send(stranger, signal.SIGKILL)
 
 
 async def test_a_supervisor_that_was_killed_takes_its_program_along_and_leaves_no_code(bench: Bench) -> None:
     runtime = bench.open()
     started = await runtime.start(bench.request())
     waiting = asyncio.create_task(
-        until(runtime, bench.node, lambda seen: exited(seen) and not linux.marked(started.id))
+        until(runtime, bench.node, lambda seen: exited(seen) and not linux_processes.marked(started.id))
     )
-    linux.send(linux.marked(started.id)[0], signal.SIGKILL)
+    linux_processes.send(linux_processes.marked(started.id)[0], signal.SIGKILL)
     (ended,) = await waiting
     assert ended.exit_code is None
     assert ended.reason
@@ -216,11 +218,11 @@ async def test_a_record_that_cannot_be_read_is_set_aside_and_the_others_live_on(
         assert [container.id for container in await runtime.containers(bench.node)] == [whole.id]
     assert "moved it to" in caplog.text
     assert [name for name in os.listdir(tmp_path) if name.startswith(f"set-aside-{broken.id}")]  # noqa: PTH208
-    while left := linux.marked(broken.id):
+    while left := linux_processes.marked(broken.id):
         for process in left:
-            linux.send(process, signal.SIGKILL)
-            await linux.ended(process)
-            linux.reap(process)
+            linux_processes.send(process, signal.SIGKILL)
+            await linux_processes.wait_for_exit(process)
+            linux_processes.reap(process)
 
 
 async def test_a_container_of_a_later_gary_runs_on_and_can_be_stopped(bench: Bench, tmp_path: Path) -> None:
@@ -258,9 +260,9 @@ async def test_asking_from_outside_which_containers_there_are_changes_nothing(be
     for name in ("removed-0a", "unfinished-0b", "set-aside-0c", "0d"):
         tmp_path.joinpath(name).mkdir()
     before = os.listdir(tmp_path)  # noqa: PTH208
-    assert records.ids(tmp_path) == sorted([started.id, "0d"])
+    assert process_records.ids(tmp_path) == sorted([started.id, "0d"])
     assert os.listdir(tmp_path) == before  # noqa: PTH208
-    assert records.ids(tmp_path / "nothing") == []
+    assert process_records.ids(tmp_path / "nothing") == []
 
 
 async def test_a_clock_that_was_set_back_holds_up_no_stop(bench: Bench, tmp_path: Path) -> None:
@@ -339,7 +341,7 @@ def test_what_only_a_container_can_have_is_refused_by_name(words: str, changes: 
 
 
 def test_what_a_process_can_have_is_not_refused() -> None:
-    assert unhonourable(replace(SLEEPER, ports=(Port(80, host=80),), environment=(("A_1", ""),))) == []
+    assert unsupported_settings(replace(SLEEPER, ports=(Port(80, host=80),), environment=(("A_1", ""),))) == []
 
 
 @pytest.mark.parametrize(
@@ -357,8 +359,10 @@ def test_any_text_is_a_signal_or_refused(text: str) -> None:
 
 @given(st.text(max_size=80))
 def test_any_status_line_is_read_or_nothing(text: str) -> None:
-    linux.parse_status(text)
-    assert linux.parse_status(f"1 (a) b) S 7 1 9 {'0 ' * 15}42 0") == linux.ProcessStatus("S", 7, 9, 42)
+    linux_processes.parse_status(text)
+    assert linux_processes.parse_status(f"1 (a) b) S 7 1 9 {'0 ' * 15}42 0") == linux_processes.ProcessStatus(
+        "S", 7, 9, 42
+    )
 
 
 @given(st.text(max_size=200))
@@ -403,7 +407,7 @@ CHECK = Healthcheck(("CMD", "x"), interval_s=5, retries=3, start_period_s=10, st
 
 async def test_a_container_that_never_ran_has_written_nothing(bench: Bench, tmp_path: Path) -> None:
     """Its agent died in the midst of making it."""
-    records.Records(tmp_path).create(bench.request())
+    process_records.Records(tmp_path).create(bench.request())
     runtime = bench.open()
     (found,) = await runtime.containers(bench.node)
     for tail in (None, 0, 5):
@@ -438,25 +442,25 @@ async def test_who_reads_a_log_slower_than_it_grows_goes_on_where_it_now_begins(
 
 
 def test_failures_count_in_a_row_and_one_success_is_enough() -> None:
-    findings = health.Findings()
+    findings = health.HealthState()
     for passed in (False, False, True, False, False):
-        findings = health.after(findings, CHECK, passed, age_s=60)
+        findings = health.record_check(findings, CHECK, passed, age_s=60)
     assert findings.health is Health.HEALTHY
-    assert health.after(findings, CHECK, False, age_s=60).health is Health.UNHEALTHY
+    assert health.record_check(findings, CHECK, False, age_s=60).health is Health.UNHEALTHY
 
 
 @given(st.lists(st.tuples(st.booleans(), st.floats(0, 100)), max_size=30))
 def test_health_never_goes_back_to_starting_and_fails_only_after_enough_failures(
     checks: list[tuple[bool, float]],
 ) -> None:
-    findings, row = health.Findings(), 0
+    findings, row = health.HealthState(), 0
     for passed, age_s in checks:
-        before, findings = findings, health.after(findings, CHECK, passed, age_s)
+        before, findings = findings, health.record_check(findings, CHECK, passed, age_s)
         row = 0 if passed else row + 1
         assert findings.health is not Health.STARTING or before.health is Health.STARTING
         assert passed <= (findings.health is Health.HEALTHY)
         assert findings.health is not Health.UNHEALTHY or row >= CHECK.retries
-        assert health.pause_s(findings, CHECK, age_s) in (1, 5)
+        assert health.next_check_delay_s(findings, CHECK, age_s) in (1, 5)
 
 
 async def test_closing_ends_nothing_and_leaves_no_task(bench: Bench) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from gary.compose import load
 from gary.spec import Action, Payload, Service, Spec, SpecError, changes, decode, encode, fingerprint
-from gary.spec.pinning import with_followers
+from gary.spec.pinning import with_restart_dependents
 from gary.spec.revisions import revised, with_versions_of
 
 TEXT = """
@@ -45,7 +45,7 @@ def test_what_has_changed_is_named_and_replaces_its_users_and_their_followers() 
     assert replaced(first, deployed(first, word=b"b")) == {"db": "secrets ~word", **followers}
     assert replaced(first, deployed(first, conf=b"b")) == {"db": "files ~./conf", **followers}
     assert replaced(first, deployed(first, data=b"b")) == {}
-    assert with_followers(first, ["db"]) == {"db", "app", "web"}
+    assert with_restart_dependents(first, ["db"]) == {"db", "app", "web"}
 
 
 def test_neither_fingerprint_nor_repr_depends_on_the_value_of_a_secret() -> None:

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from gary.spec import Action, Dependency, Origin, Pin, Service, Spec, SpecError, changes, fingerprint, pin_from_json
-from gary.spec.pinning import with_followers, with_pins_of
-from simulations.content.images import made
+from gary.spec.pinning import with_pins_of, with_restart_dependents
+from simulations.content.images import make_image
 
-ONE, TWO = made("db"), made("db", version=2)
+ONE, TWO = make_image("db"), make_image("db", version=2)
 DB = Service("db", "db")
 API = Service("api", "api", depends_on=(Dependency("db"),), replaced_with=(fingerprint(DB),))
 WEB = Service("web", "web", depends_on=(Dependency("api"),), replaced_with=(fingerprint(API),))
@@ -27,12 +27,12 @@ def replaced(old: Spec, new: Spec) -> set[str]:
 
 def test_another_image_replaces_its_containers_and_those_that_follow_them() -> None:
     old = deployed(ONE)
-    assert replaced(old, deployed(TWO, old)) == with_followers(old, ["db"]) == {"db", "api", "web"}
+    assert replaced(old, deployed(TWO, old)) == with_restart_dependents(old, ["db"]) == {"db", "api", "web"}
 
 
 def test_the_same_image_replaces_none_when_it_was_pushed_or_got_another_platform() -> None:
     old = deployed(ONE)
-    for pin in (made("db", Origin.PUBLIC), made("db", platforms=("amd64", "arm64"))):
+    for pin in (make_image("db", Origin.PUBLIC), make_image("db", platforms=("amd64", "arm64"))):
         new = deployed(pin, old)
         assert not replaced(old, new)
         assert deployed(pin, new) == with_pins_of([new], new) == new

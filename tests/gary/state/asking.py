@@ -19,11 +19,11 @@ from gary.core.deployments.state import State
 from gary.core.effects import Reply
 from gary.core.enrolment import Enrolment
 from gary.core.tombstones import Tombstones
-from gary.runtime.records import Records
+from gary.runtime.process_records import Records
 from gary.spec import Spec, to_json
 from gary.storage.base import Table
 from gary.storage.sqlite import SqliteStorage
-from gary.transfer.store import Store
+from gary.transfer.blob_store import Store
 from gossip import PROFILES
 
 QUESTIONS = ("trust", "invitations", "ps")

@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.spec import Origin, Pin, Variant
-from gary.transfer.archives import CHUNK_BYTES, ArchiveError, archive, layers_of, read_files, survey
+from gary.transfer.archives import CHUNK_BYTES, ArchiveError, archive, layers_of, read_files, summarize_archive
 from gary.transfer.base import Image
 from gary.transfer.image_identity import own_name, source_of
 from tests.engines.engines import configuration_of, digest_of, tar_of
@@ -83,7 +83,9 @@ def test_attestations_and_platforms_without_their_layers_are_no_images() -> None
     here, there = layers_saying("here", "there")
     files = oci_layout("web", {"amd64": [here], "arm64": [there]})
     kept = {name: data for name, data in files.items() if data != gzip.compress(there, mtime=0)}
-    assert survey(io.BytesIO(tar_of(kept))).ids == {"linux/amd64": digest_of(configuration_of([here], "amd64"))}
+    assert summarize_archive(io.BytesIO(tar_of(kept))).ids == {
+        "linux/amd64": digest_of(configuration_of([here], "amd64"))
+    }
 
 
 @pytest.mark.parametrize("size", [4, 6])
@@ -100,9 +102,9 @@ def test_only_the_image_that_was_asked_for_counts_in_an_archive_of_several() -> 
     )
     for word, root in roots.items():
         wanted = digest_of(configuration_of(layers_saying(word), "amd64"))
-        assert survey(io.BytesIO(both), root["digest"]).ids == {"linux/amd64": wanted}
+        assert summarize_archive(io.BytesIO(both), root["digest"]).ids == {"linux/amd64": wanted}
     with pytest.raises(ArchiveError, match="a different image"):
-        survey(io.BytesIO(both))
+        summarize_archive(io.BytesIO(both))
 
 
 @pytest.mark.parametrize(

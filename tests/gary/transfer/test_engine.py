@@ -18,7 +18,7 @@ from gary.runtime.docker import DockerRuntime
 from gary.runtime.errors import RegistryFailure, RegistryTrouble
 from gary.spec import Origin, Pin, Variant
 from gary.transfer.api_versions import NEWEST_TESTED, negotiate
-from gary.transfer.base import Image, Login
+from gary.transfer.base import Image, RegistryCredentials
 from gary.transfer.engine import Engine, EngineError
 from gary.transfer.image_identity import own_name
 from tests.engines.engines import configuration_of, digest_of, tar_of
@@ -160,7 +160,10 @@ async def test_a_password_that_a_registry_repeats_is_in_no_error(docker: Imitati
     password = "canary"
     refusal = {"message": f"unauthorized: {password} is wrong"}
     docker.answers |= {"/distribution/shop:1/json": refusal, "/images/create": refusal}
-    runtime, login = DockerRuntime(docker.url, registry_s_max=100), Login({"username": "me", "password": password})
+    runtime, login = (
+        DockerRuntime(docker.url, registry_s_max=100),
+        RegistryCredentials({"username": "me", "password": password}),
+    )
     image = Image("shop:1", Pin(Origin.PRIVATE, (), ID), "linux/amd64")
     for asking in (runtime.ask_registry(image.name, login), runtime.pull(image, login)):
         with pytest.raises(RegistryFailure) as raised:

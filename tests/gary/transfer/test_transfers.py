@@ -16,10 +16,10 @@ import pytest
 from gary.spec import Origin, Pin, Variant
 from gary.transfer import downloads
 from gary.transfer.base import Blob, Content, Image, Source
+from gary.transfer.blob_store import digest_of
 from gary.transfer.errors import TransferFailed
 from gary.transfer.protocol import GREETING, dial
 from gary.transfer.server import SESSIONS_MAX, TICKET_S, UNAUTHENTICATED_MAX
-from gary.transfer.store import digest_of
 from gary.transfer.upload import upload
 from tests.gary.transfer.workers import APP, BLOB, DATA, OTHER, Built, Host, until
 

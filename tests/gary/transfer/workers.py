@@ -18,12 +18,12 @@ from gary.daemon.certificates import answer
 from gary.spec import Origin, Pin, Variant
 from gary.transfer.archives import OpenLayer, layers_of
 from gary.transfer.base import Blob, Content, Image, Source
+from gary.transfer.blob_store import Store, digest_of
 from gary.transfer.downloads import Downloads
 from gary.transfer.engine import Engine, EngineError
 from gary.transfer.ipc import Admit
 from gary.transfer.partial_blobs import PartialBlobs
 from gary.transfer.server import Server
-from gary.transfer.store import Store, digest_of
 from gossip.transport import Credentials
 
 APP, OTHER = "a" * 32, "b" * 32

@@ -25,7 +25,7 @@ def transfers(facts: HostFacts) -> Iterable[Finding]:
 
     A blocked port is only a warning: the firewall may be on another host, and public images do not need the port.
     """
-    if failed := [f"{peer} ({failure})" for peer, failure in facts.couriers if failure]:
+    if failed := [f"{peer} ({failure})" for peer, failure in facts.transfer_ports if failure]:
         what = f"cannot connect to the port for image and file transfers on {listed(failed)}"
         why = (
             "a firewall probably blocks the port; this node cannot take over a service whose image only those "
@@ -33,8 +33,8 @@ def transfers(facts: HostFacts) -> Iterable[Finding]:
         )
         remedy = "open that TCP port between the hosts, or set content_port on those hosts to an open port"
         yield Finding("transfers", Severity.WARNING, what, why, remedy)
-    elif facts.couriers:
-        peers = listed([peer for peer, _ in facts.couriers])
+    elif facts.transfer_ports:
+        peers = listed([peer for peer, _ in facts.transfer_ports])
         yield Finding("transfers", Severity.OK, f"no firewall blocks image and file transfers with {peers}")
 
 
@@ -43,5 +43,5 @@ def content(facts: HostFacts) -> Iterable[Finding]:
     why = (
         "services that need this image or file cannot start on this host, and other hosts cannot download it from here"
     )
-    for lack in facts.lacks:
+    for lack in facts.failed_downloads:
         yield Finding("content", Severity.WARNING, lack, why, "fix the reported error; the agent keeps retrying")

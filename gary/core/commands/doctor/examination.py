@@ -17,20 +17,20 @@ from gary.core.commands.doctor.facts import (
     ClockFacts,
     DialFacts,
     HealthFacts,
-    HeldSlot,
     HostFacts,
     NameFacts,
     NetworkFacts,
     PathFacts,
     PeerFacts,
     RangeFacts,
+    SlotWaitingForData,
     TrustFacts,
     TunnelFacts,
     UpgradeFacts,
 )
 from gary.core.commands.node import CommandedNode
-from gary.core.commands.upgrade import readers
-from gary.core.commands.views import remembering
+from gary.core.commands.status_output import with_last_known_names
+from gary.core.commands.upgrade import formats_by_node
 from gary.core.io_requests import Dial, DiskFacts, InspectDisk, ListRoutes, ProbePort, ProbeTunnel
 from gary.errors import CommandError, ErrorCode
 from gary.identity import NodeId
@@ -225,7 +225,7 @@ class _Examination:
             engines=here.engines.facts(),
             version=here.settings.version,
             protocol=PROTOCOL,
-            unspoken=here.swim.counters().get("drop_version", 0),
+            unsupported_frames=here.swim.counters().get("drop_version", 0),
             health=HealthFacts(here.swim.local_health, here.swim.counters().get("stalls", 0)),
             peers=tuple(self._peers()),
             clocks=tuple(sorted(self._clocks, key=lambda result: result.peer)) if self._others else None,
@@ -238,21 +238,21 @@ class _Examination:
             network=self._network(),
             tunnel=self._tunnel,
             ranges=self._ranges,
-            couriers=tuple(sorted(self._transfer_ports.values())),
-            lacks=tuple(sorted(set(self._failed_downloads()))),
+            transfer_ports=tuple(sorted(self._transfer_ports.values())),
+            failed_downloads=tuple(sorted(set(self._failed_downloads()))),
             held=tuple(sorted(self._slots_waiting_for_data(), key=lambda held: held.slot)),
         )
 
-    def _slots_waiting_for_data(self) -> Iterator[HeldSlot]:
+    def _slots_waiting_for_data(self) -> Iterator[SlotWaitingForData]:
         for deployment in self._node.deployments.values():
-            name = remembering(deployment.state, self._node.cluster.display_name)
+            name = with_last_known_names(deployment.state, self._node.cluster.display_name)
             for slot, assignment in deployment.situation().items():
                 if assignment.held and assignment.holder is None:
-                    yield HeldSlot(f"{deployment.name}/{slot}", tuple(map(name, sorted(assignment.places))))
+                    yield SlotWaitingForData(f"{deployment.name}/{slot}", tuple(map(name, sorted(assignment.places))))
 
     def _failed_downloads(self) -> Iterator[str]:
         for id, deployment in self._node.deployments.items():
-            for item in self._node.supply.stock(id).items.values():
+            for item in self._node.supply.content_of(id).items.values():
                 if (lack := item.lack()) and lack.is_failing:
                     yield f"{deployment.name}: {lack.reason}"
 
@@ -283,7 +283,7 @@ class _Examination:
 
     def _upgrade(self) -> UpgradeFacts:
         here = self._node
-        reads = readers(here.swim, here.cluster)
+        reads = formats_by_node(here.swim, here.cluster)
         latest = max(reads.values())
         older = tuple(sorted(here.cluster.display_name(node) for node in reads if reads[node] < latest))
         return UpgradeFacts(here.upgrade.settled >= latest, older, latest > formats.READS)

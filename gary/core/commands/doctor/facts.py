@@ -37,7 +37,7 @@ class PeerFacts:
 
 
 @dataclass(frozen=True, slots=True)
-class HeldSlot:
+class SlotWaitingForData:
     """A replica that is not running because the ``hosts`` that have its data are unreachable.
 
     ``slot`` has the form ``APP/SERVICE/INDEX``.
@@ -185,7 +185,7 @@ class HostFacts:
     engines: tuple[EngineFacts, ...] | None = None
     version: str = ""
     protocol: int = 0
-    unspoken: int | None = None
+    unsupported_frames: int | None = None
     """The number of frames received with an unsupported protocol version."""
     peers: tuple[PeerFacts, ...] | None = None
     clocks: tuple[ClockFacts, ...] | None = None
@@ -202,9 +202,9 @@ class HostFacts:
     """None if private networks are disabled on this host."""
     tunnel: TunnelFacts | None = None
     ranges: RangeFacts | None = None
-    lacks: tuple[str, ...] = ()
+    failed_downloads: tuple[str, ...] = ()
     """The images and files that this host cannot download, each with the error."""
-    couriers: tuple[tuple[str, str], ...] = ()
+    transfer_ports: tuple[tuple[str, str], ...] = ()
     """The peers whose transfer port was probed, each with the error or an empty string."""
-    held: tuple[HeldSlot, ...] = ()
+    held: tuple[SlotWaitingForData, ...] = ()
     """Covers only the deployments that this node is a member of."""

@@ -13,8 +13,8 @@ _UPGRADE_OLDER = "upgrade the older nodes one at a time; 'gary upgrade' lists th
 
 def versions(facts: HostFacts) -> Iterable[Finding]:
     """Check that all live nodes run the same version of Gary and of the protocol."""
-    if facts.unspoken:
-        what = f"received {facts.unspoken} messages with an unsupported protocol version"
+    if facts.unsupported_frames:
+        what = f"received {facts.unsupported_frames} messages with an unsupported protocol version"
         why = "nodes with different protocol versions cannot communicate"
         yield Finding("versions", Severity.PROBLEM, what, why, _UPGRADE_OLDER)
     if facts.peers is None:
@@ -40,7 +40,7 @@ def versions(facts: HostFacts) -> Iterable[Finding]:
             "versions should differ only during an upgrade",
             "upgrade one node at a time",
         )
-    elif not facts.unspoken:
+    elif not facts.unsupported_frames:
         yield Finding(
             "versions",
             Severity.OK,

@@ -9,32 +9,39 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from gary.core.commands.images.member_engines import Answer, ImageQuestion
-from gary.core.commands.images.tags import Findings, ImageRequest, ResolvedImage, Unasked, registry_error, resolve_image
+from gary.core.commands.images.member_engines import Answer, ImageIoRequest
+from gary.core.commands.images.tags import (
+    ImageRequest,
+    ImageSources,
+    NextQuery,
+    ResolvedImage,
+    registry_error,
+    resolve_image,
+)
 from gary.core.content.io_requests import InspectImage, Pull, QueryRegistry
 from gary.core.io_requests import IoFailure
 from gary.core.requests import Responder
 from gary.errors import CommandError
 from gary.identity import DeploymentId, NodeId
 from gary.spec import Pin
-from gary.transfer.base import Image, Login
+from gary.transfer.base import Image, RegistryCredentials
 
 _NO_ANSWER = IoFailure("the engine did not return an image ID or digest")
 
 
 @dataclass(frozen=True, slots=True)
-class Occasion:
+class LookupContext:
     """The context that all image lookups of one deploy share.
 
-    ``members`` are the deployment's members that have a Docker engine; the first one queries registries. ``given_at``
-    is the member on whose host the user ran the command, if any.
+    ``members`` are the deployment's members that have a Docker engine; the first one queries registries.
+    ``client_node`` is the member on whose host the user ran the command, if any.
     """
 
     deployment: DeploymentId
     members: Sequence[NodeId]
-    given_at: NodeId
+    client_node: NodeId
     is_dry_run: bool
-    ask: Callable[[NodeId, DeploymentId, ImageQuestion, Callable[[Answer], None]], None]
+    ask: Callable[[NodeId, DeploymentId, ImageIoRequest, Callable[[Answer], None]], None]
     responder: Responder
 
 
@@ -46,10 +53,10 @@ class ImageLookup:
 
     def __init__(
         self,
-        occasion: Occasion,
+        occasion: LookupContext,
         image_requests: Sequence[ImageRequest],
-        found: Findings,
-        login: Login | None,
+        found: ImageSources,
+        login: RegistryCredentials | None,
         done: Callable[[Mapping[str, ResolvedImage]], None],
     ) -> None:
         self._occasion = occasion
@@ -69,13 +76,13 @@ class ImageLookup:
         else:
             self._advance(replace(self._found, can_ask=False, members={}))
 
-    def _advance(self, found: Findings) -> None:
+    def _advance(self, found: ImageSources) -> None:
         self._found = found
         resolved = {}
         for image_request in self._image_requests:
             decided = resolve_image(image_request, found)
-            if isinstance(decided, Unasked):
-                (self._ask_members if decided is Unasked.MEMBERS else self._ask_registry)()
+            if isinstance(decided, NextQuery):
+                (self._ask_members if decided is NextQuery.MEMBERS else self._ask_registry)()
                 return
             resolved[image_request.service.name] = decided
         due = {platform for image in resolved.values() for platform in image.pulls} - self._pulled
@@ -84,7 +91,7 @@ class ImageLookup:
         else:
             self._done(resolved)
 
-    def _ask(self, node: NodeId, question: ImageQuestion, then: Callable[[Answer], None]) -> None:
+    def _ask(self, node: NodeId, question: ImageIoRequest, then: Callable[[Answer], None]) -> None:
         responder = self._occasion.responder
 
         def answered(answer: Answer) -> None:
@@ -101,7 +108,7 @@ class ImageLookup:
         self._inspected[node] = answer
         if isinstance(answer, IoFailure):
             self._advance(replace(self._found, own=None, can_ask=False, members={}))
-        elif node == self._occasion.given_at:
+        elif node == self._occasion.client_node:
             self._advance(replace(self._found, own=self._found.own or answer))
         else:
             self._advance(self._found)

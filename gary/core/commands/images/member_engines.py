@@ -14,14 +14,14 @@ from gary.core.io_requests import IoFailure
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId
 from gary.spec import Pin, RuntimeName, SpecError, pin_from_json, pin_to_json
-from gary.transfer.base import Image, Login
+from gary.transfer.base import Image, RegistryCredentials
 
 ASK_ENGINE = "ask_engine"
 LOOK_WAIT_S = 5.0
 REGISTRY_WAIT_S = 3600.0
 """The timeout for a pull or registry query on another node. The request fails earlier if that node dies."""
 
-ImageQuestion = InspectImage | QueryRegistry | Pull
+ImageIoRequest = InspectImage | QueryRegistry | Pull
 Answer = Pin | IoFailure | None
 
 
@@ -45,7 +45,7 @@ class MemberEngines:
         rooms = ((node, cluster.room(node)) for node in (here.node, *peers))
         return [node for node, room in rooms if room is not None and RuntimeName.DOCKER in room.runtimes]
 
-    def ask(self, node: NodeId, id: DeploymentId, question: ImageQuestion, done: Callable[[Answer], None]) -> None:
+    def ask(self, node: NodeId, id: DeploymentId, question: ImageIoRequest, done: Callable[[Answer], None]) -> None:
         """Run an image request on the engine of ``node``, and call ``done`` once, later, with the result.
 
         Raises ``CommandError`` if too many requests are open.
@@ -76,13 +76,13 @@ class MemberEngines:
             else:
                 responder.end({"pin": None if answer is None else pin_to_json(answer)})
 
-        with refusing_bad_arguments():
+        with rejecting_invalid_arguments():
             question = _question_in(command, deployment.id)
         self.ask(self._node.node, deployment.id, question, done)
 
 
 @contextlib.contextmanager
-def refusing_bad_arguments() -> Iterator[None]:
+def rejecting_invalid_arguments() -> Iterator[None]:
     """Turn a ``SpecError`` from parsing a command's arguments into a ``CommandError``."""
     try:
         yield
@@ -90,14 +90,14 @@ def refusing_bad_arguments() -> Iterator[None]:
         raise CommandError(ErrorCode.BAD_REQUEST, f"invalid argument: {error}", "use 'gary deploy'") from error
 
 
-def login_in(value: object) -> Login:
+def parse_registry_credentials(value: object) -> RegistryCredentials:
     """Parse registry credentials. Raises a ``SpecError`` that never includes the secret ``value``."""
     if not isinstance(value, Mapping) or not all(isinstance(text, str) for pair in value.items() for text in pair):
         raise SpecError("logins", "each entry must be a map of strings")
-    return Login(dict(value))
+    return RegistryCredentials(dict(value))
 
 
-def _arguments(question: ImageQuestion) -> Json:
+def _arguments(question: ImageIoRequest) -> Json:
     if isinstance(question, InspectImage):
         return {"name": question.name}
     login = None if question.login is None else dict(question.login.fields)
@@ -107,12 +107,12 @@ def _arguments(question: ImageQuestion) -> Json:
     return {"name": image.name, "pin": pin_to_json(image.pin), "platform": image.platform, "login": login}
 
 
-def _question_in(command: Command, id: DeploymentId) -> ImageQuestion:
+def _question_in(command: Command, id: DeploymentId) -> ImageIoRequest:
     name, given = command.text("name"), command.arguments
-    login = None if given.get("login") is None else login_in(given["login"])
+    login = None if given.get("login") is None else parse_registry_credentials(given["login"])
     if "pin" in given:
         return Pull(id, Image(name, pin_from_json(given["pin"]), command.text("platform")), login)
-    return QueryRegistry(name, login) if command.says("of_registry") else InspectImage(name)
+    return QueryRegistry(name, login) if command.has_flag("of_registry") else InspectImage(name)
 
 
 def _answer_in(item: Mapping[str, Any]) -> Answer:

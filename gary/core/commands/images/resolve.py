@@ -14,10 +14,14 @@ from functools import partial
 from gary.core.capabilities import Capabilities
 from gary.core.client.local_artifacts import blob_in, content_out, not_upgraded
 from gary.core.commands.command import Command, Json
-from gary.core.commands.deployments import check_succession, spec_in
-from gary.core.commands.images.lookup import ImageLookup, Occasion
-from gary.core.commands.images.member_engines import MemberEngines, login_in, refusing_bad_arguments
-from gary.core.commands.images.tags import Findings, ImageRequest, ResolvedImage
+from gary.core.commands.deployments import check_name_available, parse_spec
+from gary.core.commands.images.lookup import ImageLookup, LookupContext
+from gary.core.commands.images.member_engines import (
+    MemberEngines,
+    parse_registry_credentials,
+    rejecting_invalid_arguments,
+)
+from gary.core.commands.images.tags import ImageRequest, ImageSources, ResolvedImage
 from gary.core.commands.lookup import DeploymentLookup
 from gary.core.commands.node import CommandedNode
 from gary.core.commands.preconditions import check_not_expelled
@@ -42,19 +46,22 @@ class ResolveCommands:
 
     def resolve(self, command: Command) -> None:
         """Resolve the images of a spec, for a client on this node's own API socket."""
-        spec = spec_in(command)
+        spec = parse_spec(command)
         self._resolve(command, spec, self._lookup.to_deploy(spec.name))
 
     def ordered(self, command: Command, deployment: Deployment) -> None:
         """Resolve the images of a spec, for an operator whose signed command was relayed through another node."""
-        spec = spec_in(command, deployment)
+        spec = parse_spec(command, deployment)
         command.responder.item({})
         self._resolve(command, spec, deployment)
 
     def _resolve(self, command: Command, spec: Spec, deployment: Deployment | None) -> None:
-        here, given, is_dry_run = self._node, command.arguments, command.says("dry_run")
-        with refusing_bad_arguments():
-            logins = {name: login_in(value) for name, value in map_of(given.get("logins") or {}, "logins").items()}
+        here, given, is_dry_run = self._node, command.arguments, command.has_flag("dry_run")
+        with rejecting_invalid_arguments():
+            logins = {
+                name: parse_registry_credentials(value)
+                for name, value in map_of(given.get("logins") or {}, "logins").items()
+            }
             client_images = {
                 name: pin_from_json(value) for name, value in map_of(given.get("at_hand") or {}, "at_hand").items()
             }
@@ -63,17 +70,17 @@ class ResolveCommands:
         if not is_dry_run:
             check_not_expelled(here)
         if deployment is not None:
-            check_succession(deployment, spec, command)
+            check_name_available(deployment, spec, command)
         can_pin = here.upgrade.settled >= PINS and (deployment is None or not deployment.unable_to_read(PINS))
         if not can_pin and (built or blobs):
             raise not_upgraded(built)
         image_requests = self._image_requests(spec, deployment) if can_pin else {}
         id, members = self._lookup.id_of(spec.name), self._engines.of(deployment)
-        given_at = "" if command.operator else here.node
-        occasion = Occasion(id, members, given_at, is_dry_run, self._engines.ask, command.responder)
+        client_node = "" if command.operator else here.node
+        occasion = LookupContext(id, members, client_node, is_dry_run, self._engines.ask, command.responder)
         resolution = _Resolution(here, occasion, len(image_requests), client_images, blobs)
         for name, requests in image_requests.items():
-            found = Findings(client_images.get(name), is_built=name in built, has_login=name in logins)
+            found = ImageSources(client_images.get(name), is_built=name in built, has_login=name in logins)
             ImageLookup(occasion, requests, found, logins.get(name), partial(resolution.on_resolved, name)).begin()
         if not image_requests:
             resolution.check_uploads()
@@ -118,7 +125,12 @@ class _Resolution:
     """
 
     def __init__(
-        self, here: CommandedNode, occasion: Occasion, names: int, at_hand: Mapping[str, Pin], blobs: Sequence[Blob]
+        self,
+        here: CommandedNode,
+        occasion: LookupContext,
+        names: int,
+        at_hand: Mapping[str, Pin],
+        blobs: Sequence[Blob],
     ) -> None:
         self._node = here
         self._occasion = occasion

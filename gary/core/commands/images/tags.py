@@ -44,7 +44,7 @@ class ImageRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class Findings:
+class ImageSources:
     """What an image name resolves to on the user's host, on the deployment's members, and in the registry.
 
     ``own`` is the image on the user's host. ``can_ask`` is true if a member has a working Docker engine. ``members``
@@ -59,7 +59,7 @@ class Findings:
     registry: Pin | IoFailure | None = None
 
 
-class Unasked(Enum):
+class NextQuery(Enum):
     """The source that must be queried next before an image name can be resolved."""
 
     MEMBERS = auto()
@@ -81,13 +81,13 @@ class ResolvedImage:
     has_moved: bool = False
 
 
-def resolve_image(image_request: ImageRequest, found: Findings) -> ResolvedImage | Unasked:
+def resolve_image(image_request: ImageRequest, found: ImageSources) -> ResolvedImage | NextQuery:
     """Choose the image for a service, or return which source must be queried first.
 
     Raises ``CommandError`` if the deploy must be refused, for example because the image is for the wrong platform.
     """
     chosen = _choose(image_request, found)
-    if isinstance(chosen, Unasked) or chosen.pin is None:
+    if isinstance(chosen, NextQuery) or chosen.pin is None:
         return chosen
     pin, name = chosen.pin, image_request.service.image
     if not _is_runnable(image_request, pin) and pin != image_request.former:
@@ -97,7 +97,7 @@ def resolve_image(image_request: ImageRequest, found: Findings) -> ResolvedImage
     ):
         pin = image_request.former
     if image_request.unpinned_at and found.members is None:
-        return Unasked.MEMBERS
+        return NextQuery.MEMBERS
     running = (other for node, other in (found.members or {}).items() if node in image_request.unpinned_at)
     has_moved = bool(image_request.unpinned_at) and (
         found.is_built or any(is_same_image(other, pin) is False for other in running)
@@ -117,7 +117,7 @@ def registry_error(name: str, reason: str, *hints: str) -> CommandError:
     return CommandError(code, reason if name in reason else f"{name}: {reason}", hint)
 
 
-def _choose(image_request: ImageRequest, found: Findings) -> ResolvedImage | Unasked:
+def _choose(image_request: ImageRequest, found: ImageSources) -> ResolvedImage | NextQuery:
     policy, name = image_request.service.pull_policy, image_request.service.image
     if found.is_built:
         return ResolvedImage(found.own, "just built")
@@ -126,7 +126,7 @@ def _choose(image_request: ImageRequest, found: Findings) -> ResolvedImage | Una
     if policy is PullPolicy.ALWAYS:
         return _by_registry(image_request, found, None)
     existing = _existing_image(image_request, found)
-    if isinstance(existing, Unasked):
+    if isinstance(existing, NextQuery):
         return existing
     if existing is None:
         if policy is PullPolicy.NEVER:
@@ -142,7 +142,7 @@ def _choose(image_request: ImageRequest, found: Findings) -> ResolvedImage | Una
     return _by_registry(image_request, found, existing)
 
 
-def _existing_image(image_request: ImageRequest, found: Findings) -> Pin | Unasked | None:
+def _existing_image(image_request: ImageRequest, found: ImageSources) -> Pin | NextQuery | None:
     own, former = found.own, image_request.former
     if former is not None and former.origin is not Origin.LOCAL:
         is_partial = own is not None and own.origin is not Origin.LOCAL and _missing_platforms(image_request, own)
@@ -151,7 +151,7 @@ def _existing_image(image_request: ImageRequest, found: Findings) -> Pin | Unask
     if own is not None and not _missing_platforms(image_request, own):
         return own
     if found.members is None:
-        return Unasked.MEMBERS
+        return NextQuery.MEMBERS
     running_first = sorted(
         found.members.items(), key=lambda entry: (entry[0] not in image_request.unpinned_at, entry[0])
     )
@@ -177,10 +177,10 @@ def _is_stale(image_request: ImageRequest, pin: Pin) -> bool:
     return any(is_same_image(pin, earlier) for earlier in image_request.superseded)
 
 
-def _by_registry(image_request: ImageRequest, found: Findings, existing: Pin | None) -> ResolvedImage | Unasked:
+def _by_registry(image_request: ImageRequest, found: ImageSources, existing: Pin | None) -> ResolvedImage | NextQuery:
     name, reply = image_request.service.image, found.registry
     if reply is None:
-        return Unasked.REGISTRY
+        return NextQuery.REGISTRY
     if isinstance(reply, Pin):
         return _from_registry_reply(image_request, found, reply)
     error = RegistryTrouble.of(reply.reason)
@@ -195,7 +195,7 @@ def _by_registry(image_request: ImageRequest, found: Findings, existing: Pin | N
     running = (
         _existing_image(image_request, replace(found, own=None)) if image_request.unpinned_at else image_request.former
     )
-    if isinstance(running, Unasked):
+    if isinstance(running, NextQuery):
         return running
     kept = running or existing
     if kept is None:
@@ -203,7 +203,7 @@ def _by_registry(image_request: ImageRequest, found: Findings, existing: Pin | N
     return ResolvedImage(kept, notes=(f"using the existing image {kept.identity} for {name}: {reply.reason}",))
 
 
-def _from_registry_reply(image_request: ImageRequest, found: Findings, reply: Pin) -> ResolvedImage:
+def _from_registry_reply(image_request: ImageRequest, found: ImageSources, reply: Pin) -> ResolvedImage:
     """Build the result from the registry's reply, adding image IDs from hosts that have pulled the same digest.
 
     A registry query does not return image IDs.
@@ -223,7 +223,7 @@ def _from_registry_reply(image_request: ImageRequest, found: Findings, reply: Pi
     return ResolvedImage(_with_variants(pin, used) if used else pin, "from its registry", pulls=tuple(sorted(used)))
 
 
-def _without_engine(image_request: ImageRequest, found: Findings) -> ResolvedImage:
+def _without_engine(image_request: ImageRequest, found: ImageSources) -> ResolvedImage:
     """Resolve an image when no member has a working Docker engine.
 
     A local or private image, which hosts cannot pull themselves, is taken from the user's engine.
@@ -252,7 +252,7 @@ def _without_engine(image_request: ImageRequest, found: Findings) -> ResolvedIma
     return ResolvedImage(None, notes=(note,) if found.has_login else ())
 
 
-def _leave_unpinned(image_request: ImageRequest, found: Findings, reason: str) -> ResolvedImage:
+def _leave_unpinned(image_request: ImageRequest, found: ImageSources, reason: str) -> ResolvedImage:
     if found.own is not None and image_request.service.pull_policy is PullPolicy.NEVER:
         raise _platform_error(image_request, found.own)
     note = (

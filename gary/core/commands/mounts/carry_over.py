@@ -10,14 +10,16 @@ from gary import spec as specs
 from gary.core.deployments.state import PromiseState, State
 from gary.identity import service_of
 from gary.spec import Mount, MountType, Service, Spec
-from gary.spec.data import FILE, is_seeded, lies_in, tail_of
+from gary.spec.host_data import FILE, has_initial_contents, is_within, relative_path_suffix
 from gary.spec.revisions import revised
 
 
-def seeds_of(spec: Spec | None) -> dict[str, Mount]:
+def writable_relative_mounts(spec: Spec | None) -> dict[str, Mount]:
     """Return the relative bind mounts that services write to, keyed by their relative path (``Mount.beside``)."""
     services = () if spec is None else spec.services
-    return {mount.beside: mount for service in services for mount in service.mounts if is_seeded(service, mount)}
+    return {
+        mount.beside: mount for service in services for mount in service.mounts if has_initial_contents(service, mount)
+    }
 
 
 def is_revised(before: Mount, mount: Mount) -> bool:
@@ -26,13 +28,13 @@ def is_revised(before: Mount, mount: Mount) -> bool:
     return are_files and before.imprint != mount.imprint
 
 
-def needless_seeds(state: State, spec: Spec) -> list[str]:
+def already_uploaded_mounts(state: State, spec: Spec) -> list[str]:
     """Return the writable bind mounts that the client can skip uploading, because an earlier deploy uploaded them.
 
     While the deployment is failing, unchanged contents are uploaded again, since all copies may have been lost.
     """
-    known = seeds_of(state.spec)
-    pairs = ((known[path], mount) for path, mount in sorted(seeds_of(spec).items()) if path in known)
+    known = writable_relative_mounts(state.spec)
+    pairs = ((known[path], mount) for path, mount in sorted(writable_relative_mounts(spec).items()) if path in known)
     return [
         mount.beside
         for before, mount in pairs
@@ -45,23 +47,25 @@ def former_sources(state: State, spec: Spec) -> dict[str, str]:
 
     The paths in ``spec`` can differ, because the user may deploy from another checkout.
     """
-    found = {path: mount.source for path, mount in seeds_of(state.spec).items()}
+    found = {path: mount.source for path, mount in writable_relative_mounts(state.spec).items()}
     mounted = {mount.source for service in state.services.values() for mount in service.mounts}
     for service in spec.services:
         before = state.services.get(service.name, Service(service.name))
-        homes = (home for slot, home in state.at_home.items() if service_of(slot) == service.name)
+        homes = (home for slot, home in state.home_by_slot.items() if service_of(slot) == service.name)
         dropped = {source for home in homes for source in home.sources} - mounted
         for mount in service.mounts:
             plain = {old.source for old in before.mounts if old.target == mount.target and _is_of_host(old)}
             alike = [
-                source for source in plain or dropped if source.startswith("/") and source.endswith(tail_of(mount))
+                source
+                for source in plain or dropped
+                if source.startswith("/") and source.endswith(relative_path_suffix(mount))
             ]
-            if alike and is_seeded(service, mount):
-                found.setdefault(mount.beside, likeliest(mount, alike))
+            if alike and has_initial_contents(service, mount):
+                found.setdefault(mount.beside, likeliest_source(mount, alike))
     return found
 
 
-def likeliest(mount: Mount, sources: Collection[str]) -> str:
+def likeliest_source(mount: Mount, sources: Collection[str]) -> str:
     """Return the host path in ``sources`` that ``mount`` most likely used: its own source, or else the shortest."""
     return min(sources, key=lambda source: (source != mount.source, len(source), source))
 
@@ -72,14 +76,14 @@ def with_sources(spec: Spec, sources: Mapping[str, str], old: Spec | None = None
     An uploaded read-only mount keeps its source from ``old``. That source is unused, but a new one would count as a
     change to the service.
     """
-    moves = {mount.source: sources[path] for path, mount in seeds_of(spec).items() if path in sources}
+    moves = {mount.source: sources[path] for path, mount in writable_relative_mounts(spec).items() if path in sources}
     before = (mount for service in (old.services if old else ()) for mount in service.mounts)
     read = {mount.beside: mount.source for mount in before if mount.read_only and mount.payload}
 
     def moved(service: Service, mount: Mount) -> Mount:
         if mount.read_only and mount.payload:
             return replace(mount, source=read.get(mount.beside, mount.source))
-        outer = max((path for path in moves if lies_in(mount.source, path)), key=len, default="")
+        outer = max((path for path in moves if is_within(mount.source, path)), key=len, default="")
         if not outer or not mount.beside or mount.source in service.same_everywhere:
             return mount
         return replace(mount, source=posixpath.normpath(moves[outer] + mount.source.removeprefix(outer)))

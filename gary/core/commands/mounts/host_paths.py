@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from gary.core.commands.mounts.initial_contents import Hosts, Seeding
-from gary.core.commands.mounts.path_search import Found
+from gary.core.commands.mounts.initial_contents import Hosts, MountPlan
+from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.node_names import listed
 from gary.core.deployments.new_directories import known_paths, without_used_directories
-from gary.core.deployments.placement import suits
+from gary.core.deployments.placement import is_suitable
 from gary.core.deployments.state import State
 from gary.identity import NodeId, service_of
 from gary.spec import Mode, Mount, MountType, NewDirectory, Service, Spec
-from gary.spec.data import belongs_to_system, host_sources, lies_in
+from gary.spec.host_data import belongs_to_system, host_sources, is_within
 from gary.spec.limits import CREATE_HOST_PATH
 
 
@@ -51,7 +51,7 @@ def host_paths_to_search(state: State, spec: Spec, *, is_dry_run: bool) -> list[
 
 
 def with_new_directories(
-    state: State, spec: Spec, found: Found, hosts: Hosts, plan: Seeding, *, is_dry_run: bool
+    state: State, spec: Spec, found: PathSearchResult, hosts: Hosts, plan: MountPlan, *, is_dry_run: bool
 ) -> Spec:
     """Return ``spec`` with the host directories that Gary may create, and add notes and warnings to ``plan``.
 
@@ -61,7 +61,7 @@ def with_new_directories(
     earlier, new = known_paths(state) - _unused(state), list[NewDirectory]()
     for mount in host_paths_to_search(state, spec, is_dry_run=is_dry_run):
         presence = _presence(mount.source, spec, found, hosts)
-        is_old = presence.path in found.used or any(lies_in(path, presence.path) for path in earlier)
+        is_old = presence.path in found.used or any(is_within(path, presence.path) for path in earlier)
         if presence.having and not (_is_missing_where_needed(state, presence) if is_old else presence.lacking):
             plan.notes += [
                 f"{presence.path} exists on {hosts.named(presence.having)} and will be used as is"
@@ -90,12 +90,12 @@ def _unused(state: State) -> set[str]:
     return {directory.path for directory in new}
 
 
-def _presence(path: str, spec: Spec, found: Found, hosts: Hosts) -> _PathPresence:
+def _presence(path: str, spec: Spec, found: PathSearchResult, hosts: Hosts) -> _PathPresence:
     services = [service for service in spec.services if path in host_sources(service)]
 
     def is_eligible(node: NodeId) -> bool:
         room = hosts.rooms.get(node) or hosts.other_rooms.get(node)
-        return room is None or any(suits(service, room, is_kept=True) for service in services)
+        return room is None or any(is_suitable(service, room, is_running_there=True) for service in services)
 
     def silence(node: NodeId) -> str:
         if node in hosts.away:
@@ -114,7 +114,7 @@ def _is_missing_where_needed(state: State, presence: _PathPresence) -> bool:
     """Whether the path is missing on a host to which a replica that mounts it is assigned."""
     names = {service.name for service in presence.services}
     promises = (
-        promise for slot, standing in state.standing.items() if service_of(slot) in names for promise in standing
+        promise for slot, active in state.active_promises.items() if service_of(slot) in names for promise in active
     )
     return any(promise.node in presence.lacking for promise in promises)
 
@@ -145,7 +145,7 @@ def _obstacle(presence: _PathPresence, hosts: Hosts, *, is_old: bool, is_asked: 
     return ""
 
 
-def _report_obstacle(state: State, presence: _PathPresence, obstacle: str, hosts: Hosts, plan: Seeding) -> None:
+def _report_obstacle(state: State, presence: _PathPresence, obstacle: str, hosts: Hosts, plan: MountPlan) -> None:
     if presence.lacking:
         missing = (
             f"{presence.path} is missing on {hosts.named(presence.lacking)}, so {presence.users} cannot start there"
@@ -159,12 +159,12 @@ def _report_obstacle(state: State, presence: _PathPresence, obstacle: str, hosts
         )
 
 
-def _report_creation(presence: _PathPresence, spec: Spec, plan: Seeding) -> None:
+def _report_creation(presence: _PathPresence, spec: Spec, plan: MountPlan) -> None:
     note = (
         f"{presence.path} does not exist on any host: Gary will create an empty directory, only for the first start "
         f"of {presence.users}"
     )
     written = (mount.source for service in spec.services for mount in service.mounts if not mount.read_only)
-    if not any(lies_in(source, presence.path) or lies_in(presence.path, source) for source in written if source):
+    if not any(is_within(source, presence.path) or is_within(presence.path, source) for source in written if source):
         note += "; no service writes to the directory, so add the files yourself"
     plan.notes.append(note)

@@ -6,24 +6,24 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from gary.core.commands.mounts.carry_over import (
+    already_uploaded_mounts,
     is_revised,
-    likeliest,
-    needless_seeds,
-    seeds_of,
+    likeliest_source,
     with_mounts,
     with_sources,
+    writable_relative_mounts,
 )
-from gary.core.commands.mounts.path_search import Found
+from gary.core.commands.mounts.path_search import PathSearchResult
 from gary.core.commands.node_names import listed
-from gary.core.deployments.home_nodes import companions, group_of, home_of
-from gary.core.deployments.placement import AvailableResources, after, refusal, requirement, suits
+from gary.core.deployments.home_nodes import group_of, home_of, slots_on_same_host
+from gary.core.deployments.placement import AvailableResources, after, is_suitable, refusal, requirement
 from gary.core.deployments.state import State
 from gary.errors import CommandError, ErrorCode
 from gary.frozen_text import IN_PLACE, ORIGINAL_AT
 from gary.identity import Generation, NodeId, Slot, service_of
 from gary.spec import Mount, MountType, Service, Spec
-from gary.spec.data import EMPTY, FILE, TREE, UNKNOWN, is_seeded
-from gary.spec.files import written
+from gary.spec.files import shown_path
+from gary.spec.host_data import EMPTY, FILE, TREE, UNKNOWN, has_initial_contents
 
 VERSIONS_MAX = 16
 """How many earlier versions of a mounted file are remembered.
@@ -38,7 +38,7 @@ class Hosts:
 
     - ``rooms``: the free capacity of each live host.
     - ``away``: the unreachable hosts.
-    - ``given_at``: the host on which the user ran the command, if known.
+    - ``client_node``: the host on which the user ran the command, if known.
     - ``have_homes``: some hosts have data of an earlier deployment with this name, and will report its slots.
     - ``other_rooms``: the last known capacity, if any, of hosts that are unreachable or have not advertised yet.
     """
@@ -46,7 +46,7 @@ class Hosts:
     rooms: Mapping[NodeId, AvailableResources]
     name: Callable[[NodeId], str]
     away: Sequence[NodeId] = ()
-    given_at: NodeId = ""
+    client_node: NodeId = ""
     have_homes: bool = False
     other_rooms: Mapping[NodeId, AvailableResources | None] = field(default_factory=dict)
 
@@ -55,7 +55,7 @@ class Hosts:
 
 
 @dataclass(slots=True)
-class Seeding:
+class MountPlan:
     """The plan for the bind mounts of a deploy, with notes and warnings for the user.
 
     - ``homes``: the slots that must start on a host that already has their paths.
@@ -70,29 +70,35 @@ class Seeding:
     needless: list[str] = field(default_factory=list)
 
 
-def to_search(old: Spec | None, spec: Spec) -> list[Mount]:
+def relative_mounts_to_search(old: Spec | None, spec: Spec) -> list[Mount]:
     """Return the writable relative bind mounts to look up on the hosts: new ones, and files that the user changed."""
-    known = seeds_of(old)
-    return [mount for path, mount in seeds_of(spec).items() if path not in known or is_revised(known[path], mount)]
+    known = writable_relative_mounts(old)
+    return [
+        mount
+        for path, mount in writable_relative_mounts(spec).items()
+        if path not in known or is_revised(known[path], mount)
+    ]
 
 
-def seeded(state: State, spec: Spec, found: Found, hosts: Hosts) -> tuple[Spec, Seeding]:
+def plan_initial_contents(state: State, spec: Spec, found: PathSearchResult, hosts: Hosts) -> tuple[Spec, MountPlan]:
     """Choose the initial contents of each writable relative bind mount. Return the spec to deploy and the plan.
 
     Raises ``CommandError`` if a service might start without data that exists.
     """
-    known, plan = seeds_of(state.spec), Seeding(needless=needless_seeds(state, spec))
-    fresh = {path: mount for path, mount in seeds_of(spec).items() if path not in known}
-    former = {path: likeliest(mount, found.former[path]) for path, mount in fresh.items() if path in found.former}
+    known, plan = writable_relative_mounts(state.spec), MountPlan(needless=already_uploaded_mounts(state, spec))
+    fresh = {path: mount for path, mount in writable_relative_mounts(spec).items() if path not in known}
+    former = {
+        path: likeliest_source(mount, found.former[path]) for path, mount in fresh.items() if path in found.former
+    }
     spec = with_sources(spec, former)
-    chosen = seeds_of(spec)
+    chosen = writable_relative_mounts(spec)
     for path in sorted(chosen.keys() & known.keys()):
         chosen[path] = _choose_version(state, known[path], chosen[path], found, hosts, plan)
     chosen |= {path: _with_original(chosen[path], found, hosts) for path in fresh}
 
     def with_seed(service: Service, mount: Mount) -> Mount:
         seed = chosen.get(mount.beside)
-        if seed is not None and is_seeded(service, mount):
+        if seed is not None and has_initial_contents(service, mount):
             return replace(mount, payload=seed.payload, imprint=seed.imprint, replaces=seed.replaces)
         return mount if seed is None or mount.payload else replace(mount, replaces=seed.replaces)
 
@@ -104,21 +110,21 @@ def seeded(state: State, spec: Spec, found: Found, hosts: Hosts) -> tuple[Spec, 
         for path in sorted(fresh):
             _report_new_mount(coming, chosen[path], found, hosts, plan)
         if hosts.away:
-            paths = listed([written(path) for path in sorted(fresh)])
+            paths = listed([shown_path(path) for path in sorted(fresh)])
             plan.warnings.append(
                 f"cannot check for existing data at {paths} on {hosts.named(hosts.away)} (unreachable)"
             )
     return spec, plan
 
 
-def tell_of_host_paths(state: State, given: Spec, spec: Spec, plan: Seeding) -> None:
+def report_host_paths(state: State, given: Spec, spec: Spec, plan: MountPlan) -> None:
     """Add notes to ``plan`` about bind mounts that stay plain host paths, and warnings about ones that become uploads.
 
     ``given`` is the spec that the user sent, and ``spec`` is the one that will be deployed.
     """
     going = _relative_mounts(spec)
     if staying := sorted({path for _, path in _relative_mounts(given) - going}):
-        paths = listed([written(path) for path in staying])
+        paths = listed([shown_path(path) for path in staying])
         plan.notes.append(f"each host keeps using its own {paths} until the service is changed in some other way")
     plan.host_paths = sorted(set(staying) - {path for _, path in going})
     read = {
@@ -128,7 +134,7 @@ def tell_of_host_paths(state: State, given: Spec, spec: Spec, plan: Seeding) -> 
         if mount.type is MountType.BIND and mount.read_only and mount.payload is None
     }
     plan.warnings += [
-        f"{service.name} now reads your uploaded {written(mount.beside)} instead of the files on its host; to keep "
+        f"{service.name} now reads your uploaded {shown_path(mount.beside)} instead of the files on its host; to keep "
         f"using the host's files, mount {source}"
         for service in spec.services
         for mount in service.mounts
@@ -140,9 +146,11 @@ def _relative_mounts(spec: Spec) -> set[tuple[str, str]]:
     return {(service.name, mount.beside) for service in spec.services for mount in service.mounts if mount.beside}
 
 
-def _choose_version(state: State, before: Mount, mount: Mount, found: Found, hosts: Hosts, plan: Seeding) -> Mount:
+def _choose_version(
+    state: State, before: Mount, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan
+) -> Mount:
     """Choose between the previously uploaded version of a bind mount and the user's current one, and note why."""
-    path = written(mount.beside)
+    path = shown_path(mount.beside)
     if not is_revised(before, mount):
         is_changed = mount.imprint not in (before.imprint, "", UNKNOWN)
         hint = "; your changes are not uploaded, because the mount is not ':ro'" if is_changed else ""
@@ -171,36 +179,40 @@ def _choose_version(state: State, before: Mount, mount: Mount, found: Found, hos
     return _with_original(replace(mount, replaces=versions[-VERSIONS_MAX:]), found, hosts)
 
 
-def _with_original(mount: Mount, found: Found, hosts: Hosts) -> Mount:
+def _with_original(mount: Mount, found: PathSearchResult, hosts: Hosts) -> Mount:
     """Mark a mounted file as the original if the service uses the user's own copy, on the host of the deploy.
 
     A deploy from another checkout then does not overwrite it.
     """
-    if mount.imprint.startswith(FILE) and found.imprints.get(mount.beside, {}).get(hosts.given_at) == mount.imprint:
-        return replace(mount, replaces=(*mount.replaces, ORIGINAL_AT + hosts.given_at))
+    if mount.imprint.startswith(FILE) and found.imprints.get(mount.beside, {}).get(hosts.client_node) == mount.imprint:
+        return replace(mount, replaces=(*mount.replaces, ORIGINAL_AT + hosts.client_node))
     return mount
 
 
 def _writes(service: Service, path: str) -> bool:
-    return any(mount.beside == path and is_seeded(service, mount) for mount in service.mounts)
+    return any(mount.beside == path and has_initial_contents(service, mount) for mount in service.mounts)
 
 
 def _nodes_writing(state: State, mount: Mount, homes: Mapping[Slot, NodeId]) -> list[NodeId]:
     """Return the nodes on which a service writes to ``mount``, including those that ``homes`` assigns."""
     names = {name for name, service in state.services.items() if _writes(service, mount.beside)}
     nodes: set[NodeId] = set()
-    for slot in {*state.current_replicas, *state.standing, *state.at_home}:
+    for slot in {*state.current_replicas, *state.active_promises, *state.home_by_slot}:
         if service_of(slot) in names:
-            nodes.update(homes.get(grouped) or home_of(state, grouped) for grouped in (slot, *companions(state, slot)))
-            nodes.update(promise.node for promise in state.standing.get(slot, ()))
+            nodes.update(
+                homes.get(grouped) or home_of(state, grouped) for grouped in (slot, *slots_on_same_host(state, slot))
+            )
+            nodes.update(promise.node for promise in state.active_promises.get(slot, ()))
     return sorted(nodes - {""})
 
 
-def _check_all_hosts_replied(spec: Spec, fresh: Mapping[str, Mount], found: Found, hosts: Hosts) -> None:
+def _check_all_hosts_replied(spec: Spec, fresh: Mapping[str, Mount], found: PathSearchResult, hosts: Hosts) -> None:
     for node in sorted(found.silent.keys() & hosts.rooms.keys()):
-        possible = [service for service in spec.services if suits(service, hosts.rooms[node], is_kept=False)]
+        possible = [
+            service for service in spec.services if is_suitable(service, hosts.rooms[node], is_running_there=False)
+        ]
         if paths := [
-            written(path) for path in sorted(fresh) if any(_writes(candidate, path) for candidate in possible)
+            shown_path(path) for path in sorted(fresh) if any(_writes(candidate, path) for candidate in possible)
         ]:
             message = f"cannot check whether {hosts.name(node)} already has {listed(paths)}: {found.silent[node]}"
             hint = "nothing was deployed; try again, or exclude that host with a placement constraint"
@@ -212,7 +224,7 @@ def _has_other_data(mount: Mount, imprint: str) -> bool:
     return imprint == UNKNOWN or imprint not in ("", EMPTY, mount.imprint)
 
 
-def _data_rank(mounts: Sequence[Mount], found: Found, node: NodeId) -> tuple[int, ...]:
+def _data_rank(mounts: Sequence[Mount], found: PathSearchResult, node: NodeId) -> tuple[int, ...]:
     """Rank ``node`` by the data that it already has at the paths of ``mounts``.
 
     The tuple counts directories with differing data, all paths with differing data, all non-empty paths, and matching
@@ -227,7 +239,9 @@ def _data_rank(mounts: Sequence[Mount], found: Found, node: NodeId) -> tuple[int
     )
 
 
-def _choose_home_nodes(state: State, fresh: Mapping[str, Mount], found: Found, hosts: Hosts) -> dict[Slot, NodeId]:
+def _choose_home_nodes(
+    state: State, fresh: Mapping[str, Mount], found: PathSearchResult, hosts: Hosts
+) -> dict[Slot, NodeId]:
     """Assign one unplaced replica of a service to each host that already has the service's bind mount paths.
 
     Other replicas can run anywhere. A host with its own data is chosen even if it has no free capacity now: the replica
@@ -235,10 +249,12 @@ def _choose_home_nodes(state: State, fresh: Mapping[str, Mount], found: Found, h
     """
     homes, rooms = dict[Slot, NodeId](), dict(hosts.rooms)
     for first in dict.fromkeys(group_of(state, slot) for slot in state.current_replicas if state.has_data(slot)):
-        group = (first, *companions(state, first))
+        group = (first, *slots_on_same_host(state, first))
         services = [state.services[service_of(slot)] for slot in group]
         mounts = [mount for path, mount in fresh.items() if any(_writes(service, path) for service in services)]
-        if not mounts or any(home_of(state, slot) or slot in state.turns or slot in state.standing for slot in group):
+        if not mounts or any(
+            home_of(state, slot) or slot in state.latest_moves or slot in state.active_promises for slot in group
+        ):
             continue
         claims = {node: claim for node in sorted(rooms) if any(claim := _data_rank(mounts, found, node))}
         taken = {node for mount in mounts for node in _nodes_writing(state, mount, homes)} if claims else set()
@@ -247,10 +263,10 @@ def _choose_home_nodes(state: State, fresh: Mapping[str, Mount], found: Found, h
             node
             for node, (_, own, *_) in claims.items()
             if node not in taken
-            and (left[node] or (own and all(suits(s, rooms[node], is_kept=True) for s in services)))
+            and (left[node] or (own and all(is_suitable(s, rooms[node], is_running_there=True) for s in services)))
         ]
         if able:
-            home = max(able, key=lambda node: (claims[node], node != hosts.given_at))
+            home = max(able, key=lambda node: (claims[node], node != hosts.client_node))
             rooms[home] = left[home] or rooms[home]
             homes |= {slot: home for slot in group if state.has_data(slot)}
     return homes
@@ -265,8 +281,8 @@ def _capacity_after(services: Sequence[Service], room: AvailableResources) -> Av
     return room
 
 
-def _report_new_mount(state: State, mount: Mount, found: Found, hosts: Hosts, plan: Seeding) -> None:
-    path, imprints = written(mount.beside), found.imprints.get(mount.beside, {})
+def _report_new_mount(state: State, mount: Mount, found: PathSearchResult, hosts: Hosts, plan: MountPlan) -> None:
+    path, imprints = shown_path(mount.beside), found.imprints.get(mount.beside, {})
     own = [node for node, imprint in imprints.items() if _has_other_data(mount, imprint)]
     if mount.beside in found.former:
         plan.notes.append(f"{path} reuses the data that an earlier deployment with this name left at {mount.source}")
@@ -318,14 +334,18 @@ def _services_at_risk(
     A service is safe if its home nodes or constraints restrict it to the hosts in ``having``.
     """
 
-    def is_kept(service: Service) -> bool:
+    def is_running_there(service: Service) -> bool:
         slots = [slot for slot in state.current_replicas if service_of(slot) == service.name]
         if slots and all((homes.get(slot) or home_of(state, slot)) in having for slot in slots):
             return True
         others = (room for node, room in hosts.rooms.items() if node not in having)
-        return bool(having) and not any(suits(service, room, is_kept=True) for room in others)
+        return bool(having) and not any(is_suitable(service, room, is_running_there=True) for room in others)
 
-    return [name for name, service in state.services.items() if _writes(service, mount.beside) and not is_kept(service)]
+    return [
+        name
+        for name, service in state.services.items()
+        if _writes(service, mount.beside) and not is_running_there(service)
+    ]
 
 
 def _size(mount: Mount) -> str:

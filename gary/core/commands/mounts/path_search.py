@@ -8,15 +8,15 @@ from itertools import compress
 from typing import Any
 
 from gary.core.commands.command import Command, Json
-from gary.core.commands.images.member_engines import refusing_bad_arguments
+from gary.core.commands.images.member_engines import rejecting_invalid_arguments
 from gary.core.commands.node import CommandedNode
 from gary.core.deployments.state import Home
 from gary.core.host_policy import normalised
-from gary.core.path_search import HIDDEN, Search, Sought, trail, veiled
+from gary.core.path_search import HIDDEN, HashedPath, Search, salted_hash, trail
 from gary.errors import CommandError, ErrorCode
 from gary.identity import DeploymentId, NodeId, service_of
 from gary.spec import Mount, Spec, SpecError, limits
-from gary.spec.data import FILE, tail_of
+from gary.spec.host_data import FILE, relative_path_suffix
 from gary.spec.readers import Record, flag, instance_of, integer, list_of, text
 
 SEARCH_PATHS = "search_paths"
@@ -27,11 +27,11 @@ SALT_SIZE_BYTES = 16
 _STRINGS = list_of(text(limits.WORD_MAX))
 _FLAGS = list_of(flag)
 _SOUGHT_KEYS = {"trail": _STRINGS, "size_bytes_max": integer(0, limits.BYTES_MAX)}
-_SOUGHT = list_of(instance_of(Sought, Record(_SOUGHT_KEYS, required=tuple(_SOUGHT_KEYS))))
+_SOUGHT = list_of(instance_of(HashedPath, Record(_SOUGHT_KEYS, required=tuple(_SOUGHT_KEYS))))
 
 
 @dataclass(slots=True)
-class Found:
+class PathSearchResult:
     """The result of searching the hosts for bind mount paths.
 
     Relative mounts are keyed by ``Mount.beside`` and absolute ones by their source.
@@ -54,14 +54,19 @@ class PathSearch:
     """Searches hosts for the source paths of ``mounts``, then calls ``done`` with the result."""
 
     def __init__(
-        self, here: CommandedNode, id: DeploymentId, spec: Spec, mounts: Sequence[Mount], done: Callable[[Found], None]
+        self,
+        here: CommandedNode,
+        id: DeploymentId,
+        spec: Spec,
+        mounts: Sequence[Mount],
+        done: Callable[[PathSearchResult], None],
     ) -> None:
         salt = here.random_hex(SALT_SIZE_BYTES)
         self._node = here
         self._done = done
         self._paths = [mount.beside or mount.source for mount in mounts]
         self._tails = {
-            veiled(salt, service.name + tail_of(mount)): mount
+            salted_hash(salt, service.name + relative_path_suffix(mount)): mount
             for service in spec.services
             for mount in service.mounts
             if mount.beside in self._paths
@@ -71,7 +76,7 @@ class PathSearch:
             for searched in mounts
         ]
         self._arguments = {"deployment": id, "salt": salt, "sought": sought, "tails": list(self._tails)}
-        self._found = Found()
+        self._found = PathSearchResult()
         self._unasked: list[NodeId] = []
         self._waiting: set[NodeId] = set()
 
@@ -122,7 +127,7 @@ class PathSearch:
             self._found.lacking.setdefault(path, set()).add(node)
         self._found.used.update(compress(self._paths, used))
         for mount, source in zip(self._tails.values(), former, strict=False):
-            if source.startswith("/") and source.endswith(tail_of(mount)):
+            if source.startswith("/") and source.endswith(relative_path_suffix(mount)):
                 self._found.former.setdefault(mount.beside, set()).add(source)
         self._finish_node(node, "")
 
@@ -163,7 +168,7 @@ def answer_search(here: CommandedNode, command: Command) -> None:
 def _search_locally(
     here: CommandedNode, given: Mapping[str, Any], answered: Callable[[Json], None], failed: Callable[[str], None]
 ) -> None:
-    with refusing_bad_arguments():
+    with rejecting_invalid_arguments():
         id, salt = _STRINGS([given.get("deployment"), given.get("salt")], "deployment and salt")
         sought, tails = _SOUGHT(given.get("sought"), "sought"), _STRINGS(given.get("tails"), "tails")
     homes = _homes_of_removed(here, id)
@@ -201,7 +206,7 @@ def _index_by_suffix(homes: Sequence[Home], salt: str) -> dict[str, str]:
     """
     written = ((source, service_of(home.slot)) for home in homes for source in home.sources)
     return {
-        veiled(salt, service + source[start:]): source
+        salted_hash(salt, service + source[start:]): source
         for source, service in sorted(written, key=lambda entry: -len(entry[0]))
         for start in range(len(source) + 1)
         if source.startswith("/") and source[start : start + 1] in ("/", "")

@@ -15,7 +15,7 @@ from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import Promise, PromiseState, Stage, State, UpdateStatus
 from gary.core.deployments.updates.plan import plan
 from gary.core.deployments.updates.rollout import delay_s
-from gary.core.deployments.updates.slot_status import has_trials, trial_for
+from gary.core.deployments.updates.slot_status import is_monitored, update_status_for
 from gary.core.deployments.wake_up import WakeUp
 from gary.identity import Generation, Slot
 from gary.reasons import ReasonCode
@@ -30,7 +30,7 @@ class _PendingUpdate:
     failure: str = ""
 
 
-class Monitor:
+class UpdateMonitor:
     """Times the updates of this node's slots, and decides whether each one has succeeded or failed."""
 
     def __init__(self) -> None:
@@ -46,11 +46,11 @@ class Monitor:
             wake_up.by(due_at_s)
         return now < due_at_s
 
-    def successor_failed(self, slot: Slot, reason: str) -> None:
+    def replacement_failed(self, slot: Slot, reason: str) -> None:
         """Record that the slot's new container could not be created or started."""
         self._pending[slot].failure = reason
 
-    def trial(
+    def update_status_of(
         self, state: State, view: ClusterView, before: Promise, stated: Promise, draft: Draft
     ) -> UpdateStatus | None:
         """Return the slot's update status if its update is being monitored. Close the status of a removed slot."""
@@ -58,15 +58,15 @@ class Monitor:
         is_withdrawn = stated.state is PromiseState.WITHDRAWN
         if pending is not None and (is_withdrawn or state.is_current(stated) or pending.generation != state.effective):
             del self._pending[slot]
-        if service is None or not has_trials(service) or not is_wanted(state, view, slot):
-            own = state.trial(stated.node, slot)
+        if service is None or not is_monitored(service) or not is_wanted(state, view, slot):
+            own = state.update_status_of(stated.node, slot)
             if own is not None and own.stage is not Stage.OVER:
-                draft.try_out(replace(own, stage=Stage.OVER, reason=""))
+                draft.record_update_status(replace(own, stage=Stage.OVER, reason=""))
             return None
         is_reached = state.is_current(stated) or slot in self._pending
-        return trial_for(state, before) if is_reached and not is_withdrawn else None
+        return update_status_for(state, before) if is_reached and not is_withdrawn else None
 
-    def judged(
+    def assess(
         self,
         state: State,
         status: UpdateStatus,

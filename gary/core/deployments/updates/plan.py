@@ -15,7 +15,7 @@ def plan(state: State, service: Service) -> Update:
     A failed rollback pauses instead of rolling back again. Without a ``rollback_config``, a rollback uses the ``order``
     of the update.
     """
-    if service.name not in state.gone_back:
+    if service.name not in state.rolled_back:
         return service.update
     settings = service.rollback or Update(order=service.update.order)
     return (
@@ -26,7 +26,7 @@ def plan(state: State, service: Service) -> Update:
 
 
 def parallelism(state: State, service: Service) -> int:
-    return service.rollback_parallelism if service.name in state.gone_back else service.update_parallelism
+    return service.rollback_parallelism if service.name in state.rolled_back else service.update_parallelism
 
 
 def starts_first(state: State, promise: Promise) -> bool:

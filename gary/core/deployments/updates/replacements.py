@@ -11,7 +11,7 @@ from gary.core.deployments.node import MemberNode, MissingContent
 from gary.core.deployments.reconciler import FAILURES_TO_FAIL, Containers
 from gary.core.deployments.restart_backoff import RestartState, failed
 from gary.core.deployments.state import Promise, State
-from gary.core.deployments.updates.failure_monitor import Monitor
+from gary.core.deployments.updates.failure_monitor import UpdateMonitor
 from gary.core.deployments.updates.rollout import obstacle
 from gary.core.deployments.wake_up import WakeUp
 from gary.identity import DeploymentId, Slot, service_of
@@ -41,7 +41,7 @@ class UpdateDelay:
 class Replacements:
     """Tracks the creation of replacement containers for one deployment. ``SlotUpdater`` creates those that are due."""
 
-    def __init__(self, id: DeploymentId, here: MemberNode, monitor: Monitor, engine_patience_s: float) -> None:
+    def __init__(self, id: DeploymentId, here: MemberNode, monitor: UpdateMonitor, engine_patience_s: float) -> None:
         self._id = id
         self._node = here
         self._monitor = monitor
@@ -107,7 +107,7 @@ class Replacements:
             return UpdateDelay()
         if away_since is None and (successor.failures or not successor.retry_at_s):
             if successor.failures >= FAILURES_TO_FAIL:
-                self._monitor.successor_failed(slot, successor.reason)
+                self._monitor.replacement_failed(slot, successor.reason)
             # The ports in use are known only after the container has been created.
             return UpdateDelay(successor.reason if successor.failures >= FAILURES_TO_FAIL else "")
         missing = obstacle(before, after, self._node.advertising.room(), self._ports_of_others(before, after, running))
@@ -123,7 +123,7 @@ class Replacements:
             return UpdateDelay(note=update_waiting(content.reason)[:REASON_LENGTH_MAX])
         is_local = content.is_local and not state.failed_at(slot)
         if not is_local:
-            self._monitor.successor_failed(slot, content.reason)
+            self._monitor.replacement_failed(slot, content.reason)
         return UpdateDelay(content.reason, is_local=is_local)
 
     def _ports_of_others(self, before: Service, after: Service, running: Sequence[Container]) -> set[int]:
@@ -140,7 +140,7 @@ def wanted_fingerprint(state: State, slot: Slot) -> str:
     return "" if state.effective is None else state.fingerprints.get((state.effective, service_of(slot)), "")
 
 
-def is_successor(state: State, container: Container) -> bool:
+def is_unstarted_replacement(state: State, container: Container) -> bool:
     """Whether ``container`` was created to replace another container and has not been started yet."""
     wanted = wanted_fingerprint(state, container.labels.slot)
     return container.state is ContainerState.CREATED and container.labels.fingerprint == wanted

@@ -12,10 +12,10 @@ from dataclasses import dataclass, replace
 
 from gary import spec as specs
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.secret_values import files_gone_back
+from gary.core.deployments.secret_values import rolled_back_files
 from gary.core.deployments.state import Rollback, State
 from gary.core.deployments.updates.plan import is_job, plan
-from gary.core.deployments.updates.slot_status import failed_trials, is_halted
+from gary.core.deployments.updates.slot_status import failed_updates, is_halted
 from gary.identity import Generation
 from gary.spec import FailureAction, Service, Spec, SpecError
 
@@ -34,11 +34,11 @@ class RollbackPlan:
 
 def rollback_plan(state: State, view: ClusterView) -> RollbackPlan | None:
     """Return the rollback that this node must write now; None if none is due or another node is responsible."""
-    if state.effective is None or not (state.failed_trials or state.gone_back):
+    if state.effective is None or not (state.failed_updates or state.rolled_back):
         return None
     own = (service for service in state.services.values() if _is_responsible(state, view, service))
     due = tuple(filter(None, (due_rollback(state, view, service) for service in own)))
-    every = (*state.gone_back.values(), *due)
+    every = (*state.rolled_back.values(), *due)
     clock = _origin(state).clock + len(every)
     spec = _restored(state, every) if clock > state.effective.clock else None
     return None if spec is None else RollbackPlan(Generation(state.effective.instance, clock, view.node), spec, due)
@@ -52,7 +52,7 @@ def due_rollback(state: State, view: ClusterView, service: Service) -> Rollback 
     if is_job(state.specs[state.effective], service):
         return None  # The old job would complete and release the services that need the work of the new job.
     wanted = state.fingerprints[state.effective, service.name]
-    for status in failed_trials(state, view, service):
+    for status in failed_updates(state, view, service):
         rollback = Rollback(view.node, service.name, _origin(state), status.before, f"{status.slot}: {status.reason}")
         if state.fingerprints.get((status.before, service.name), wanted) != wanted and _restored(state, [rollback]):
             return rollback
@@ -61,14 +61,14 @@ def due_rollback(state: State, view: ClusterView, service: Service) -> Rollback 
 
 def _is_responsible(state: State, view: ClusterView, service: Service) -> bool:
     """Whether this node must write the rollback: it is the first live node that saw a failure, or none is left."""
-    witnesses = (status.node for status in failed_trials(state, view, service))
+    witnesses = (status.node for status in failed_updates(state, view, service))
     return next((node for node in witnesses if node in view.alive and not state.is_gone(node)), view.node) == view.node
 
 
 def _origin(state: State) -> Generation:
     """Return the last generation that an operator deployed, ignoring automatic rollbacks."""
     assert state.effective is not None
-    return next((rollback.origin for rollback in state.gone_back.values()), state.effective)
+    return next((rollback.origin for rollback in state.rolled_back.values()), state.effective)
 
 
 def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:
@@ -86,7 +86,7 @@ def _restored(state: State, rollbacks: Iterable[Rollback]) -> Spec | None:
         services[before.name] = replace(
             before,
             replicas=failed.replicas if failed.mode is before.mode else before.replicas,
-            files=files_gone_back(before, failed),
+            files=rolled_back_files(before, failed),
             update=failed.update,
             update_parallelism=failed.update_parallelism,
             rollback=failed.rollback,

@@ -17,7 +17,7 @@ from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.placement import AvailableResources, refusal, requirement
 from gary.core.deployments.state import Promise, PromiseState, State
 from gary.core.deployments.updates.plan import parallelism, plan
-from gary.core.deployments.updates.slot_status import failed_trials, is_halted
+from gary.core.deployments.updates.slot_status import failed_updates, is_halted
 from gary.identity import Slot, service_of
 from gary.spec import Service
 
@@ -42,7 +42,7 @@ def waits_for(state: State, view: ClusterView, own: Promise) -> tuple[Slot, ...]
     service = state.service(own.slot)
     if service is None or state.is_current(own) or own.state is not PromiseState.HEALTHY:
         return ()
-    failed = tuple(status.slot for status in failed_trials(state, view, service))
+    failed = tuple(status.slot for status in failed_updates(state, view, service))
     if parallelism(state, service) == 0 or own.slot in failed:
         return ()
     if is_halted(state, view, service):

@@ -18,25 +18,25 @@ from gary.identity import Generation, Slot, service_of, slot_order
 from gary.spec import FailureAction, Mode, Service, Update
 
 
-def has_trials(service: Service) -> bool:
+def is_monitored(service: Service) -> bool:
     """Whether the updates of ``service`` are monitored: its ``update_config`` sets more than ``parallelism``."""
     return service.update != Update()
 
 
-def trial_for(state: State, promise: Promise) -> UpdateStatus | None:
+def update_status_for(state: State, promise: Promise) -> UpdateStatus | None:
     """Return the open or new update status of a slot that the update has reached; None if it needs no monitoring.
 
     Each new generation restarts an update status that has not finished.
     """
     effective, slot = state.effective, promise.slot
     assert effective is not None
-    own, last = state.trial(promise.node, slot), state.last_trials.get(slot)
+    own, last = state.update_status_of(promise.node, slot), state.last_update_statuses.get(slot)
     if own is not None and own.generation == effective:
         return None if own.stage is Stage.OVER else own
     before = _last_good(state, slot, last)
     if before is None and state.is_current(promise):
         return None
-    before = effective if service_of(slot) in state.gone_back else before or promise.generation
+    before = effective if service_of(slot) in state.rolled_back else before or promise.generation
     status = UpdateStatus(promise.node, slot, effective, promise.generation, before, Stage.OPEN)
     return replace(status, replaces=own.replaces) if own is not None and state.is_current(promise) else status
 
@@ -58,15 +58,15 @@ def _last_good(state: State, slot: Slot, last: UpdateStatus | None) -> Generatio
         for generation in state.specs
         if fingerprint and state.fingerprints.get((generation, name)) == fingerprint
     ]
-    is_outdated = any(not state.is_current(promise) for promise in state.standing.get(slot, ()))
+    is_outdated = any(not state.is_current(promise) for promise in state.active_promises.get(slot, ()))
     if not is_outdated or state.effective in alike:
         return None
     return max(alike, key=lambda generation: generation.order, default=None)
 
 
-def failed_trials(state: State, view: ClusterView, service: Service) -> list[UpdateStatus]:
+def failed_updates(state: State, view: ClusterView, service: Service) -> list[UpdateStatus]:
     """Return the statuses of the service's slots that failed in the current update, in slot order."""
-    failed = (status for status in state.failed_trials if service_of(status.slot) == service.name)
+    failed = (status for status in state.failed_updates if service_of(status.slot) == service.name)
     return sorted(
         (status for status in failed if is_wanted(state, view, status.slot)), key=lambda status: slot_order(status.slot)
     )
@@ -74,7 +74,7 @@ def failed_trials(state: State, view: ClusterView, service: Service) -> list[Upd
 
 def is_halted(state: State, view: ClusterView, service: Service) -> bool:
     """Whether the service's update must stop because more slots have failed than ``max_failure_ratio`` allows."""
-    failed, update = len(failed_trials(state, view, service)), plan(state, service)
+    failed, update = len(failed_updates(state, view, service)), plan(state, service)
     if not failed or update.failure_action is FailureAction.CONTINUE:
         return False
     wanted = len(view.eligible[service.name]) if service.mode is Mode.GLOBAL else service.replicas

@@ -19,15 +19,20 @@ from gary.core.deployments.dependencies import awaited
 from gary.core.deployments.document import Draft
 from gary.core.deployments.node import MemberNode
 from gary.core.deployments.outages import (
-    ENGINE_PATIENCE_S,
+    ENGINE_FAILOVER_S,
     engine_down_since,
 )
 from gary.core.deployments.reconciler import FAILURES_TO_FAIL, Containers, Start, Stop, outcome, promised_container
 from gary.core.deployments.restart_backoff import RestartState, reset
 from gary.core.deployments.state import Promise, PromiseState, State
-from gary.core.deployments.updates.failure_monitor import Monitor
+from gary.core.deployments.updates.failure_monitor import UpdateMonitor
 from gary.core.deployments.updates.plan import starts_first
-from gary.core.deployments.updates.replacements import Replacements, UpdateDelay, is_successor, wanted_fingerprint
+from gary.core.deployments.updates.replacements import (
+    Replacements,
+    UpdateDelay,
+    is_unstarted_replacement,
+    wanted_fingerprint,
+)
 from gary.core.deployments.updates.rollout import waits_for
 from gary.core.deployments.updates.start_first import StartFirst
 from gary.core.deployments.wake_up import WakeUp
@@ -58,8 +63,8 @@ class SlotUpdater:
         self._operations = operations
         self._restart_states = restart_states
         self._start_first = StartFirst()
-        self._monitor = Monitor()
-        self._replacements = Replacements(id, here, self._monitor, ENGINE_PATIENCE_S)
+        self._monitor = UpdateMonitor()
+        self._replacements = Replacements(id, here, self._monitor, ENGINE_FAILOVER_S)
         self._slow_stops: dict[Slot, float] = {}
         """For each slot whose container is being replaced, the time from which stopping the old one counts as slow."""
 
@@ -98,7 +103,7 @@ class SlotUpdater:
         if state.is_current(promise) and not tries_again:
             return False
         # Wait briefly for an engine that is down: an old container may still run and must not be stopped early.
-        if away_since is not None and now - away_since < ENGINE_PATIENCE_S:
+        if away_since is not None and now - away_since < ENGINE_FAILOVER_S:
             return False
         return state.is_understood(promise.slot) and (
             promise.slot in self._start_first or not waits_for(state, view, promise)
@@ -141,7 +146,7 @@ class SlotUpdater:
         if observed.reason_code is ReasonCode.PAUSED:
             return UpdateDelay(note="the new container is paused")
         if observed.state is PromiseState.FAILING:
-            self._monitor.successor_failed(slot, observed.reason)
+            self._monitor.replacement_failed(slot, observed.reason)
             return UpdateDelay(f"the new container is failing: {observed.reason}")
         is_connected = new is not None and not self._operations.attachments(state, slot, service).outdates(new)
         if observed.state is not PromiseState.HEALTHY or not is_connected or slot in self._operations.busy:
@@ -196,15 +201,15 @@ class SlotUpdater:
         wake_up: WakeUp,
     ) -> None:
         """Write the slot's update status if it has changed. ``stated`` is the new version of ``promise``."""
-        status = self._monitor.trial(state, view, promise, stated, draft)
+        status = self._monitor.update_status_of(state, view, promise, stated, draft)
         if status is None:
             return
         if promise.boot_epoch == self._node.boot_epoch:
             restart_state = self._restart_states.get(promise.slot, RestartState())
             is_alone = len(containers.get(promise.slot, ())) <= 1
-            status = self._monitor.judged(state, status, stated, restart_state, now, wake_up, is_alone=is_alone)
-        if status != state.trial(promise.node, promise.slot):
-            draft.try_out(status)
+            status = self._monitor.assess(state, status, stated, restart_state, now, wake_up, is_alone=is_alone)
+        if status != state.update_status_of(promise.node, promise.slot):
+            draft.record_update_status(status)
 
     # Containers
 
@@ -291,4 +296,4 @@ def is_replacement(state: State, promise: Promise, container: Container) -> bool
     """Whether ``container`` is the slot's next container: created for an update, or started by ``start-first``."""
     if state.is_current(promise) or container.labels.fingerprint != wanted_fingerprint(state, promise.slot):
         return False
-    return is_successor(state, container) or starts_first(state, promise)
+    return is_unstarted_replacement(state, container) or starts_first(state, promise)

@@ -11,7 +11,7 @@ from gary.core.deployments.address_claims import (
     NETWORKS_SINCE,
     Claims,
     claims,
-    state_claims,
+    record_claims,
 )
 from gary.core.deployments.addresses import networks_of
 from gary.core.deployments.host_networks import clients, network_id, private_networks
@@ -63,7 +63,7 @@ class Host:
         """Claim what has to be claimed. A container whose address counts keeps that."""
         before = self.addresses()
         due = claims(self.state, view(self.node, alive), self.slots, self.occupied)
-        write(self.copy, lambda draft: state_claims(draft, due))
+        write(self.copy, lambda draft: record_claims(draft, due))
         if not due.ranges:
             assert self.addresses().items() >= {(slot, address) for slot, address in before.items() if address}
         return due

@@ -12,23 +12,23 @@ from hypothesis import strategies as st
 
 from gary.core.deployments.assignment import (
     Withdrawal,
+    assignment_of,
     assignments,
-    callers,
     current_slots,
+    failover_order,
     is_believed_healthy,
     is_dispensable,
     is_wanted,
-    keeping,
     live_promises,
     reason_to_withdraw,
-    relieved,
+    replaced_nodes,
     resilience,
     wanted_slots,
     witnesses_needed,
 )
 from gary.core.deployments.cluster_view import ClusterView
-from gary.core.deployments.failover_delay import patience_s
-from gary.core.deployments.state import UNKEPT_MAX, DocumentMember, Promise, PromiseState, Role
+from gary.core.deployments.failover_delay import failover_delay_s
+from gary.core.deployments.state import UNASSIGNED_MAX, DocumentMember, Promise, PromiseState, Role
 from gary.identity import Claim, Generation, NodeId, Slot
 from gary.spec import Mode, Mount, MountType, Partition, Spec
 from tests.gary.facts import G1, G2, NODES, A, B, C, Copy, D, E, members, merge_all, promise, service, spec, state, view
@@ -57,14 +57,14 @@ def test_a_slot_that_nobody_promised_is_needed() -> None:
 
 
 def test_a_promise_of_a_node_that_is_away_makes_the_slot_needed_and_says_who_is_lost() -> None:
-    found = keeping(state(promise(D), promise(E, lamport=2, state=WITHDRAWN)), view(), "web/1")
+    found = assignment_of(state(promise(D), promise(E, lamport=2, state=WITHDRAWN)), view(), "web/1")
     assert found.is_needed
     assert found.lost == (D,)
 
 
 def test_the_lower_claim_holds_and_health_does_not_reorder() -> None:
     said = state(promise(A, lamport=2), promise(B, lamport=1, state=FAILING))
-    assert keeping(said, view(), "web/1").holder == said.promise(B, "web/1")
+    assert assignment_of(said, view(), "web/1").holder == said.promise(B, "web/1")
 
 
 def test_the_higher_generation_holds_before_the_lower_claim() -> None:
@@ -85,32 +85,32 @@ def test_a_reserved_slot_is_not_replaced_until_it_is_released_or_its_node_has_le
     hold = {G1: spec(service(partition=Partition.HOLD))}
     holders = members(A, B, C, D)
     kept = state(promise(D), specs=hold, members=holders)
-    assert keeping(kept, view(), "web/1").held
-    assert not keeping(kept, view(), "web/1").is_needed
-    assert keeping(kept, view(left=frozenset({D})), "web/1").is_needed
-    assert keeping(replace(kept, releases=frozenset({(D, "web/1")})), view(), "web/1").is_needed
+    assert assignment_of(kept, view(), "web/1").held
+    assert not assignment_of(kept, view(), "web/1").is_needed
+    assert assignment_of(kept, view(left=frozenset({D})), "web/1").is_needed
+    assert assignment_of(replace(kept, releases=frozenset({(D, "web/1")})), view(), "web/1").is_needed
     forgotten = replace(kept, members={**holders, D: DocumentMember(Role.FORGOTTEN, A)})
-    assert keeping(forgotten, view(), "web/1").is_needed
-    assert keeping(state(specs=hold), view(), "web/1").is_needed
+    assert assignment_of(forgotten, view(), "web/1").is_needed
+    assert assignment_of(state(specs=hold), view(), "web/1").is_needed
 
 
 def test_a_slot_whose_keeper_has_lost_its_agent_alone_is_needed_only_if_its_container_may_not_run() -> None:
     awaited = view(awaited=frozenset({D}))
     kept = state(promise(D))
-    assert not keeping(kept, awaited, "web/1").is_needed
-    assert keeping(kept, awaited, "web/1").lost == (D,)
-    assert keeping(kept, view(awaited=frozenset({E})), "web/1").is_needed
-    assert keeping(replace(kept, releases=frozenset({(D, "web/1")})), awaited, "web/1").is_needed
+    assert not assignment_of(kept, awaited, "web/1").is_needed
+    assert assignment_of(kept, awaited, "web/1").lost == (D,)
+    assert assignment_of(kept, view(awaited=frozenset({E})), "web/1").is_needed
+    assert assignment_of(replace(kept, releases=frozenset({(D, "web/1")})), awaited, "web/1").is_needed
     for doubtful in (promise(D, state=FAILING), promise(D, state=STARTING), promise(D, yielding=True)):
-        assert keeping(state(doubtful), awaited, "web/1").is_needed
+        assert assignment_of(state(doubtful), awaited, "web/1").is_needed
 
 
 def test_a_slot_with_data_stays_with_a_node_that_fails_or_leaves_until_it_is_released() -> None:
     hold = {G1: spec(service(partition=Partition.HOLD, mounts=(DATA,)))}
     failing = state(promise(A, state=FAILING, yielding=True), specs=hold)
-    found = keeping(failing, view(), "web/1")
+    found = assignment_of(failing, view(), "web/1")
     assert (found.is_needed, found.places) == (False, frozenset({A}))
-    released = keeping(replace(failing, releases=frozenset({(A, "web/1")})), view(), "web/1")
+    released = assignment_of(replace(failing, releases=frozenset({(A, "web/1")})), view(), "web/1")
     assert (released.is_needed, released.places) == (True, frozenset())
 
 
@@ -118,10 +118,10 @@ def test_a_slot_that_failed_for_good_on_two_nodes_stays_where_it_is() -> None:
     yielding = promise(A, state=FAILING, yielding=True)
     once = state(yielding, verdicts=frozenset({(G1, A, "web/1")}))
     twice = replace(once, verdicts=once.verdicts | {(G1, B, "web/1")})
-    assert keeping(once, view(), "web/1").is_needed
-    assert not keeping(twice, view(), "web/1").is_needed
+    assert assignment_of(once, view(), "web/1").is_needed
+    assert not assignment_of(twice, view(), "web/1").is_needed
     other_slot = replace(once, verdicts=once.verdicts | {(G1, B, "web/2")})
-    assert keeping(other_slot, view(), "web/1").is_needed
+    assert assignment_of(other_slot, view(), "web/1").is_needed
 
 
 def test_an_old_epochs_word_is_no_evidence_of_health() -> None:
@@ -177,7 +177,7 @@ def test_who_yields_leaves_the_slot_to_the_one_that_relieves_it() -> None:
     healthy = replace(starting, state=PromiseState.HEALTHY)
     assert reason_to_withdraw(state(leaving, healthy), view(), leaving) == Withdrawal("handed over to another node", B)
     assert reason_to_withdraw(state(failing, healthy), view(B), healthy) is None
-    assert keeping(state(failing, starting), view(), "web/1").holder == starting
+    assert assignment_of(state(failing, starting), view(), "web/1").holder == starting
 
 
 def test_who_recovered_while_it_was_being_relieved_keeps_the_slot_alone() -> None:
@@ -192,11 +192,11 @@ def test_a_keeper_relieves_those_that_begin_to_yield_beside_it() -> None:
     yielding, keeper = promise(A, state=FAILING, yielding=True), promise(B, lamport=2)
     said = state(yielding, keeper)
     assert reason_to_withdraw(said, view(A), yielding) is None
-    assert relieved(said, view(B), keeper) == (A,)
-    assert relieved(said, view(A), yielding) == ()
-    assert relieved(said, view(B, alive=[B]), keeper) == ()
+    assert replaced_nodes(said, view(B), keeper) == (A,)
+    assert replaced_nodes(said, view(A), yielding) == ()
+    assert replaced_nodes(said, view(B, alive=[B]), keeper) == ()
     relieving = replace(keeper, instead_of=(A,))
-    assert relieved(state(yielding, relieving), view(B), relieving) == (A,)
+    assert replaced_nodes(state(yielding, relieving), view(B), relieving) == (A,)
     assert reason_to_withdraw(state(yielding, relieving), view(A), yielding) == Withdrawal(
         "handed over to another node", B
     )
@@ -231,17 +231,17 @@ def test_if_all_that_are_dispensable_leave_at_once_enough_members_stay(
 @given(st.sets(st.sampled_from(NODES), min_size=1), st.one_of(st.just(""), st.sampled_from(NODES)))
 def test_all_members_agree_on_who_calls_and_each_has_its_rank(holders: set[NodeId], missing: NodeId) -> None:
     said = state(members=members(*sorted(holders)))
-    orders = {tuple(callers(said, view(node, NODES), missing)) for node in holders}
+    orders = {tuple(failover_order(said, view(node, NODES), missing)) for node in holders}
     assert len(orders) == 1
     assert set(orders.pop()) == holders
     if not missing and G1.author in holders:
-        assert callers(said, view(A, NODES), missing)[0] == G1.author
+        assert failover_order(said, view(A, NODES), missing)[0] == G1.author
 
 
 @given(st.integers(0, 200), st.integers(0, 200))
 def test_patience_grows_with_the_share_that_vanished_and_stays_below_ten_seconds(vanished: int, others: int) -> None:
-    assert 1.5 <= patience_s(vanished, others) <= patience_s(vanished + 1, others) <= 8.0
-    assert patience_s(1, 4) < 2.0
+    assert 1.5 <= failover_delay_s(vanished, others) <= failover_delay_s(vanished + 1, others) <= 8.0
+    assert failover_delay_s(1, 4) < 2.0
 
 
 # Views that differ
@@ -281,7 +281,7 @@ class Town:
         """Take the slot on if it looks as if nobody kept it, as an invited node does."""
         said, seen = self.copies[node].state, self.view(node)
         mine = said.promise(node, slot)
-        if not keeping(said, seen, slot).is_needed or (mine is not None and mine.state is not WITHDRAWN):
+        if not assignment_of(said, seen, slot).is_needed or (mine is not None and mine.state is not WITHDRAWN):
             return
         generation = said.effective
         assert generation is not None
@@ -296,8 +296,8 @@ class Town:
             if reason_to_withdraw(said, seen, mine) is not None:
                 self.withdrawals += 1
                 self.say(replace(mine, state=WITHDRAWN))
-            elif relieved(said, seen, mine) != mine.instead_of:
-                self.say(replace(mine, instead_of=relieved(said, seen, mine)))
+            elif replaced_nodes(said, seen, mine) != mine.instead_of:
+                self.say(replace(mine, instead_of=replaced_nodes(said, seen, mine)))
 
     def gossip(self, sender: NodeId, receiver: NodeId, rng: random.Random) -> None:
         """Some of what one knows reaches the other: out of order, repeated, with holes."""
@@ -465,6 +465,6 @@ def test_flapping_health_moves_no_slot_to_and_fro(
 
 def test_of_far_more_replicas_than_are_kept_only_the_first_are_looked_at_and_all_are_wanted() -> None:
     many = state(promise(A, "web/1"), promise(B, "web/9000"), specs={G1: spec(service(replicas=10_000))})
-    assert current_slots(many, view()) == (*(f"web/{index}" for index in range(1, UNKEPT_MAX + 2)), "web/9000")
+    assert current_slots(many, view()) == (*(f"web/{index}" for index in range(1, UNASSIGNED_MAX + 2)), "web/9000")
     asked = ("web/0", "web/01", "web/10000", "web/10001", "db/1")
     assert [slot for slot in asked if is_wanted(many, view(), slot)] == ["web/10000"]

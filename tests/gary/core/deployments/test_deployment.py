@@ -8,11 +8,11 @@ from dataclasses import replace
 import pytest
 
 from gary.core.cluster import NodeChange
-from gary.core.deployments.deployment import RESEND_INTERVAL_S, UNHEARD_S, Deployment
-from gary.core.deployments.failover_delay import Waits
+from gary.core.deployments.deployment import NEWS_TIMEOUT_S, RESEND_INTERVAL_S, Deployment
+from gary.core.deployments.failover_delay import Timeouts
 from gary.core.deployments.home_nodes import HOMES_SINCE
 from gary.core.deployments.membership_proofs import digest, proofs
-from gary.core.deployments.outages import ENGINE_PATIENCE_S, UNANSWERED
+from gary.core.deployments.outages import ENGINE_FAILOVER_S, ENGINE_NOT_RESPONDING
 from gary.core.deployments.replication import AWAITED_COMPARE_S, COMPARE_S
 from gary.core.deployments.state import Home, PromiseState
 from gary.core.messages import CallForVolunteers, Gone, Invitation, Offer, OrphanQuery, Released, Snapshot, Without
@@ -109,7 +109,7 @@ def go_on_alone(member: Member, epoch: int) -> None:
 def test_who_waits_for_fellows_hears_of_them_soon_though_all_they_said_was_lost() -> None:
     members = group(A, B)
     done: list[tuple[NodeId, ...]] = []
-    change = members[A].write(lambda draft: draft.judge(G1, "web/1"))
+    change = members[A].write(lambda draft: draft.record_failure(G1, "web/1"))
     members[A].deployment.replication.when_durable(change, lambda: 2, done.append)
     members[A].deployment.evaluate(members[A].now)
     talk(members, lose=lambda message: True)
@@ -143,7 +143,7 @@ def test_a_member_that_cannot_write_looks_for_nobody_and_does_when_it_can() -> N
 
 def test_what_fellows_say_to_a_member_that_cannot_write_piles_up_nowhere() -> None:
     members = group(A, B)
-    members[A].write(lambda draft: draft.judge(G1, "web/1"))
+    members[A].write(lambda draft: draft.record_failure(G1, "web/1"))
     members[A].fail()
     for _ in range(50):
         members[B].deployment.replication.compare(members[B].now)
@@ -194,7 +194,7 @@ def call(member: Member, answers: Sequence[NodeId]) -> None:
     member.sent.clear()
     for node in answers:
         member.deployment.recruitment.received_offer(node, Offer(asked.id, ID, room(node)))
-    member.now += Waits().answers_wait_s
+    member.now += Timeouts().answers_wait_s
     member.deployment.evaluate(member.now)
 
 
@@ -391,7 +391,7 @@ def test_who_says_that_it_has_left_is_given_the_document_to_leave_again_if_nobod
     members = resilient_group()
     giver = members[B]
     giver.hear(C, Without(ID, has_left=True))
-    giver.now += UNHEARD_S - 1.0
+    giver.now += NEWS_TIMEOUT_S - 1.0
     giver.hear(C, Without(ID, has_left=True))
     assert not [message for _, message in giver.sent if isinstance(message, Invitation)]
     giver.now += 1.0
@@ -415,7 +415,7 @@ def test_who_was_invited_and_has_forgotten_what_it_promised_is_given_the_documen
     giver.sent.clear()
     giver.hear(D, Without(ID, has_left=False))
     assert not [message for _, message in giver.sent if isinstance(message, Invitation)]
-    giver.now += UNHEARD_S
+    giver.now += NEWS_TIMEOUT_S
     giver.hear(D, Without(ID, has_left=False))
     assert [to for to, message in giver.sent if isinstance(message, Invitation)] == given
 
@@ -434,13 +434,13 @@ def test_who_leaves_does_not_wait_for_those_that_say_that_they_hold_nothing() ->
     leaving.deployment.leave(leaving.now)
     leaving.flush()
     leaving.sent.clear()
-    assert leaving.parted == []
+    assert leaving.left_deployments == []
     leaving.hear(B, Without(ID, has_left=False))
     assert not [message for _, message in leaving.sent if isinstance(message, Invitation)]
     members[A].deployment.evaluate(members[A].now)
     later({A: members[A], C: leaving}, COMPARE_S)
     talk({A: members[A], C: leaving})
-    assert leaving.parted
+    assert leaving.left_deployments
 
 
 def test_who_hears_while_it_leaves_that_nobody_else_holds_anything_drops_its_document_once() -> None:
@@ -449,10 +449,10 @@ def test_who_hears_while_it_leaves_that_nobody_else_holds_anything_drops_its_doc
     leaving.write(lambda draft: draft.promise(replace(leaving.keeps, state=PromiseState.WITHDRAWN)))
     leaving.deployment.leave(leaving.now)
     talk({A: members[A], C: leaving})
-    assert leaving.parted == []
+    assert leaving.left_deployments == []
     leaving.deployment.replication.is_synced_with_all = False
     leaving.hear(B, Without(ID, has_left=False))
-    assert leaving.parted == [ID]
+    assert leaving.left_deployments == [ID]
 
 
 # Generations that lose
@@ -516,11 +516,11 @@ def test_a_promise_outlasts_its_engine_for_as_long_as_its_program_is_seen_to_liv
         running = replace(running, labels=replace(running.labels, fingerprint="another"))
     member.here, member.away_since = [running], member.now
     member.runs_on, member.is_draining = situation != "it is not seen", "leaves" in situation
-    member.now += ENGINE_PATIENCE_S
+    member.now += ENGINE_FAILOVER_S
     member.deployment.evaluate(member.now)
     (stated,) = member.deployment.state.promises_of(A)
     assert (stated.state, stated.yielding) == (state, yields)
-    assert stated.reason.startswith(UNANSWERED)
+    assert stated.reason.startswith(ENGINE_NOT_RESPONDING)
 
 
 # Data

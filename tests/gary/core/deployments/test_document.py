@@ -159,7 +159,7 @@ def everything(copy: Copy) -> Draft:
     draft.stay(copy.node)
     draft.invite(C)
     draft.promise(promise(copy.node, generation=Generation(INSTANCE, 7, copy.node), once_healthy=True, reason="x"))
-    draft.judge(G2, "web/1")
+    draft.record_failure(G2, "web/1")
     draft.call(C)
     draft.call("")
     draft.release(C, "web/2")

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from gary.core.deployments.deployment import Deployment
-from gary.core.deployments.epochs import EPOCHS_AHEAD_MAX, taken_along
+from gary.core.deployments.epochs import EPOCHS_AHEAD_MAX, facts_to_copy
 from gary.core.deployments.replication import ASK_AGAIN_S
 from gary.core.deployments.state import PromiseState, Role
 from gary.core.messages import Acquaintance, Behind, Invitation, Message, Snapshot, Sync
@@ -129,7 +129,7 @@ def test_who_waits_for_a_change_to_be_durable_hears_of_it_across_epochs() -> Non
     members = group(A, B, C)
     members[A].changes_per_epoch = members[C].changes_per_epoch = 10_000
     members[B].present = [B]
-    change = members[A].write(lambda draft: draft.judge(G1, "web/1"))
+    change = members[A].write(lambda draft: draft.record_failure(G1, "web/1"))
     done: list[tuple[NodeId, ...]] = []
     members[A].deployment.replication.when_durable(change, lambda: 2, done.append)
     members[A].sent.clear()
@@ -164,12 +164,12 @@ def test_who_leaves_while_an_epoch_begins_waits_until_its_leaving_is_known_there
     talk(others)
     assert epochs(others) == {1}
     leaving.deployment.evaluate(leaving.now)
-    assert leaving.parted == []
+    assert leaving.left_deployments == []
     for _ in range(3):
         later(members, 2.0)
         talk(members)
     later(members, 2.0)
-    assert ID in leaving.parted
+    assert ID in leaving.left_deployments
     assert all(member.document.state.members[A].role is Role.LEFT for member in others.values())
     assert all(member.document.state.promises_of(A) == () for member in others.values())
 
@@ -177,7 +177,7 @@ def test_who_leaves_while_an_epoch_begins_waits_until_its_leaving_is_known_there
 def poisoned(member: Member, epoch: int) -> bytes:
     """A document of ``epoch`` in which somebody promises for somebody else."""
     document = member.blank_document()
-    document.commit_all(taken_along(member.document, document))
+    document.commit_all(facts_to_copy(member.document, document))
     document.replica.put({("promises", f"{C}/web/1"): b"\x90"})
     assert document.epoch == epoch
     return document.replica.save()
@@ -187,7 +187,7 @@ def test_a_document_that_cannot_be_is_refused_and_counted_and_the_present_one_st
     members = group(A, B, C)
     state, heads = members[A].document.state, members[A].document.replica.heads()
     honest = members[B].blank_document()
-    honest.commit_all(taken_along(members[B].document, honest))
+    honest.commit_all(facts_to_copy(members[B].document, honest))
     save = honest.replica.save()
     other = Member(B, [A, B])
     other.write(lambda draft: draft.begin(1))
@@ -249,7 +249,7 @@ def test_a_node_that_is_no_member_gets_nothing() -> None:
 def test_nobody_is_shown_what_is_not_on_the_disk_yet() -> None:
     members = group(A, B, C)
     members[A].has_disk = False
-    members[A].write(lambda draft: draft.judge(G1, "web/9"))
+    members[A].write(lambda draft: draft.record_failure(G1, "web/9"))
     members[A].hear(D, Sync(ID, 0, b""))
     assert members[A].sent == []
     members[A].flush()
@@ -263,7 +263,7 @@ def test_who_asks_often_while_the_disk_is_slow_gets_one_answer() -> None:
     later(members, 1.0)
     talk(members)
     members[A].has_disk = False
-    members[A].write(lambda draft: draft.judge(G1, "web/9"))
+    members[A].write(lambda draft: draft.record_failure(G1, "web/9"))
     for _ in range(50):
         members[A].hear(B, Behind(ID, 0))
     assert members[A].sent == []

@@ -19,7 +19,7 @@ from gary.core.deployments.epochs import (
     SIZE_BYTES_PER_EPOCH,
     STEP_IN_MAX,
     changes_until,
-    is_overgrown,
+    has_too_much_obsolete_data,
     is_reachable,
 )
 from gary.core.deployments.facts import MAPS, Fact, encode_carried
@@ -104,12 +104,12 @@ def test_who_still_keeps_a_slot_at_a_spec_that_others_have_dropped_brings_it_alo
 def test_an_epoch_begins_early_when_much_is_not_needed_any_more() -> None:
     copy, _ = deployment(A, B)
     clock, bundle = 1, (("BUNDLE", "x" * 100_000),)
-    while not is_overgrown(copy.document, [A]):
+    while not has_too_much_obsolete_data(copy.document, [A]):
         clock += 1
         deploy(copy, clock, environment=bundle)
     assert 1.0 <= clock * 100_000 / SIZE_BYTES_PER_EPOCH <= 1.5
     begin(copy)
-    assert not is_overgrown(copy.document, [A])
+    assert not has_too_much_obsolete_data(copy.document, [A])
     assert copy.document.replica.size_bytes < 250_000
 
 
@@ -123,7 +123,7 @@ def test_a_number_from_the_network_leads_only_so_far(epoch: int, present: int) -
 
 def test_nothing_that_counts_changes_for_whoever_begins_and_whoever_follows() -> None:
     copies = deployment(A, B, C)
-    write(copies[1], lambda draft: draft.judge(G1, "web/2"))
+    write(copies[1], lambda draft: draft.record_failure(G1, "web/2"))
     write(copies[1], lambda draft: draft.call(D))
     meet(*copies)
     before = copies[0].state
@@ -182,7 +182,7 @@ def test_what_the_beginner_had_not_heard_is_brought_along_by_whoever_knows_it() 
     copies = deployment(A, B, C)
     later = Generation(INSTANCE, G2.clock, C)
     write(copies[2], lambda draft: draft.deploy(later, spec(service(replicas=9))))
-    write(copies[2], lambda draft: draft.judge(G1, "web/3"))
+    write(copies[2], lambda draft: draft.record_failure(G1, "web/3"))
     write(copies[2], lambda draft: draft.promise(promise(C, "web/3", lamport=3, state=PromiseState.FAILING)))
     hear(copies[1].document, copies[2].document)
     begin(copies[0])
@@ -223,7 +223,7 @@ def test_halves_that_began_different_epochs_lose_nothing_when_they_meet() -> Non
     begin(right[0])
     meet(*right)
     write(right[0], lambda draft: draft.promise(promise(C, "web/8", lamport=8)))
-    write(right[1], lambda draft: draft.judge(later, "web/8"))
+    write(right[1], lambda draft: draft.record_failure(later, "web/8"))
     meet(*copies)
     said = copies[0].state
     assert {p.slot for p in said.promises} == {"web/1", "web/2", "web/3", "web/4", "web/7", "web/8"}
@@ -589,7 +589,7 @@ def take(nodes: list[Node], step: str, index: int, other: int, slot: str, number
         case "remove":
             node.write(lambda draft: draft.remove(f"life{other + 2}"))
         case "judge":
-            node.write(lambda draft: draft.judge(G1, slot))
+            node.write(lambda draft: draft.record_failure(G1, slot))
         case "leave" if index:
             withdrawn = [replace(p, state=PromiseState.WITHDRAWN) for p in node.slots.values()]
             node.slots.clear()

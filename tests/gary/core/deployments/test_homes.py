@@ -9,7 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.deployments.assignment import Withdrawal, reason_not_to_start
-from gary.core.deployments.home_nodes import HEARSAY, after_others, companions, group_of, home_of, places, unclaimed
+from gary.core.deployments.home_nodes import (
+    GUESSED_TURN,
+    demoted_home,
+    group_of,
+    home_of,
+    places,
+    slots_on_same_host,
+    slots_with_leftover_data,
+)
 from gary.core.deployments.state import DocumentMember, Home, Move, PromiseState, Role, State
 from gary.identity import NodeId, Slot
 from gary.spec import Mount, MountType, Partition
@@ -76,16 +84,16 @@ def test_several_replicas_spread_in_as_many_groups_as_the_smallest_service_has_r
         service("worker", mounts=(DATA,), partition=Partition.HOLD, replicas=3),
     )
     known = state(specs={G1: spec(*services)}, format=2)
-    assert companions(known, "db/1") == ("worker/1", "worker/3")
-    assert companions(known, "worker/2") == ("db/2",)
+    assert slots_on_same_host(known, "db/1") == ("worker/1", "worker/3")
+    assert slots_on_same_host(known, "worker/2") == ("db/2",)
     groups = {slot: group_of(known, slot) for slot in ("db/1", "db/2", "worker/1", "worker/2", "worker/3")}
     assert groups == {"db/1": "db/1", "db/2": "db/2", "worker/1": "db/1", "worker/2": "db/2", "worker/3": "db/1"}
 
 
 def test_replicas_that_share_their_data_are_one_group() -> None:
     known = said(replicas=3, share_data=True)
-    assert companions(known, "db/2") == ("db/1", "db/3")
-    assert companions(said(replicas=3), "db/2") == ()
+    assert slots_on_same_host(known, "db/2") == ("db/1", "db/3")
+    assert slots_on_same_host(said(replicas=3), "db/2") == ()
 
 
 def test_data_of_a_service_that_was_renamed_are_found_by_the_volume() -> None:
@@ -113,11 +121,11 @@ def test_who_reads_what_another_service_writes_is_not_started_apart_from_it_thou
 
 def test_a_node_that_has_no_data_yet_puts_itself_after_those_that_have() -> None:
     known = said(homes=(home(A, since=3), home(B, since=7)))
-    given = after_others(known, A, "db/1")
+    given = demoted_home(known, A, "db/1")
     assert given is not None
     assert home_of(replace(known, homes=(given, home(B, since=7))), "db/1") == B
-    assert after_others(said(homes=(home(A),)), A, "db/1") is None
-    assert after_others(said(homes=(home(A, turn=1), home(B)), moves=(Move("db/1", 1, A),)), A, "db/1") is None
+    assert demoted_home(said(homes=(home(A),)), A, "db/1") is None
+    assert demoted_home(said(homes=(home(A, turn=1), home(B)), moves=(Move("db/1", 1, A),)), A, "db/1") is None
 
 
 @given(st.data())
@@ -134,7 +142,7 @@ def test_of_all_that_have_data_one_starts_whatever_they_know_of_each_other(data:
 
 
 def test_what_others_remember_counts_once_all_that_have_something_from_before_have_spoken() -> None:
-    remembered = said(moves=(Move("db/1", HEARSAY, C),))
+    remembered = said(moves=(Move("db/1", GUESSED_TURN, C),))
     assert places(remembered, view(owners=frozenset({D})), "db/1") == {D}
     assert places(remembered, view(), "db/1") == {C}
     ordered = said(moves=(Move("db/1", 1, C),))
@@ -144,6 +152,6 @@ def test_what_others_remember_counts_once_all_that_have_something_from_before_ha
 def test_who_has_forgotten_which_data_it_has_may_have_those_that_nobody_else_has() -> None:
     owner = {D: DocumentMember(Role.INVITED, D)}
     known = replace(said(homes=(home(A),), replicas=2), members=owner)
-    assert unclaimed(known, D) == ("db/2",)
-    assert unclaimed(known, B) == ()
-    assert unclaimed(replace(known, homes=(home(D),)), D) == ()
+    assert slots_with_leftover_data(known, D) == ("db/2",)
+    assert slots_with_leftover_data(known, B) == ()
+    assert slots_with_leftover_data(replace(known, homes=(home(D),)), D) == ()

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from crdt import Replica
 from gary.core.deployments.assignment import assignments, reason_to_withdraw
 from gary.core.deployments.document import Document
-from gary.core.deployments.epochs import taken_along
+from gary.core.deployments.epochs import facts_to_copy
 from gary.core.deployments.facts import MAPS, Place, register
 from gary.core.deployments.state import PromiseState, Role
 from gary.core.deployments.write_permissions import permit, permit_in
@@ -77,7 +77,7 @@ def _by_snapshot(document: Document) -> Document:
 def _by_an_epoch(document: Document) -> Document:
     """B, who knows it by hearsay, begins the next document; C gets that."""
     before, begun = _by_changes(document), _copy(B)
-    begun.commit_all(taken_along(before, begun))
+    begun.commit_all(facts_to_copy(before, begun))
     other = _copy(C)
     assert not other.replica.apply(begun.replica.changes_since(()), permit_in(1)).refused
     return other

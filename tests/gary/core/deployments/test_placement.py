@@ -19,8 +19,8 @@ from gary.core.deployments.placement import (
     Requirement,
     Vacancy,
     after,
+    choose_witnesses,
     distribute,
-    guardians,
     per_node_max,
     refusal,
     requirement,
@@ -200,14 +200,14 @@ def test_services_of_one_replica_are_in_different_zones() -> None:
 def test_a_document_is_guarded_in_zones_where_nobody_holds_it() -> None:
     rooms = zoned(a="x", b="x", c="y", d="y", e="z")
     zone = {room.node: room.zone for room in rooms}
-    assert sorted(zone[node] for node in guardians(rooms, 2, ["x"], "shop")) == ["y", "z"]
-    assert sorted(zone[node] for node in guardians(rooms, 9, [], "shop")[:3]) == ["x", "y", "z"]
-    assert guardians(rooms, -1, [], "shop") == []
+    assert sorted(zone[node] for node in choose_witnesses(rooms, 2, ["x"], "shop")) == ["y", "z"]
+    assert sorted(zone[node] for node in choose_witnesses(rooms, 9, [], "shop")[:3]) == ["x", "y", "z"]
+    assert choose_witnesses(rooms, -1, [], "shop") == []
 
 
 def test_many_documents_are_spread_over_all_nodes_that_could_guard_them() -> None:
     rooms = [AvailableResources(f"{number:032x}", free_containers=100 - number) for number in range(8)]
-    chosen = [node for number in range(100) for node in guardians(rooms, 2, [], f"deployment-{number}")]
+    chosen = [node for number in range(100) for node in choose_witnesses(rooms, 2, [], f"deployment-{number}")]
     assert all(12 <= chosen.count(room.node) <= 40 for room in rooms)
 
 

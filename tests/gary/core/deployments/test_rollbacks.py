@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gary.core.commands.updates import updates, warnings
-from gary.core.deployments.epochs import taken_along
+from gary.core.deployments.epochs import facts_to_copy
 from gary.core.deployments.state import Stage, State, UpdateStatus
 from gary.core.deployments.updates.rollbacks import rollback_plan
 from gary.identity import Generation, NodeId, next_clock
@@ -48,7 +48,7 @@ def side(node: NodeId, names: list[str]) -> State:
 def test_what_has_gone_back_on_either_side_is_back_when_they_meet(here: list[str], there: list[str]) -> None:
     one, other = side(A, here), side(B, there)
     met = decided(state(specs={**one.specs, **other.specs}, rollbacks=one.rollbacks + other.rollbacks), C)
-    assert {name for name in NAMES if met.services[name].image == "old"} == {*here, *there} == met.gone_back.keys()
+    assert {name for name in NAMES if met.services[name].image == "old"} == {*here, *there} == met.rolled_back.keys()
     assert {kept.replicas for kept in met.services.values()} == {2}
     assert rollback_plan(met, view(A)) is None
 
@@ -57,7 +57,7 @@ def test_what_has_gone_back_on_either_side_is_back_when_they_meet(here: list[str
 def test_a_later_deploy_that_knew_of_no_rollback_wins_even_with_a_slow_clock(names: list[str]) -> None:
     later, back = Generation(INSTANCE, next_clock(0.0, side(A, []).clock), A), side(B, names)
     met = decided(replace(back, specs={**back.specs, later: NEW}), B)
-    assert (met.effective, met.gone_back) == (later, {})
+    assert (met.effective, met.rolled_back) == (later, {})
 
 
 def test_others_go_back_only_if_who_saw_the_failure_is_gone() -> None:
@@ -75,14 +75,14 @@ def test_a_job_does_not_go_back_and_status_says_so() -> None:
 
 @pytest.mark.parametrize("stage", Stage)
 def test_the_next_epoch_has_the_spec_to_go_back_to_until_the_trial_is_over(stage: Stage) -> None:
-    before, after, trial = Copy(A), Copy(A), replace(failure(A, "web"), stage=stage)
+    before, after, status = Copy(A), Copy(A), replace(failure(A, "web"), stage=stage)
     draft = before.draft()
     draft.deploy(G1, OLD)
     draft.deploy(G2, NEW)
-    draft.try_out(trial)
+    draft.record_update_status(status)
     before.write(draft)
-    after.document.commit_all(taken_along(before.document, after.document))
-    assert (after.state.trials, G1 in after.state.specs) == ((trial,), stage is not Stage.OVER)
+    after.document.commit_all(facts_to_copy(before.document, after.document))
+    assert (after.state.trials, G1 in after.state.specs) == ((status,), stage is not Stage.OVER)
 
 
 @given(st.sampled_from([f"trials/{A}/web/1", f"rollbacks/{A}/web"]), st.binary(max_size=30))

@@ -20,9 +20,9 @@ from gary.core.trust.envelope import (
     BadEnvelope,
     SentCommand,
     SignedCommand,
-    open_order,
-    seal_order,
-    write_order,
+    open_command,
+    seal_command,
+    sign_command,
 )
 from gary.core.trust.keys import KeyPair, node_id_of, seal
 
@@ -30,7 +30,7 @@ OPERATOR, NODE, OTHER = KeyPair(b"o" * 32), KeyPair(b"n" * 32), KeyPair(b"x" * 3
 
 
 def written(operation: str = "status", **arguments: Any) -> SentCommand:
-    return write_order(
+    return sign_command(
         OPERATOR,
         NODE.public,
         deployment="d" * 32,
@@ -44,7 +44,7 @@ def written(operation: str = "status", **arguments: Any) -> SentCommand:
 
 
 def answering(writing: SentCommand, node: KeyPair = NODE) -> AnswerSealer:
-    return AnswerSealer(open_order(writing.envelope, NODE), node, os.urandom)
+    return AnswerSealer(open_command(writing.envelope, NODE), node, os.urandom)
 
 
 _json = st.recursive(
@@ -56,7 +56,7 @@ _json = st.recursive(
 
 @given(st.text(max_size=20), st.dictionaries(st.text(max_size=8), _json, max_size=4))
 def test_an_order_arrives_as_it_was_written(operation: str, arguments: Mapping[str, Any]) -> None:
-    order = open_order(written(operation, given=arguments).envelope, NODE)
+    order = open_command(written(operation, given=arguments).envelope, NODE)
     assert (order.operator, order.node, order.boot_epoch, order.at_s) == (
         OPERATOR.public,
         node_id_of(NODE.public),
@@ -69,7 +69,7 @@ def test_an_order_arrives_as_it_was_written(operation: str, arguments: Mapping[s
 def test_no_two_orders_are_alike() -> None:
     first, second = written(), written()
     assert first.envelope != second.envelope
-    assert open_order(first.envelope, NODE).id != open_order(second.envelope, NODE).id
+    assert open_command(first.envelope, NODE).id != open_command(second.envelope, NODE).id
 
 
 def test_an_envelope_shows_nothing_of_what_is_in_it_and_opens_for_its_node_alone() -> None:
@@ -78,7 +78,7 @@ def test_an_envelope_shows_nothing_of_what_is_in_it_and_opens_for_its_node_alone
     assert b"deploy" not in envelope
     assert OPERATOR.public not in envelope
     with pytest.raises(BadEnvelope):
-        open_order(envelope, OTHER)
+        open_command(envelope, OTHER)
 
 
 @given(st.integers(0, 10_000), st.integers(1, 255))
@@ -86,15 +86,15 @@ def test_an_envelope_that_was_changed_anywhere_is_none(place: int, change: int) 
     envelope = bytearray(written().envelope)
     envelope[place % len(envelope)] ^= change
     with pytest.raises(BadEnvelope):
-        open_order(bytes(envelope), NODE)
+        open_command(bytes(envelope), NODE)
 
 
 @given(st.binary(max_size=400))
 def test_any_bytes_are_no_envelope_and_no_answer(data: bytes) -> None:
     with pytest.raises(BadEnvelope):
-        open_order(data, NODE)
+        open_command(data, NODE)
     with pytest.raises(BadEnvelope):
-        open_order(seal(NODE.public, data, os.urandom), NODE)
+        open_command(seal(NODE.public, data, os.urandom), NODE)
     with pytest.raises(BadEnvelope):
         written().open(data)
 
@@ -108,7 +108,7 @@ def test_a_signed_order_with_anything_in_a_field_is_an_order_or_none(place: int,
     body = msgpack.packb(fields)
     signed = seal(NODE.public, OPERATOR.sign(b"gary order\0" + body) + body, os.urandom)
     try:
-        order = open_order(signed, NODE)
+        order = open_command(signed, NODE)
     except BadEnvelope:
         return
     assert isinstance(order, SignedCommand)
@@ -116,15 +116,15 @@ def test_a_signed_order_with_anything_in_a_field_is_an_order_or_none(place: int,
 
 
 def test_an_order_in_another_s_name_is_none() -> None:
-    order = replace(open_order(written().envelope, NODE), operator=OTHER.public)
+    order = replace(open_command(written().envelope, NODE), operator=OTHER.public)
     with pytest.raises(BadEnvelope, match="invalid signature"):
-        open_order(seal_order(order, NODE.public, OPERATOR, os.urandom), NODE)
+        open_command(seal_command(order, NODE.public, OPERATOR, os.urandom), NODE)
 
 
 def test_a_signature_of_something_else_is_no_order() -> None:
     body = msgpack.packb(_FIELDS)
     with pytest.raises(BadEnvelope, match="invalid signature"):
-        open_order(seal(NODE.public, OPERATOR.sign(body) + body, os.urandom), NODE)
+        open_command(seal(NODE.public, OPERATOR.sign(body) + body, os.urandom), NODE)
 
 
 def test_an_order_that_is_too_large_is_neither_written_nor_opened(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -133,13 +133,13 @@ def test_an_order_that_is_too_large_is_neither_written_nor_opened(monkeypatch: p
     with pytest.raises(BadEnvelope, match="the limit is 1000"):
         written("deploy", spec="x" * 2000)
     with pytest.raises(BadEnvelope, match="encrypted command is too large"):
-        open_order(large, NODE)
+        open_command(large, NODE)
 
 
 def test_what_is_no_key_is_nobody_s_address() -> None:
-    order = open_order(written().envelope, NODE)
+    order = open_command(written().envelope, NODE)
     with pytest.raises(BadEnvelope):
-        seal_order(order, b"short", OPERATOR, os.urandom)
+        seal_command(order, b"short", OPERATOR, os.urandom)
     with pytest.raises(BadEnvelope):
         AnswerSealer(replace(order, answers=b"short"), NODE, os.urandom)
 
@@ -165,7 +165,7 @@ def test_an_answer_of_another_node_is_refused() -> None:
 
 def test_an_answer_to_another_order_is_refused_even_with_the_same_key_for_answers() -> None:
     writing = written()
-    order = open_order(writing.envelope, NODE)
+    order = open_command(writing.envelope, NODE)
     elsewhere = AnswerSealer(replace(order, id=b"0" * 16), NODE, os.urandom)
     with pytest.raises(BadEnvelope, match="different command"):
         writing.open(elsewhere.seal({}, last=True))

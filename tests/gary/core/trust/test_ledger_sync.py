@@ -15,8 +15,8 @@ def test_a_statement_that_only_a_later_gary_can_read_comes_to_the_disks_of_all()
     first = cluster.hosts[0]
     assert first.agent is not None
     standing = first.agent.standing
-    assert standing.present_secret is not None
-    root, id = standing.present_secret.key, standing.ledger.cluster
+    assert standing.current_ca_key is not None
+    root, id = standing.current_ca_key.key, standing.ledger.cluster
     body = msgpack.packb(["of the future", 1])
     said = read(msgpack.packb([root.public, root.sign(b"gary statement 1\0" + id + body), body]), id)
     cluster.kill(first, with_host=False)

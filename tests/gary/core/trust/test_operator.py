@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from gary.core.client.operator import Operator
 from gary.core.trust.credentials import BadCredential, Credential, credential, read_credential, read_key
-from gary.core.trust.envelope import AnswerSealer, open_order
+from gary.core.trust.envelope import AnswerSealer, open_command
 from gary.core.trust.keys import KeyPair, node_id_of
 from gary.errors import CommandError, ErrorCode
 from gary.identity import pseudonym
@@ -43,7 +43,7 @@ class Node:
         return {"node": self.id, "key": self.key.public.hex(), "epoch": 1, "name": f"node-{self.id[:4]}"}
 
     def answer(self, envelope: bytes) -> list[Answer]:
-        order = open_order(envelope, self.key)
+        order = open_command(envelope, self.key)
         answers = AnswerSealer(order, self.key, os.urandom)
         self.done.append((order.operation, order.arguments))
         if order.operation == "hello":

@@ -15,7 +15,7 @@ from gary.core.trust.join_request import (
     InvalidJoinRequest,
     JoinRequest,
     Rejection,
-    apply,
+    create_join_request,
     decode,
     encode,
 )
@@ -28,8 +28,8 @@ from tests.gary.facts import A, B
 OURS, THEIRS = KeyPair(b"o" * 32), KeyPair(b"t" * 32)
 TOKEN = Token(b"c" * 16, A, ("10.0.0.1:7946", "[fd00::1]:7946"), B, 1_700_003_600, "<root>", "<guest>", b"n" * 32)
 MESSAGES: list[JoinRequest | Decision] = [
-    apply(OURS, b"tls public", "node-1", vouches=True),
-    apply(OURS, b"tls public", "node-1", vouches=False, vouched=THEIRS),
+    create_join_request(OURS, b"tls public", "node-1", vouches=True),
+    create_join_request(OURS, b"tls public", "node-1", vouches=False, vouched=THEIRS),
     Approval(b"c" * 16, b"s" * 32, Root(OURS.public, "<root>"), (b"one", b"two"), OURS.public, "<leaf>", b"sealed"),
     Rejection("the invitation is used up"),
 ]
@@ -98,20 +98,20 @@ def test_changed_bytes_are_another_message_or_none(message: JoinRequest | Decisi
 
 
 def test_an_application_is_genuine_only_if_the_node_s_own_key_has_signed_for_the_other() -> None:
-    good = apply(OURS, b"tls public", "node-1", vouches=True)
-    assert good.is_genuine
-    assert not JoinRequest(good.public, b"another", good.signature, True, "node-1").is_genuine
-    assert not JoinRequest(THEIRS.public, good.tls_public, good.signature, True, "node-1").is_genuine
+    good = create_join_request(OURS, b"tls public", "node-1", vouches=True)
+    assert good.is_signed_by_node
+    assert not JoinRequest(good.public, b"another", good.signature, True, "node-1").is_signed_by_node
+    assert not JoinRequest(THEIRS.public, good.tls_public, good.signature, True, "node-1").is_signed_by_node
 
 
 def test_who_had_vouched_can_show_it_and_nobody_else() -> None:
-    had = apply(OURS, b"tls public", "node-1", vouches=True, vouched=THEIRS)
+    had = create_join_request(OURS, b"tls public", "node-1", vouches=True, vouched=THEIRS)
     roots = (THEIRS.public, bytes(32))
-    assert had.has_vouched(roots)
-    assert not had.has_vouched([OURS.public])
-    assert not had.has_vouched([])
-    assert not apply(OURS, b"tls public", "node-1", vouches=True).has_vouched(roots)
+    assert had.holds_ca_key_of(roots)
+    assert not had.holds_ca_key_of([OURS.public])
+    assert not had.holds_ca_key_of([])
+    assert not create_join_request(OURS, b"tls public", "node-1", vouches=True).holds_ca_key_of(roots)
     borrowed = JoinRequest(THEIRS.public, b"x", b"", True, "n", had.vouched, had.proof)
-    assert not borrowed.has_vouched(roots)
+    assert not borrowed.holds_ca_key_of(roots)
     unproven = JoinRequest(OURS.public, b"x", b"", True, "n", THEIRS.public, b"")
-    assert not unproven.has_vouched(roots)
+    assert not unproven.holds_ca_key_of(roots)

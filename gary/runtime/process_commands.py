@@ -16,7 +16,7 @@ from typing import Final
 
 from gary.runtime.base import unread_reason
 from gary.runtime.errors import PortTaken, StartRefused
-from gary.runtime.linux import MARKER
+from gary.runtime.linux_processes import MARKER
 from gary.spec import Port, Service
 
 SHELL: Final = "/bin/sh"
@@ -76,7 +76,7 @@ def program_of(service: Service) -> Program:
     if service.unread:
         raise StartRefused(unread_reason(service))
     signal_number(service.stop_signal)
-    refused = unhonourable(service)
+    refused = unsupported_settings(service)
     if refused:
         raise StartRefused(f"the process runtime does not support {', '.join(refused)}")
     argv = (service.entrypoint or ()) + (service.command or ())
@@ -93,7 +93,7 @@ def program_of(service: Service) -> Program:
     return Program((found, *argv[1:]), directory, as_user, environment)
 
 
-def unhonourable(service: Service) -> list[str]:
+def unsupported_settings(service: Service) -> list[str]:
     """List the service's Compose settings that a plain process cannot support, worded for an error message."""
     limits = service.resources
     fixed = all(port.host == port.container for port in service.ports)

@@ -60,11 +60,11 @@ def is_choosy(service: Service) -> bool:
     return any(
         mount.is_external or mount.driver or mount.options or (mount.type is MountType.BIND and _is_data(mount))
         for mount in service.mounts
-        if not is_seeded(service, mount)
+        if not has_initial_contents(service, mount)
     )
 
 
-def is_on_network(mount: Mount) -> bool:
+def is_network_volume(mount: Mount) -> bool:
     """Whether the mount is an NFS or SMB volume, which has the same contents on every host."""
     return not mount.driver and dict(mount.options).get("type") in ("nfs", "nfs4", "cifs", "smb3")
 
@@ -77,19 +77,19 @@ def source_of(mount: Mount) -> str:
     return mount.external_name or mount.source
 
 
-def is_seeded(service: Service, mount: Mount) -> bool:
+def has_initial_contents(service: Service, mount: Mount) -> bool:
     """Whether ``mount`` is a writable relative bind mount whose initial contents are uploaded by the deploy."""
     return (
         bool(mount.beside) and not mount.read_only and _is_data(mount) and mount.source not in service.same_everywhere
     )
 
 
-def tail_of(mount: Mount) -> str:
+def relative_path_suffix(mount: Mount) -> str:
     """Return the part of a relative bind mount's path that is the same in every checkout: ``/data`` for ``../data``."""
     return "".join(f"/{name}" for name in mount.beside.split("/") if name not in (".", ".."))
 
 
-def lies_in(path: str, other: str) -> bool:
+def is_within(path: str, other: str) -> bool:
     """Whether ``path`` is equal to the path ``other`` or inside that directory."""
     return path == other or path.startswith(other.rstrip("/") + "/")
 
@@ -123,7 +123,7 @@ def sharing(spec: Spec) -> dict[str, frozenset[str]]:
     among_replicas = {service.name for service in spec.services if service.share_data}
     relative = {mount.source for service in spec.services for mount in service.mounts if mount.beside} & users.keys()
     for outer in sorted(relative & writers.keys()):
-        users[outer].update(*(users[inner] for inner in relative if lies_in(inner, outer)))
+        users[outer].update(*(users[inner] for inner in relative if is_within(inner, outer)))
     groups = [users[source] for source in sorted(writers) if len(users[source]) > 1 or users[source] & among_replicas]
     replicated = {service.name for service in spec.services if service.mode is Mode.REPLICATED}
     groups += [pair for service in spec.services if (pair := {service.name, service.network_of}) <= replicated]

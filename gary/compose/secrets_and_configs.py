@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from gary.compose import keys, values
-from gary.compose.errors import Place, Problems, Wrong
+from gary.compose.errors import InvalidValue, Place, Problems
 from gary.compose.interpolation import Lookup
-from gary.compose.readers import host_path, is_null, parsed, table, text, texts
+from gary.compose.readers import host_path, is_null, parsed, read_list, table, text
 from gary.compose.tree import Entry, Node, Table, Text, under
 from gary.spec import File, FileKind, Mount
 from gary.spec.external import NAME, NAME_RULE
@@ -61,23 +61,23 @@ def _declared(
 ) -> Declared:
     _name(Text(entry.place, name), FILE_NAME, FILE_NAME_RULE)
     scope = keys.SECRET if kind is FileKind.SECRET else keys.CONFIG
-    entries = keys.honoured(entry.value, scope, problems) if isinstance(entry.value, Table) else {}
+    entries = keys.supported_entries(entry.value, scope, problems) if isinstance(entry.value, Table) else {}
     given = [key for key in _SOURCES if key in entries]
     if given[1:]:
-        raise Wrong(entries[given[1]].place, f"cannot be combined with {given[0]}", "Remove one of the two")
+        raise InvalidValue(entries[given[1]].place, f"cannot be combined with {given[0]}", "Remove one of the two")
     external = under(entry.value, "external")
     if external is not None and (isinstance(external, Table) or parsed(values.flag)(external)):
         own = under(external, "name") or under(entry.value, "name") or Text(entry.place, name)
         return Declared(entry.place, external=_name(own, NAME, NAME_RULE))
     if not given:
-        raise Wrong(
+        raise InvalidValue(
             entry.place, "the secret or config has no source for its value", f"Add {', '.join(_SOURCES)} or external"
         )
     node = entries[given[0]].value
     if "content" in given:
         return Declared(node.place, value=text(node))
     if not text(node):
-        raise Wrong(node.place, "must not be empty", "Name the file" if "file" in given else "Name the variable")
+        raise InvalidValue(node.place, "must not be empty", "Name the file" if "file" in given else "Name the variable")
     if "file" in given:
         return Declared(node.place, path=host_path(text(node), directory, node.place))
     value = lookups[node.place.file](text(node))
@@ -87,7 +87,7 @@ def _declared(
 
 def _name(node: Node, pattern: re.Pattern[str], rule: str) -> str:
     if not pattern.fullmatch(text(node)):
-        raise Wrong(node.place, f"invalid name: expected {rule}", "Choose another name")
+        raise InvalidValue(node.place, f"invalid name: expected {rule}", "Choose another name")
     return text(node)
 
 
@@ -102,7 +102,7 @@ def read_files(
     def written() -> Iterator[File]:
         for kind in (FileKind.CONFIG, FileKind.SECRET):
             if f"{kind}s" in entries:
-                each = partial(texts, problems=problems, read=partial(_file, kind, declarations, problems))
+                each = partial(read_list, problems=problems, read=partial(_file, kind, declarations, problems))
                 yield from problems.read(each, entries[f"{kind}s"].value, ())
 
     found = {file.target: file for file in written()}
@@ -112,18 +112,22 @@ def read_files(
 
 
 def reference(kind: FileKind, declarations: Declarations, problems: Problems, node: Node) -> tuple[str, str]:
-    """Return the name and the target of one item in a service's ``secrets`` or ``configs`` list. Raises ``Wrong``."""
+    """Return the name and the target of one item in a service's ``secrets`` or ``configs`` list. Raises
+    ``InvalidValue``.
+    """
     options = (
-        keys.honoured(node, keys.FILE, problems) if isinstance(node, Table) else {"source": Entry(node.place, node)}
+        keys.supported_entries(node, keys.FILE, problems)
+        if isinstance(node, Table)
+        else {"source": Entry(node.place, node)}
     )
     if "source" not in options:
-        raise Wrong(node.place, "missing required key source", f"Add source, with the name of a {kind}")
+        raise InvalidValue(node.place, "missing required key source", f"Add source, with the name of a {kind}")
     name = text(options["source"].value)
     if (kind, name) not in declarations:
         # Do not quote the name in the error: users write NAME=VALUE here by mistake, and the value may be a secret.
         known = ", ".join(declared_name for declared_kind, declared_name in declarations if declared_kind is kind)[:200]
         hint = f"Declare it in the top-level {kind}s section" + (f", which has {known}" if known else "")
-        raise Wrong(options["source"].value.place, f"refers to an undeclared {kind}", hint)
+        raise InvalidValue(options["source"].value.place, f"refers to an undeclared {kind}", hint)
     return name, (text(options["target"].value) if "target" in options else "") or name
 
 
@@ -131,7 +135,7 @@ def _file(kind: FileKind, declarations: Declarations, problems: Problems, node: 
     name, target = reference(kind, declarations, problems, node)
     target = "/" + posixpath.normpath(posixpath.join(_DIRECTORIES[kind], target)).lstrip("/")
     if target in _DIRECTORIES.values():
-        raise Wrong(
+        raise InvalidValue(
             node.place, f"invalid target {target}: it is a directory", "Use the path of a file in that directory"
         )
     owner = parsed(lambda written: values.integer(written or "0", 0, OWNER_MAX))
@@ -152,5 +156,7 @@ def _mode(node: Node) -> int:
     if node.is_bare and re.fullmatch(r"[1-9][0-9]{0,2}", written) and int(written) <= FILE_MODE_MAX:
         return int(written)
     if not re.fullmatch(r"(?:0o?)?0?[0-7]{1,3}", written):
-        raise Wrong(node.place, f"invalid mode {written[:64]!r}: expected permissions from 0000 to 0777, such as 0440")
+        raise InvalidValue(
+            node.place, f"invalid mode {written[:64]!r}: expected permissions from 0000 to 0777, such as 0440"
+        )
     return int(written, 8)

@@ -20,7 +20,7 @@ def outline(path: Path) -> str:
     return json.dumps({"spec": to_json(without_values(application.spec)), "built": built})
 
 
-def in_outline(name: str, text: str) -> tuple[Spec, list[str]]:
+def parse_outline(name: str, text: str) -> tuple[Spec, list[str]]:
     """Parse the outline of a Compose file into its spec and the images that it builds. Raises ``ValueError``."""
     try:
         recorded = json.loads(text)

@@ -123,7 +123,7 @@ def _inheritable() -> list[int]:
     return found
 
 
-async def ended(process: Identity) -> None:
+async def wait_for_exit(process: Identity) -> None:
     """Wait until the process exits. Return immediately if it has already exited."""
     try:
         descriptor = pidfd_open(process.pid)

@@ -54,7 +54,7 @@ class Tunnel:
                 return [f"the kernel has no WireGuard, and wireguard-go needs {_TUN_DEVICE}: run 'modprobe tun'"]
         return ()
 
-    async def make(self) -> None:
+    async def create(self) -> None:
         """Create the WireGuard device and move it into the router's namespace. Raises ``NetworkFailed``."""
         if self.name not in host_links():  # It exists if an agent exited between these two steps.
             try:
@@ -63,7 +63,7 @@ class Tunnel:
                 await self._start_wireguard_go(failure)
         await run("ip", "link", "set", "dev", self.name, "netns", self._namespace.name)
 
-    async def tell(self, peers: Sequence[Peer]) -> None:
+    async def set_peers(self, peers: Sequence[Peer]) -> None:
         """Replace the WireGuard peer list with ``peers``, keeping open sessions. Raises ``NetworkFailed``."""
         rows = await self._dump()
         text = configuration(self._settings, peers, connected(rows[1:], time.time()))

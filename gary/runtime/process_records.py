@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from gary.filesystem import exists
 from gary.runtime.base import Health, Labels, StartRequest
-from gary.runtime.linux import Identity
+from gary.runtime.linux_processes import Identity
 from gary.spec import Service, Spec, SpecError, from_json, from_stored_json, to_json
 
 _log = logging.getLogger(__name__)
@@ -92,7 +92,7 @@ class Record:
         except (KeyError, TypeError, ValueError, OSError) as error:
             raise CorruptRecordError(f"process.json: {error!r}") from error
 
-    def write_down(self, run: Run) -> None:
+    def save_run(self, run: Run) -> None:
         body = {
             "pid": run.process.pid,
             "started_ticks": run.process.started_ticks,
@@ -103,7 +103,7 @@ class Record:
         }
         _replace(self.path / "process.json", json.dumps(body))
 
-    def forget_run(self) -> None:
+    def clear_run(self) -> None:
         """Delete the previous run's process, exit code and health files before a restart. The logs are kept."""
         for name in ("process.json", "exit", "health"):
             self.path.joinpath(name).unlink(missing_ok=True)

@@ -27,10 +27,10 @@ from gary.core.deployments.assignment import (
     resilience,
     wanted_slots,
 )
-from gary.core.deployments.assignment import keeping as keeping_of
+from gary.core.deployments.assignment import assignment_of as keeping_of
 from gary.core.deployments.cluster_view import ClusterView
 from gary.core.deployments.home_nodes import home_of
-from gary.core.deployments.network_services import guest_applications
+from gary.core.deployments.network_services import attached_applications
 from gary.core.deployments.restart_backoff import RestartState
 from gary.core.deployments.state import Promise, PromiseState, Role, State
 from gary.identity import Generation, NodeId, Slot, service_of
@@ -41,7 +41,7 @@ from gary.spec.external import PREFIX
 
 Naming = Callable[[NodeId], str]
 KEPT, NOT_KEPT, UNKNOWN = "kept", "not kept", "unknown"
-UNKEPT_LISTED_MAX = 20
+UNASSIGNED_LISTED_MAX = 20
 
 
 def stamp(generation: Generation) -> str:
@@ -49,8 +49,8 @@ def stamp(generation: Generation) -> str:
     return f"{generation.clock}-{generation.author}"  # The instance ID is omitted: it is secret.
 
 
-def briefly(situation: Mapping[Slot, SlotAssignment]) -> dict[Slot, SlotAssignment]:
-    """Return ``situation`` with at most ``UNKEPT_LISTED_MAX`` unassigned slots per service, for brief output.
+def limit_unassigned(situation: Mapping[Slot, SlotAssignment]) -> dict[Slot, SlotAssignment]:
+    """Return ``situation`` with at most ``UNASSIGNED_LISTED_MAX`` unassigned slots per service, for brief output.
 
     Slots that are waiting for an unreachable host are always included.
     """
@@ -59,7 +59,7 @@ def briefly(situation: Mapping[Slot, SlotAssignment]) -> dict[Slot, SlotAssignme
     for slot, assignment in situation.items():
         if assignment.holder is None and not assignment.held:
             unassigned[service_of(slot)] += 1
-            if unassigned[service_of(slot)] > UNKEPT_LISTED_MAX:
+            if unassigned[service_of(slot)] > UNASSIGNED_LISTED_MAX:
                 continue
         found[slot] = assignment
     return found
@@ -111,7 +111,7 @@ def report(
                     for port in container.ports
                 ],
             }
-            for container in updates.promised_first(state, view.node, containers)
+            for container in updates.current_container_first(state, view.node, containers)
         ],
         "restarts": {
             slot: restart_state.restarts for slot, restart_state in restart_states.items() if restart_state.restarts
@@ -155,7 +155,7 @@ _REPORT: Json = {
 """The schema of a status report: the fields that are read, with their types. ``...`` matches any key."""
 
 
-def reported(report: object, fields: Json = _REPORT) -> Json:
+def validate_report(report: object, fields: Json = _REPORT) -> Json:
     """Validate a report from another node against ``fields``. Return the known fields, or ``{}`` if it is malformed."""
     try:
         return dict(_validate(report, fields))
@@ -177,8 +177,8 @@ def _validate(data: Any, schema: Any) -> Any:
     return data
 
 
-def is_whole(state: State, view: ClusterView) -> bool:
-    """Whether the deployment has converged, which the API calls ``whole``.
+def is_converged(state: State, view: ClusterView) -> bool:
+    """Whether the deployment has converged, which the API calls ``non_negative_integer``.
 
     Every desired replica runs exactly once, is healthy and is up to date. There are no extra replicas, all jobs and
     updates have completed, and enough members store the document.
@@ -186,7 +186,7 @@ def is_whole(state: State, view: ClusterView) -> bool:
     wanted, to_complete = dict.fromkeys(wanted_slots(state, view)), jobs.names(state)
     for slot in wanted:
         live = live_promises(state, view, slot)
-        if not live and jobs.needs_no_keeper(state, keeping_of(state, view, slot)):
+        if not live and jobs.is_completed_and_unassigned(state, keeping_of(state, view, slot)):
             continue
         if (
             len(live) != 1
@@ -200,20 +200,22 @@ def is_whole(state: State, view: ClusterView) -> bool:
         p.node in view.alive and p.slot not in wanted for p in state.promises if p.state is not PromiseState.WITHDRAWN
     )
     return (
-        not surplus and not updates.on_trial(state, view) and len(live_members(state, view)) >= resilience(state, view)
+        not surplus
+        and not updates.services_being_updated(state, view)
+        and len(live_members(state, view)) >= resilience(state, view)
     )
 
 
 def condition(state: State, view: ClusterView) -> str:
     """Return the deployment's overall state.
 
-    It is ``whole`` if it has converged, ``degraded`` if a replica is unassigned or failing, and otherwise
-    ``converging``.
+    It is ``non_negative_integer`` if it has converged, ``degraded`` if a replica is unassigned or failing, and
+    otherwise ``converging``.
     """
-    if is_whole(state, view):
+    if is_converged(state, view):
         return "whole"
     for assignment in current_assignments(state, view).values():
-        if jobs.needs_no_keeper(state, assignment):
+        if jobs.is_completed_and_unassigned(state, assignment):
             continue
         if assignment.holder is None or assignment.holder.state is PromiseState.FAILING:
             return "degraded"
@@ -225,11 +227,11 @@ def healthy_slots(state: State, view: ClusterView) -> list[Slot]:
         slot
         for slot, assignment in current_assignments(state, view).items()
         if (assignment.holder is not None and is_believed_healthy(assignment.holder, view))
-        or jobs.needs_no_keeper(state, assignment)
+        or jobs.is_completed_and_unassigned(state, assignment)
     ]
 
 
-def present_guests(state: State, view: ClusterView) -> list[SharedEndpoint]:
+def attached_containers(state: State, view: ClusterView) -> list[SharedEndpoint]:
     """Return the containers attached to a shared network, except those on hosts that are down or have left."""
     present = {*view.alive, *view.awaited}
     return [endpoint for endpoint in state.guests if endpoint.node in present and not state.is_gone(endpoint.node)]
@@ -239,7 +241,7 @@ def network(state: State, view: ClusterView, names: Naming) -> Json:
     """Return the ``network`` status field of a shared network, or an empty dict for any other deployment."""
     if not state.is_network:
         return {}
-    addresses, applications = state.allocation.addresses(DEFAULT_NETWORK), guest_applications(state)
+    addresses, applications = state.allocation.addresses(DEFAULT_NETWORK), attached_applications(state)
     containers = [
         {
             "application": applications.get(guest.application_id),
@@ -249,14 +251,14 @@ def network(state: State, view: ClusterView, names: Naming) -> Json:
             "node_name": names(guest.node),
             "healthy": guest.is_healthy,
         }
-        for guest in present_guests(state, view)
+        for guest in attached_containers(state, view)
     ]
     return {"network": {"internal": is_internal(state, DEFAULT_NETWORK), "containers": containers}}
 
 
 def users(state: State, view: ClusterView) -> list[Json]:
     """Return the applications that use an external secret. ``current`` is true if one has the latest value."""
-    guests = present_guests(state, view)
+    guests = attached_containers(state, view)
     behind = {guest.service for guest in guests if not guest.is_healthy and guest.node in view.alive}
     return [{"id": id, "current": id not in behind} for id in sorted({guest.service for guest in guests})]
 
@@ -302,14 +304,14 @@ def status(
     With ``is_brief``, some unassigned slots are omitted, and ``unlisted`` counts them per service.
     """
     assert state.effective is not None
-    names = remembering(state, names)
-    situation = briefly(current_assignments(state, view)) if is_brief else assignments(state, view)
+    names = with_last_known_names(state, names)
+    situation = limit_unassigned(current_assignments(state, view)) if is_brief else assignments(state, view)
     wanted = Counter(map(service_of, wanted_slots(state, view)))
     unlisted = wanted - Counter(map(service_of, situation))
     holders = [assignment.holder for assignment in situation.values() if assignment.holder is not None]
     healthy = Counter(service_of(holder.slot) for holder in holders if is_believed_healthy(holder, view))
     updated = Counter(service_of(holder.slot) for holder in holders if state.is_current(holder))
-    done = {slot for slot, assignment in situation.items() if jobs.needs_no_keeper(state, assignment)}
+    done = {slot for slot, assignment in situation.items() if jobs.is_completed_and_unassigned(state, assignment)}
     healthy.update(map(service_of, done))
     updated.update(map(service_of, done))
     counted = (
@@ -360,7 +362,7 @@ def status(
             key=lambda failure: -failure.get("at", 0.0),
         ),
         "updates": updates.updates(state, view),
-        "rolled_back_from": next((stamp(rollback.origin) for rollback in state.gone_back.values()), None),
+        "rolled_back_from": next((stamp(rollback.origin) for rollback in state.rolled_back.values()), None),
         "unlisted": dict(unlisted),
         "ingress": [
             {"service": service.name, "port": port.host, "protocol": port.protocol, "entries": bool(service.entries)}
@@ -410,7 +412,7 @@ def _role(state: State, node: NodeId) -> str:
     return "runner" if state.runs_on(node) else "witness"
 
 
-def remembering(state: State, names: Naming) -> Naming:
+def with_last_known_names(state: State, names: Naming) -> Naming:
     """Wrap the node name lookup ``names`` to fall back to the last known name of a lost host that has data."""
     hosts = {home.node: home.host for home in state.homes}
 
@@ -456,7 +458,7 @@ def data(state: State, names: Naming, reports: Mapping[NodeId, Json]) -> list[Js
         service = state.service(slot)
         if not node or service is None:
             continue
-        stated = state.at_home.get(slot)
+        stated = state.home_by_slot.get(slot)
         sizes = reports.get(node, {}).get("sizes", {})
         for source in specs.sources(service) if stated is None else stated.sources:
             place = {"node": node, "node_name": names(node), "size_bytes": sizes.get(source)}
@@ -493,7 +495,7 @@ def _slot_row(
         "node": None,
         "node_name": None,
         "generation": None,
-        "current": jobs.needs_no_keeper(state, assignment),
+        "current": jobs.is_completed_and_unassigned(state, assignment),
         "reason": f"last ran on {', '.join(names(node) for node in assignment.lost)}" if assignment.lost else "",
         "reason_code": (ReasonCode.OTHER if assignment.lost else ReasonCode.NONE).value,
         "restarts": 0,
@@ -509,11 +511,11 @@ def _node_errors(state: State, promise: Promise, report: Json) -> list[str]:
     return [
         error
         for error in report.get("trouble", "").split("; ")
-        if not (is_process and error == engine_trouble("docker"))
+        if not (is_process and error == engine_down_message("docker"))
     ]
 
 
-def engine_trouble(runtime: str) -> str:
+def engine_down_message(runtime: str) -> str:
     return frozen_text.ENGINE_DOWN.format(runtime=runtime)
 
 

@@ -1,6 +1,7 @@
 """Wait for a deployment to converge after ``gary deploy``: poll its status, show progress, and time out.
 
-``wait_until_whole`` polls the status, ``Watch`` decides whether to keep waiting, and a ``ProgressView`` displays it.
+``wait_until_converged`` polls the status, ``DeployWatch`` decides whether to keep waiting, and a ``ProgressView``
+displays it.
 """
 
 from __future__ import annotations
@@ -10,9 +11,9 @@ from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, Protocol
 
-from gary.cli import failures, updates
+from gary.cli import failed_container_logs, update_status
 from gary.cli.client import Answer, Client, brief_status
-from gary.cli.exits import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, NotConverged
+from gary.cli.exit_codes import TRANSIENT_ERRORS, AgentUnreachable, JobFailed, NotConverged
 from gary.cli.output.cells import reason_cell
 from gary.cli.output.deploy_progress import progress_page, service_summaries
 from gary.cli.output.networks import network_warnings
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
     from rich.console import Console
 
 POLL_INTERVAL_S = 0.2
-SETTLE_S = 15.0
+STALL_TIMEOUT_S = 15.0
 """A deploy counts as stuck when nothing has changed for this long and nothing is in progress.
 
 This is longer than one round of finding nodes for replicas, and short enough for a user to wait.
@@ -46,7 +47,7 @@ class Progress(StrEnum):
     REPLACED = "replaced"
 
 
-class Watch:
+class DeployWatch:
     """Decides from successive statuses whether a deploy has converged, failed, stalled or timed out.
 
     ``generation`` is the version number of the deploy. Two concurrent deploys can get the same number, so ``stamp``
@@ -76,12 +77,12 @@ class Watch:
             self._snapshot, self.unchanged_since = snapshot, now
         if now >= self._deadline:
             return Progress.LATE
-        return Progress.STUCK if now - self.unchanged_since >= SETTLE_S else Progress.GOING_ON
+        return Progress.STUCK if now - self.unchanged_since >= STALL_TIMEOUT_S else Progress.GOING_ON
 
     def is_awaited(self, status: Answer) -> bool:
         """Whether ``status`` describes the deploy that is being waited for, or the rollback of that deploy."""
         if self._stamp and status.get("stamp"):
-            return status["stamp"] == self._stamp or updates.was_rolled_back(status, self._stamp)
+            return status["stamp"] == self._stamp or update_status.was_rolled_back(status, self._stamp)
         return status.get("generation") == self._generation
 
     def is_later(self, generation: object) -> bool:
@@ -104,7 +105,7 @@ def transferred_bytes(status: Answer) -> list[object]:
 
 def _is_settled(status: Answer) -> bool:
     """Whether nothing is in progress, so that no replica will change its state without an outside event."""
-    if updates.are_in_progress(status):
+    if update_status.are_in_progress(status):
         return False
     slots = status.get("slots", ())
     if any(reason_code(slot) == ReasonCode.WAITING_FOR_CONTENT for slot in slots):
@@ -171,7 +172,7 @@ class ProgressTable:
         self._live.stop()
 
 
-def wait_until_whole(
+def wait_until_converged(
     client: Client,
     app: str,
     generation: object,
@@ -188,7 +189,7 @@ def wait_until_whole(
     unavailable, raises that error instead.
     """
     started = clock()
-    watch = Watch(generation, timeout_s, started, stamp)
+    watch = DeployWatch(generation, timeout_s, started, stamp)
     view: ProgressView = ProgressTable(stderr_console()) if stderr_is_terminal() else ProgressLines()
     try:
         while True:
@@ -197,7 +198,7 @@ def wait_until_whole(
             if status is not None:
                 view.update(status)
             progress = watch.judge(status, clock())
-            if status is not None and progress is Progress.WHOLE and not updates.was_rolled_back(status, stamp):
+            if status is not None and progress is Progress.WHOLE and not update_status.was_rolled_back(status, stamp):
                 return status
             unchanged_s = clock() - watch.unchanged_since
             is_agent_down = isinstance(answer, AgentUnreachable) and unchanged_s >= AGENT_DOWN_TIMEOUT_S
@@ -208,11 +209,13 @@ def wait_until_whole(
         view.close()
     if isinstance(answer, GaryError):
         raise status_unavailable_error(app, answer, unchanged_s)
-    if updates.was_rolled_back(answer, stamp):
-        raise NotConverged(updates.rollback_message(app, answer, failures.evidence(client, app, answer)))
+    if update_status.was_rolled_back(answer, stamp):
+        raise NotConverged(
+            update_status.rollback_message(app, answer, failed_container_logs.evidence(client, app, answer))
+        )
     if not watch.is_awaited(answer):
         raise NotConverged(_superseded_message(app, generation, answer, progress))
-    waited_s, evidence = clock() - started, failures.evidence(client, app, answer)
+    waited_s, evidence = clock() - started, failed_container_logs.evidence(client, app, answer)
     raise _not_converged_error(answer, _not_converged_message(app, answer, progress, waited_s, rollback_plan, evidence))
 
 
@@ -260,10 +263,10 @@ def _not_converged_message(
     app: str, status: Answer, progress: Progress, waited_s: float, rollback_plan: str, evidence: Sequence[str]
 ) -> str:
     is_stuck = progress is Progress.STUCK
-    why = f"nothing has changed for {SETTLE_S:.0f} s" if is_stuck else f"timed out after {waited_s:.0f} s"
+    why = f"nothing has changed for {STALL_TIMEOUT_S:.0f} s" if is_stuck else f"timed out after {waited_s:.0f} s"
     if progress is Progress.JOB_FAILED:
         why = f"job {_jobs(status, 'failed')[0].get('slot')} failed"
-    details = [f"  {line}" for line in (*updates.lines(status), *problem_lines(status))]
+    details = [f"  {line}" for line in (*update_status.lines(status), *problem_lines(status))]
     details += ["Running replicas:", *(f"  {line}" for line in service_summaries(status)), *network_warnings(status)]
     lines = [f"{app} did not converge: {why}.", *map(wrap_line, details), *evidence]
     failing = [
