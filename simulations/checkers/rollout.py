@@ -122,9 +122,8 @@ def _tolerated_failures(state: State, service: Service, down: Sequence[Slot]) ->
         service.replicas,
         sum(service_of(slot) == service.name for slot in state.by_slot if active_promises(state, slot)),
     )
-    return (
-        failed if update.failure_action is FailureAction.CONTINUE or failed / slots <= update.failure_ratio_max else 0
-    )
+    is_tolerated = failed / max(1, slots) <= update.failure_ratio_max
+    return failed if is_tolerated or update.failure_action is FailureAction.CONTINUE else 0
 
 
 def _is_up(container: Container) -> bool:
