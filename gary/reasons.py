@@ -83,16 +83,6 @@ def exited(exit_code: int | None, detail: str = "") -> str:
     return frozen_text.EXITED + code + (f": {detail}" if detail else "")
 
 
-def health_check_failed(output: str) -> str:
-    """Return the reason that a runtime reports for an unhealthy container."""
-    return frozen_text.HEALTH_CHECK_FAILED + (f": {output}" if output else "")
-
-
-def health_check_output(reason: str) -> str:
-    """Return the check's output from a reason made by ``health_check_failed``."""
-    return reason.removeprefix(frozen_text.HEALTH_CHECK_FAILED).removeprefix(": ")
-
-
 def waiting_for(awaited: str) -> str:
     """Return the stored reason for a start that waits. ``awaited`` begins with a slot or a kind of content."""
     return frozen_text.WAITING + awaited

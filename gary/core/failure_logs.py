@@ -19,8 +19,7 @@ from gary.core.effects import ReadLogs, StopLogs
 from gary.core.engines import Engines
 from gary.core.write_queue import WriteQueue
 from gary.identity import DeploymentId, Slot
-from gary.reasons import health_check_output
-from gary.runtime.base import Container, ContainerState
+from gary.runtime.base import Container, ContainerState, health_check_output
 
 LINES_MAX = 100
 SIZE_BYTES_MAX = 16 * 1024

@@ -16,12 +16,23 @@ from enum import StrEnum
 from importlib.metadata import entry_points
 from typing import Protocol, runtime_checkable
 
+from gary.frozen_text import HEALTH_CHECK_FAILED
 from gary.runtime.errors import RegistryTrouble as RegistryTrouble
 from gary.runtime.errors import UnknownRuntime
 from gary.spec import Mount, Service
 
 ENTRY_POINT_GROUP = "gary.runtimes"
 NO_FILES = "cannot mount secrets or configs: the container engine is on another machine; run the agent on that machine"
+
+
+def health_check_failed(output: str) -> str:
+    """Return the reason that a runtime reports for an unhealthy container."""
+    return HEALTH_CHECK_FAILED + (f": {output}" if output else "")
+
+
+def health_check_output(reason: str) -> str:
+    """Return the check's output from a reason made by ``health_check_failed``."""
+    return reason.removeprefix(HEALTH_CHECK_FAILED).removeprefix(": ")
 
 
 class ContainerState(StrEnum):

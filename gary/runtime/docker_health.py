@@ -6,8 +6,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final
 
-from gary.reasons import health_check_failed
-from gary.runtime.base import Health
+from gary.runtime.base import Health, health_check_failed
 
 RETRIES_DEFAULT: Final = 3
 OUTPUT_CHARACTERS_MAX: Final = 500

@@ -15,7 +15,6 @@ from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from gary.reasons import health_check_failed
 from gary.runtime.base import (
     Capacity,
     Container,
@@ -24,6 +23,7 @@ from gary.runtime.base import (
     LogChunk,
     PublishedPort,
     StartRequest,
+    health_check_failed,
     volume_name,
 )
 from gary.runtime.errors import ContainerMissing, EngineUnavailable, ImageMissing, NameTaken, PortTaken, StartRefused

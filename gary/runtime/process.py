@@ -22,9 +22,17 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from gary.reasons import health_check_failed
 from gary.runtime import health, linux_processes, logfiles
-from gary.runtime.base import Capacity, Container, ContainerState, Health, LogChunk, PublishedPort, StartRequest
+from gary.runtime.base import (
+    Capacity,
+    Container,
+    ContainerState,
+    Health,
+    LogChunk,
+    PublishedPort,
+    StartRequest,
+    health_check_failed,
+)
 from gary.runtime.errors import ContainerMissing, EngineUnavailable, NameTaken, PortTaken, StartRefused, StopFailed
 from gary.runtime.host import listening_ports, memory_bytes
 from gary.runtime.process_commands import Program, check_ports, program_of, signal_number
