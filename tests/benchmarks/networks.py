@@ -121,7 +121,7 @@ class PrivateGary(Gary):
         return self._said_at_s(cluster, "healthy", f"{name}/")
 
     def dead_at_s(self, cluster: Cluster, host: Host) -> float:
-        return self._said_at_s(cluster, f"{host.name} is dead")
+        return self._said_at_s(cluster, f"node {host.name} is dead")
 
     def container(self, host: Host, name: str) -> str:
         return _only(host, f"service={name}")

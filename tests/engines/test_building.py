@@ -111,8 +111,8 @@ def test_without_buildx_what_is_built_runs_on_all_hosts_and_what_cannot_be_chang
     plugin.symlink_to(shutil.which("false") or "false")
     project = Project("classic", first, tmp_path)
     assert "classic-web would be built" in project.deploy("one", "--dry-run")
-    assert "has not made the image" in project.deploy("one", "--no-build", ends_with=2)
-    assert "is for linux/s390x, and the nodes run" in project.deploy("one", platforms=["linux/s390x"], ends_with=2)
+    assert "the image classic-web has not been built yet" in project.deploy("one", "--no-build", ends_with=2)
+    assert "targets linux/s390x, but the nodes run" in project.deploy("one", platforms=["linux/s390x"], ends_with=2)
 
     assert "Step 1/4" in project.deploy("one", "-d", dockerfile_inline=DOCKERFILE.replace("$", "$$"))
     (image,) = first.agent.gary("status", "classic")["images"]

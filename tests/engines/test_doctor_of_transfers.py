@@ -24,7 +24,9 @@ def test_the_doctor_tells_a_firewall_from_a_courier_that_is_idle(hosts: Cluster)
 
     second.machine.run(["iptables", "-w", "-I", *RULE])
     try:
-        hosts.eventually(lambda: says("warning", f":{PORT + 2}: no answer", "content_port"), PATIENCE_S, "it warns")
+        hosts.eventually(
+            lambda: says("warning", f":{PORT + 2}: connection timed out", "content_port"), PATIENCE_S, "it warns"
+        )
     finally:
         second.machine.run(["iptables", "-w", "-D", *RULE])
     hosts.eventually(lambda: says("ok"), PATIENCE_S, "it finds the way open")

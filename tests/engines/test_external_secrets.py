@@ -26,15 +26,15 @@ def test_the_containers_of_two_applications_follow_an_external_secret(hosts: Clu
         return [host.docker("exec", id, "cat", "/run/secrets/key") for host, id in running] == [value] * 3
 
     assert "gary secret set API.key < FILE" in first.agent.run("deploy", str(hosts.write(shop))).talk
-    assert "made" in put("hunter2")
+    assert "created secret API.key" in put("hunter2")
     hosts.deploy(first, shop)
     hosts.deploy(first, blog)
     assert all_have("hunter2")
-    assert "that value already" in put("hunter2")
-    assert "used by 2 applications" in first.agent.run("secret", "rm", "API.key").talk
+    assert "already has this value" in put("hunter2")
+    assert "in use by 2 applications" in first.agent.run("secret", "rm", "API.key").talk
 
     before, largest = {one.id for one in hosts.placed()}, "x" * VALUE_BYTES_MAX
-    assert "changed" in put(largest)
+    assert "updated secret API.key" in put(largest)
 
     def are_replaced() -> bool:
         present = {one.id for one in hosts.placed()}

@@ -30,13 +30,13 @@ def test_a_node_runs_only_what_it_will_and_can_and_says_why(hosts: Cluster) -> N
         "foreign": plain | {"platform": "linux/mips64le", "image": "elsewhere:1", "pull_policy": "never"},
         "sandboxed": plain | {"runtime": "absent"},
     }
-    reasons = ("declines engine-socket", "not linux/mips64le", "has no runtime absent")
+    reasons = ("declines engine-socket", "not linux/mips64le", "has no runtime named absent")
     warnings = str(hosts.deploy(host, {"name": "shop", "services": services}, "--detach")["warnings"])
     assert all(reason in warnings for reason in reasons), warnings
 
     def all_is_said() -> bool:
         status = str(host.agent.gary("status", "shop"))
-        return all(reason in status for reason in (*reasons, "out leads there")) and bool(host.running())
+        return all(reason in status for reason in (*reasons, "out resolves to that path")) and bool(host.running())
 
     hosts.eventually(all_is_said, 120, "each reason is in the status")
     assert [container.slot for container in host.running()] == ["fine/1"]

@@ -100,7 +100,7 @@ def test_an_engine_that_hangs_has_its_database_to_itself(hosts: Cluster) -> None
 
 def test_a_host_with_data_leaves_only_if_somebody_abandons_them(hosts: Cluster) -> None:
     everyone, home = settle(hosts)
-    with pytest.raises(GaryCommandError, match="the data of shop/web/1 would stay behind"):
+    with pytest.raises(GaryCommandError, match="the data of shop/web/1 would be left behind"):
         home.agent.gary_lines("leave")
     assert runs_at(home)
     home.agent.gary_lines("leave", "--abandon-data")
@@ -145,7 +145,7 @@ def test_a_volume_is_listed_and_removed_only_when_nobody_needs_it(hosts: Cluster
     assert listed["size_bytes"] > 0
     (shown,) = host.agent.ask("/v1/deployments/shop")["data"]
     assert (shown["node_name"], shown["source"], shown["size_bytes"]) == (host.name, "data", listed["size_bytes"])
-    with pytest.raises(GaryCommandError, match="shop_data has the data of shop/web/1"):
+    with pytest.raises(GaryCommandError, match="shop_data: it has the data of shop/web/1"):
         host.agent.gary("volumes", "--remove", "shop_data")
     host.agent.gary("remove", "shop")
     hosts.eventually(lambda: hosts.count() == 0, HEALED_WITHIN_S, "it is removed")

@@ -37,10 +37,10 @@ def test_data_on_a_host_win_and_a_file_follows_the_user_until_the_service_writes
             hosts.eventually(lambda: (theirs / "data" / "rows").read_text() == rows, WRITTEN_WITHIN_S, rows)
             return answer
 
-        assert f"./data is on {home.name} already" in str(deploy("one ", "real one seed "))
+        assert f"./data already exists on {home.name}" in str(deploy("one ", "real one seed "))
         (mine / "seed" / "first").write_text("later ")
         deploy("two ", "real one seed two seed ")
         (theirs / "word").write_text("written ")
-        assert "./word has changed both" in str(deploy("three ", "real one seed two seed "))
+        assert "./word was changed both" in str(deploy("three ", "real one seed two seed "))
         assert (theirs / "word").read_text() == "written "
         assert (mine / "data" / "rows").read_text() == "sample "

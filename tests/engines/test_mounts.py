@@ -90,7 +90,7 @@ def test_what_a_service_mounts_is_there_after_an_update_without_the_agent_and_af
         rest = ["hello", "page", "run", large, "999:998:400", "999:999:750", "tmpfs"]
 
         notes = first.agent.gary("deploy", str(path / "compose.yaml"))["notes"]
-        assert f"{path}/srv/notes is on no host: Gary creates it" in str(notes)
+        assert f"{path}/srv/notes does not exist on any host: Gary will create" in str(notes)
         assert [host.machine.outside(path / "srv").exists() for host in (first, second, third)] == [False, False, True]
         assert inside(second, "web", LOOK) == ["one", *rest]
         inside(third, "db", "echo row >>/data/rows; echo new >/new/rows; echo note >/notes/rows")

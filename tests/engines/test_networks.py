@@ -170,7 +170,7 @@ def test_a_host_with_a_route_to_the_range_declines_and_another_takes_the_slot(
     services["db"] = anywhere(*answering("echo db"), constraints=(f"node.hostname != {first.name}",), replicas=2)
     services["db"]["deploy"]["placement"]["max_replicas_per_node"] = 1
     hosts.deploy(first, {"name": "shop", "services": services}, "--detach")
-    reason = f"mean something else on this host: {web.range}".encode()
+    reason = f"address range {web.range} is already in use on this host".encode()
     hosts.eventually(lambda: reason in routed.agent.read("/v1/deployments/shop"), DEPLOY_TIMEOUT_S, "it says why not")
 
     services["db"]["deploy"]["placement"]["max_replicas_per_node"] = 2

@@ -42,7 +42,7 @@ def test_no_request_by_name_or_ingress_is_lost_to_an_update_nor_to_one_that_goes
     hosts.eventually(lambda: all(heard(one)[-1:] == ["one"] for one in clients), DEPLOY_TIMEOUT_S, "both are answered")
     before = [len(heard(client)) - 1 for client in clients]
     deploy(*answering("echo two"))
-    with pytest.raises(GaryCommandError, match="web rolled back: web/1: its health check fails"):
+    with pytest.raises(GaryCommandError, match="web rolled back: web/1: the health check failed"):
         deploy(*SLEEP, retries=1)
 
     assert sorted(container.slot for container in second.running()) == ["visitor/1", "web/1"]

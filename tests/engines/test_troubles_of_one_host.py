@@ -87,7 +87,9 @@ def test_an_engine_that_hangs_costs_no_second_copy_until_its_program_ends(hosts:
     pid = keeper.engine.ask("GET", f"/containers/{running.id}/json")["State"]["Pid"]
 
     keeper.engine.hang()
-    hosts.eventually(lambda: "runs on" in slot(others[0])["reason"], HANG_SEEN_TIMEOUT_S, "status says what is wrong")
+    hosts.eventually(
+        lambda: "is still running" in slot(others[0])["reason"], HANG_SEEN_TIMEOUT_S, "status says what is wrong"
+    )
     assert slot(others[0])["state"] == "healthy"
     hosts.always(lambda: hosts.count(others) == 0, ENGINE_FAILOVER_S + STEADY_S, "nobody else starts it")
     keeper.machine.run(["kill", "-KILL", str(pid)])

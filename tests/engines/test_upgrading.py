@@ -100,7 +100,7 @@ def test_the_newest_release_is_upgraded_with_all_its_features_at_work_and_no_use
         change(first, former)
         change(second, PRESENT)
         deploy_blog(hosts, everyone, first, "from the old version")
-        assert f"h3 has Gary {NEWEST}" in second.agent.run("upgrade", "--finish").talk
+        assert f"h3 runs Gary {NEWEST}" in second.agent.run("upgrade", "--finish").talk
         change(first, PRESENT)
         change(third, PRESENT)
         finish_and_try_to_go_back(hosts, everyone, NEWEST)

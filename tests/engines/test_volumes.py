@@ -63,7 +63,7 @@ def test_a_service_waits_for_its_external_volume_and_says_so(hosts: Cluster) -> 
         (slot,) = host.agent.ask("/v1/deployments/shop")["slots"]
         return str(slot["reason"])
 
-    why = "the external volume 'ledger' is not on this host; create it here"
+    why = "the external volume 'ledger' is not on this host; create it with its data"
     hosts.eventually(lambda: why in reason(), REPLACED_WITHIN_S, "status says what is missing")
     assert host.engine.volumes() == []
     host.engine.ask("POST", "/volumes/create", {"Name": "ledger"})

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.long
 SENSITIVE = (
     "tests/crdt/test_library_versions.py",
     "tests/crdt/test_bad_input.py",
-    "tests/gary/mounts/test_laying.py",
+    "tests/gary/mounts/test_preparing.py",
     "tests/gary/runtime/test_engine_over_tls.py",
     "tests/gary/runtime/test_process.py",
     "tests/gary/test_filesystem.py",

@@ -44,7 +44,7 @@ def test_the_agent_starts_in_the_directory_above_its_checkout(checkout: Path) ->
 
 def test_the_demo_runs_beside_a_folder_named_gary(checkout: Path) -> None:
     command: list[str | Path] = [GARY, "demo", "--runtime", "process", "--json"]
-    assert "8 are healthy again" in _said(command, checkout.parent, str(REPOSITORY))
+    assert "8 replicas are healthy again" in _said(command, checkout.parent, str(REPOSITORY))
 
 
 def test_a_checkout_that_is_not_installed_starts_its_own_agent(checkout: Path) -> None:
