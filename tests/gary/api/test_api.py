@@ -221,7 +221,12 @@ def test_what_does_not_exist_is_a_404_in_json(
         ("POST", "/v1/deployments/a/scale", b'{"services": {"web": -1}}', "non-negative integer"),
         ("POST", "/v1/deployments/a/scale", b'{"services": {"web": true}}', "non-negative integer"),
         ("POST", "/v1/deployments/a/release", b'{"slot": ""}', "'slot' must be"),
-        ("POST", "/v1/join", b'{"peer": "node-1"}', "'peer' must be a valid address: 'node-1' is not HOST:PORT"),
+        (
+            "POST",
+            "/v1/join",
+            b'{"peer": "node-1"}',
+            "'peer' must be a valid address: invalid address 'node-1': expected HOST:PORT",
+        ),
         ("POST", "/v1/leave", b'{"timeout_s": 1e9}', "between 0 and 86400"),
         ("GET", "/v1/nodes?x=1", None, "unknown argument 'x'"),
         ("GET", "/v1/nodes", b"{}", "does not accept a request body"),

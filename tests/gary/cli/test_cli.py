@@ -72,7 +72,7 @@ ANSWERS: dict[str, dict[str, object]] = {
             "healthy",
             ports=[{"container_port": 80, "protocol": "tcp", "host_ip": "0.0.0.0", "host_port": 8080}],
         ),
-        a_slot("web/2", "unkept", "", reason="last kept by [bold]node-b"),
+        a_slot("web/2", "unkept", "", reason="last ran on [bold]node-b"),
         missing=[{"slot": "web/2", "asked": 4, "declined": {"not enough memory": 3}, "detail": ""}],
     ),
     "promises": {
@@ -130,7 +130,7 @@ _SHOWN = {
     "status": [
         "stored on 1 of 3 required nodes",
         "0.0.0.0:8080->80/tcp",
-        "web/2 unkept: last kept by [bold]node-b; 3 of 4 nodes declined: not enough memory (3)",
+        "web/2 unkept: last ran on [bold]node-b; 3 of 4 nodes declined: not enough memory (3)",
     ],
     "promises": ["web/1", "node-b SAYS", "kept", "unknown"],
     "endpoints": ["web", "10.0.0.1:8080", "80/tcp"],
@@ -775,8 +775,8 @@ def test_the_agent_s_process_has_nothing_of_the_command_line_in_it(tmp_path: Pat
 def test_a_wrong_setting_keeps_the_agent_from_starting() -> None:
     result = CliRunner().invoke(app, ["agent", "--bind", "nowhere", "--log-level", "loud"])
     assert result.exit_code == 2
-    assert "--bind: 'nowhere' is not HOST:PORT" in result.stderr
-    assert "--log-level: 'loud' is none of debug, info, warning, error" in result.stderr
+    assert "--bind: invalid address 'nowhere': expected HOST:PORT" in result.stderr
+    assert "--log-level: invalid value 'loud': expected one of debug, info, warning, error" in result.stderr
 
 
 def test_an_agent_does_not_start_on_a_directory_that_others_use(tmp_path: Path) -> None:

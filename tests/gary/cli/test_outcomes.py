@@ -65,7 +65,7 @@ def test_who_waits_for_what_was_replaced_is_told_at_once(
 
 def test_a_long_error_is_said_once(agent: AgentDouble, commands: PreparedCommands) -> None:
     slots = [a_slot(f"web/{index}", "failing", reason=LONG) for index in range(6)]
-    asked = [{"slot": slot["slot"], "detail": f"{LONG}; its data are there"} for slot in slots]
+    asked = [{"slot": slot["slot"], "detail": f"{LONG}; its data is there"} for slot in slots]
     commands.answers = {"status": a_status("degraded", *slots, missing=asked)}
     assert gary(agent, "status", "shop").stdout.count(LONG) == 1
 

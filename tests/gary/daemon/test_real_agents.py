@@ -211,9 +211,9 @@ def test_the_doctor_finds_two_agents_in_order(story: Story) -> None:
     assert (list(one), list(two)) == (names, names)
     sound = set(names) - {"disk", "health"}  # How full the disk is, and how busy the machine, is its own affair.
     assert {one[check].partition(":")[0] for check in sound} == {"ok"}
-    assert one["address"] == f"ok: {min(story.expected['one'])} is reached by two"
-    assert one["clock"] == "ok: within 0.1 s of two"
-    assert two["members"] == "ok: the other one is alive"
+    assert one["address"] == f"ok: {min(story.expected['one'])} is reachable from two"
+    assert one["clock"] == "ok: the clock is within 0.1 s of two"
+    assert two["members"] == "ok: the other node is alive"
 
 
 def test_an_agent_listens_for_gossip_and_for_nothing_else(story: Story) -> None:

@@ -50,7 +50,7 @@ def join(one: RealAgent, other: RealAgent) -> None:
 
 
 def has_company(agent: RealAgent) -> bool:
-    return bool(finding(agent, "members")["what"] == "the other one is alive")
+    return bool(finding(agent, "members")["what"] == "the other node is alive")
 
 
 def test_an_agent_with_a_slow_clock_names_it_and_rejoins_once_it_is_set(directory: Path) -> None:
@@ -63,7 +63,7 @@ def test_an_agent_with_a_slow_clock_names_it_and_rejoins_once_it_is_set(director
         with slow:
             slow.until(lambda: "clock is at least 731 days behind" in slow.log.read_text(), "the log names no clock")
             assert "2 years behind" in finding(slow, "clock")["what"]
-            assert "root changed" not in slow.log.read_text()
+            assert "CA was rotated" not in slow.log.read_text()
             slow.set_clock(0)
             slow.until(lambda: has_company(slow), "it does not rejoin")
 

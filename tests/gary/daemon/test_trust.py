@@ -71,18 +71,19 @@ def test_who_was_invited_is_in_and_usable_and_nobody_else_gets_a_word(agents: li
 
     uninvited = stranger.gary("join", one.address)
     assert uninvited.returncode != 0
-    assert "an invitation is needed: 'gary invite'" in uninvited.stderr
+    assert "use an invitation: run 'gary invite'" in uninvited.stderr
     used_up = stranger.gary("join", "--token", token)
     assert used_up.returncode == 5
-    assert "the invitation is used up" in used_up.stderr
-    assert any("was not let in: the invitation is used up" in said for said in events(one, "invitation"))
+    reason = "the invitation has reached its maximum number of uses"
+    assert reason in used_up.stderr
+    assert f"refused the join request of {name(stranger)}: {reason}" in events(one, "invitation")
 
     foreign = stranger.gary("join", third.address, "--token", invite(one))
     assert foreign.returncode == 5
     assert "not trusted" in foreign.stderr
     elsewhere = stranger.gary("join", other.address, "--token", invite(one))
     assert elsewhere.returncode == 5
-    assert "only the one that issued it does" in elsewhere.stderr
+    assert "only the node that created it can accept it" in elsewhere.stderr
     assert alive(stranger) == {name(stranger)}
     assert metrics(third)["gary_transport_handshakes_refused_total"] >= 1
 
