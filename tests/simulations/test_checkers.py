@@ -73,7 +73,7 @@ def test_liveness_sees_a_container_that_nobody_wants_and_a_removed_deployment_th
     (container,) = host.engine.present(cluster.clock.now)
     labels = replace(container.labels, slot=Slot("web/9"))
     host.engine.start(StartRequest("more", "shop", labels, Service("web"), "1"), cluster.clock.now)
-    assert cluster.run_until(lambda: "web/9 runs on n1 and is not wanted" in liveness(cluster), 2.0, 0.05)
+    assert cluster.run_until(lambda: "web/9 runs on n1 but is not wanted" in liveness(cluster), 2.0, 0.05)
     cluster.answer(cluster.hosts[0], "remove", {"app": "shop"})
     assert any("the removed deployment" in problem for problem in liveness(cluster))
 
@@ -83,8 +83,8 @@ def test_liveness_sees_nodes_that_do_not_see_each_other_and_documents_that_diffe
     cluster.cut(cluster.hosts[2])
     cluster.run(8.0)
     problems = liveness(cluster)
-    assert any("misses" in problem for problem in problems)
-    assert any("different documents" in problem for problem in problems)
+    assert any("does not see" in problem for problem in problems)
+    assert any("different versions of its document" in problem for problem in problems)
 
 
 def test_liveness_expects_who_is_expelled_to_be_out_and_all_others_to_be_of_the_present_root() -> None:
@@ -92,20 +92,20 @@ def test_liveness_expects_who_is_expelled_to_be_out_and_all_others_to_be_of_the_
     cluster.answer(cluster.hosts[0], "expel", {"node": "n2"})
     cluster.hosts[3].timing.write_s = (2.0, 2.0)
     cluster.answer(cluster.hosts[0], "rotate", {"overlap_s": 3600.0})
-    assert any("different ledgers" in problem for problem in liveness(cluster))
+    assert any("different versions of the trust ledger" in problem for problem in liveness(cluster))
     assert cluster.run_until(lambda: not liveness(cluster), 60.0, 1.0)
     assert any(container.labels.slot for container in cluster.hosts[2].engine.present(cluster.clock.now))
     lagging = cluster.hosts[3]
     assert lagging.agent is not None
     held = lagging.credentials
     lagging.credentials = replace(held, certificate="<n3 by <another root>>")
-    assert liveness(cluster) == ["n3 shows a certificate of another root than the present one"]
+    assert liveness(cluster) == ["n3 presents a certificate that the current CA did not sign"]
     lagging.credentials = held
     assert liveness(cluster) == []
     here, records = lagging.agent.here, lagging.storage.load().records[Table.TRUST]
     without_secrets = {name: raw for name, raw in records.items() if not name.startswith("secret/")}
     here.standing = TrustState(here.key, here.swim.cluster, without_secrets)
-    assert liveness(cluster) == ["n3 does not vouch for the present root"]
+    assert liveness(cluster) == ["n3 should hold the current CA key but does not"]
 
 
 def test_liveness_waits_for_what_has_to_be_said_still() -> None:
@@ -117,7 +117,7 @@ def test_liveness_waits_for_what_has_to_be_said_still() -> None:
         cluster.run_until(lambda: len(cluster.running()) == 4, 20.0)
     cluster.run(0.5)
     problems = liveness(cluster)
-    assert [problem for problem in problems if "the document says" not in problem] == []
+    assert [problem for problem in problems if "expected one healthy promise" not in problem] == []
     assert problems
     assert cluster.run_until(lambda: not liveness(cluster), 60.0, 1.0)
 
@@ -145,7 +145,7 @@ def test_growth_sees_an_agent_that_writes_the_same_again_and_again() -> None:
     host = cluster.hosts[2]
     for number in range(1, 5):
         cluster.clock.after(4.0 * number, lambda: host.storage.write([PutRecord(Table.NODE, "same", b"again")]))
-    assert growth(cluster, 20.0) == ["n2 wrote 4 times at rest"]
+    assert growth(cluster, 20.0) == ["n2 wrote to disk 4 times while the cluster was idle"]
 
 
 def test_growth_sees_an_agent_that_publishes_something_new_again_and_again() -> None:
@@ -158,7 +158,7 @@ def test_growth_sees_an_agent_that_publishes_something_new_again_and_again() -> 
 
     for number in range(40):
         cluster.clock.after(0.5 * number, publish, number)
-    assert ["at rest each agent sends" in said for said in growth(cluster, 20.0)] == [True]
+    assert ["bytes per second each" in said for said in growth(cluster, 20.0)] == [True]
 
 
 def test_safety_sees_bytes_outside_of_documents_and_what_is_told_too_early() -> None:
@@ -166,7 +166,7 @@ def test_safety_sees_bytes_outside_of_documents_and_what_is_told_too_early() -> 
     safety = Safely(CANARY.encode())
     cluster.watch(safety)
     safety.wrote(cluster, cluster.hosts[3], [PutRecord(Table.DEPLOYMENT, "x", CANARY.encode())])
-    assert "outside of any document" in safety.pop()
+    assert "outside a deployment's document" in safety.pop()
     settled(cluster, app(1, name=f"{CANARY}-app"))
     assert safety.violations == []
 
@@ -181,9 +181,9 @@ def test_safety_sees_what_a_member_of_another_deployment_is_told() -> None:
     cluster.deploy(other, app(1, name="another", resilience=1))
     assert safety.violations == []
     safety.performs(cluster, member, Send(Peer(other.node, other.address), Lane.PROBE, CANARY.encode()))
-    assert "that is no member" in safety.pop()
+    assert "which is not a member" in safety.pop()
     safety.performs(cluster, other, Reply(1, {"said": CANARY}))
-    assert "it is no member" in safety.pop()
+    assert "the node is not a member" in safety.pop()
     safety.performs(cluster, member, Reply(1, {"said": CANARY}))
     assert safety.violations == []
 
@@ -204,12 +204,12 @@ def test_safety_sees_a_document_that_is_sent_to_or_kept_by_whom_no_member_has_na
     safety.performs(cluster, member, Send(Peer(fellow, "a"), Lane.BULK, frame))
     assert safety.violations == []
     safety.performs(cluster, member, Send(Peer(other.node, other.address), Lane.BULK, frame))
-    assert "whom no member has named" in safety.pop()
+    assert "which is not listed as a member" in safety.pop()
     safety.performs(cluster, member, Send(Peer(f"{GUEST}{other.node}", ""), Lane.PROBE, CANARY.encode()))
-    assert "tells a guest" in safety.pop()
+    assert "to a node that has not joined yet" in safety.pop()
     other.agent.here.deployments[id] = deployment
     safety.wrote(cluster, other, [PutSnapshot(id, deployment.document.replica.save())])
-    assert "no member has named it" in safety.pop()
+    assert "but is not listed as a member" in safety.pop()
 
 
 def test_safety_sees_what_is_told_before_it_is_on_disk() -> None:
@@ -218,7 +218,7 @@ def test_safety_sees_what_is_told_before_it_is_on_disk() -> None:
     cluster.watch(late)  # it has seen none of the writes so far, so to it they did not happen
     cluster.kill(next(host for host in cluster.hosts[1:] if host.storage.load().documents))
     cluster.run(15.0)
-    assert any("not on its disk" in violation for violation in late.violations)
+    assert any("before writing them to disk" in violation for violation in late.violations)
 
 
 def test_safety_sees_statements_that_are_told_before_they_are_on_disk() -> None:
@@ -235,7 +235,7 @@ def test_safety_sees_statements_that_are_told_before_they_are_on_disk() -> None:
         host.storage.write([DeleteRecord(Table.TRUST, name) for name in names])
     cluster.heal()
     cluster.run(20.0)
-    assert any("statements that are not on its disk" in violation for violation in safety.violations)
+    assert any("trust ledger entries before writing them" in violation for violation in safety.violations)
 
 
 def test_safety_sees_a_start_without_a_promise_and_a_stop_of_what_nobody_else_promised() -> None:
@@ -245,13 +245,13 @@ def test_safety_sees_a_start_without_a_promise_and_a_stop_of_what_nobody_else_pr
     (container,) = here.engine.present(cluster.clock.now)
     request = StartRequest("shop", "shop", container.labels, Service("web"), "1")
     safety.performs(cluster, there, StartContainer(1, "docker", request))
-    assert "without a promise" in safety.pop()
+    assert "before writing its promise" in safety.pop()
     safety.performs(cluster, here, StartContainer(1, "docker", request))
     safety.performs(cluster, here, StopContainer(1, "docker", container.id, 0.0))
     assert safety.violations == []
     withdraw(cluster, here, container.labels.slot)
     safety.performs(cluster, here, StopContainer(1, "docker", container.id, 0.0))
-    assert "nobody has promised it" in safety.pop()
+    assert "no node has promised to run it" in safety.pop()
 
 
 def withdraw(cluster: Cluster, host: Host, slot: Slot) -> None:
@@ -297,7 +297,7 @@ def test_a_rollout_without_an_order_is_seen(has_order: bool, monkeypatch: pytest
     settled(cluster, app(5, update_parallelism=1))
     cluster.deploy(cluster.hosts[0], app(5, image="other", update_parallelism=1))
     cluster.run(30.0)
-    assert any("for an update that has" in said for said in safety.violations) is not has_order
+    assert any("exceeding its parallelism" in said for said in safety.violations) is not has_order
 
 
 @pytest.mark.parametrize("happened", ["started anew", "became ill", "nothing"])
@@ -350,9 +350,9 @@ def test_frames_and_documents_without_bounds_are_seen(monkeypatch: pytest.Monkey
     monkeypatch.setattr("simulations.checkers.bounds.UNWRITTEN_MAX", -1)
     checker.look(cluster)
     said = " ".join(finding.said for finding in checker.findings)
-    assert "sends a frame of" in said
-    assert "holds documents of" in said
-    assert "wait for the disk" in said
+    assert "sent an oversized frame of" in said
+    assert "holds oversized documents" in said
+    assert "too many pending disk writes" in said
 
 
 def test_an_acknowledged_order_that_came_to_nothing_is_seen_unless_another_one_came_after_it() -> None:
@@ -405,7 +405,7 @@ def test_containers_of_which_every_disk_has_lost_all_knowledge_are_nobody_s_faul
     ((id, stored),) = first.storage.load().documents.items()
     first.storage.write([DropDocument(id)])
     first.storage.damage(Table.NODE, "ids")
-    assert ["nobody holds its document" in said for said in checker.judge(cluster)] == [True]
+    assert ["no node has its document" in said for said in checker.judge(cluster)] == [True]
     first.storage.write([PutSnapshot(id, stored.snapshot)])
     first.storage.wipe()
     assert list(checker.judge(cluster)) == []
@@ -553,7 +553,7 @@ def test_an_exception_ends_one_agent_and_is_seen_and_the_others_go_on(monkeypatc
 
     monkeypatch.setattr(Swim, "receive", fail)
     cluster.run(10.0)
-    assert [finding.said for finding in checker.findings] == ["the agent on n2 ended: RuntimeError: a mistake"]
+    assert [finding.said for finding in checker.findings] == ["the agent on n2 crashed: RuntimeError: a mistake"]
     assert len(cluster.live()) == 3
     assert cluster.sees_all()
 
@@ -566,7 +566,7 @@ def test_an_agent_that_cannot_start_is_seen_and_the_others_go_on() -> None:
     cluster.kill(host)
     host.storage.write([PutRecord(Table.TRUST, "tls", b"nothing")])
     cluster.start(host)
-    assert "the agent on n2 ended: BadStanding" in checker.findings[0].said
+    assert "the agent on n2 crashed: InvalidTrustState" in checker.findings[0].said
     cluster.run(1.0)
     assert len(cluster.live()) == 2
 
@@ -589,8 +589,8 @@ def test_a_member_too_few_and_a_document_without_a_place_are_seen() -> None:
     forgotten = dict(member.agent.here.deployments)
     member.agent.here.deployments.clear()
     said = liveness(cluster)
-    assert any("are enough" in sentence for sentence in said)
-    assert any("documents on disk and 0 in mind" in sentence for sentence in said)
+    assert any("is stored on" in sentence and "expected" in sentence for sentence in said)
+    assert any("documents on disk but 0 in memory" in sentence for sentence in said)
     member.agent.here.deployments.update(forgotten)
     assert liveness(cluster) == []
 
@@ -607,7 +607,7 @@ def test_who_withdraws_while_all_others_fail_to_keep_a_slot_and_stops_it_is_seen
             (id,) = here.storage.load().documents
             safety.wrote(cluster, here, [PutSnapshot(id, here.storage.load().documents[id].snapshot)])
         safety.performs(cluster, here, StopContainer(1, "docker", container.id, 0.0))
-        assert len([said for said in safety.violations if "knew nobody who kept it" in said]) == count
+        assert len([said for said in safety.violations if "without knowing of another node" in said]) == count
 
 
 def test_whom_an_expelled_node_has_expelled_before_it_heard_of_that_is_no_less_a_member() -> None:
@@ -636,10 +636,10 @@ def test_an_agent_that_has_news_to_tell_is_seen_until_it_has_told_it_and_one_tha
     assert host.agent is not None
     host.agent.swim.advertise(Advertisement((), b"other words"), cluster.clock.now)
     said = list(checker.judge(cluster))
-    assert ["1 of 4 agents, n1 among them" in said[0], "1 of 4 agents know something else" in said[1]] == [True, True]
+    assert ["1 of 4 agents, including n1" in said[0], "1 of 4 agents disagree with the rest" in said[1]] == [True, True]
     with monkeypatch.context() as all_is_told:
         all_is_told.setattr(Swim, "has_news", False)
-        assert ["1 of 4 agents know something else" in said for said in checker.judge(cluster)] == [True]
+        assert ["1 of 4 agents disagree with the rest" in said for said in checker.judge(cluster)] == [True]
     cluster.run(30.0)
     assert list(checker.judge(cluster)) == []
     for other in cluster.hosts:
@@ -662,4 +662,4 @@ def test_members_that_know_the_same_and_decide_differently_are_seen(monkeypatch:
         lambda state, view: real(state, view)[: 1 + (view.node == cluster.hosts[0].node)],
     )
     checker.look(cluster)
-    assert any("decide differently" in finding.said for finding in checker.findings)
+    assert any("make different decisions" in finding.said for finding in checker.findings)

@@ -44,9 +44,9 @@ def test_where_it_cannot_be_compiled_the_reason_is_told_and_nothing_is_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     compiler(monkeypatch, code=1)
-    with pytest.raises(CompilationFailed, match=r"the reason\nIt takes a C compiler"):
+    with pytest.raises(CompilationFailed, match=r"the reason\nInstall a C compiler"):
         compiled(tmp_path)
     assert list(tmp_path.iterdir()) == []
     (tmp_path / "file").touch()
-    with pytest.raises(CompilationFailed, match="cannot be compiled in"):
+    with pytest.raises(CompilationFailed, match="cannot compile the simulator in"):
         compiled(tmp_path / "file")

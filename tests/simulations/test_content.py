@@ -149,18 +149,18 @@ def test_who_cannot_get_the_image_gives_way_and_says_why() -> None:
     cluster = cluster_of(2, 1)
     cluster.hosts[0].content_store.damages = True
     cluster.deploy(cluster.hosts[0], built(cluster, ONE, 2))
-    why = f"cannot get the image img: {cluster.hosts[0].name}: what it has sent is damaged"
+    why = f"cannot get the image img: {cluster.hosts[0].name}: the received data does not match its digest"
     assert cluster.run_until(lambda: why in reasons(cluster), 15.0)
     assert cluster.run_until(lambda: runs(cluster, 2, cluster.hosts[:1]), 15.0)
     cluster.run(5.0)
-    assert "damaged" in status(cluster)["images"][0]["reason"]
+    assert "does not match its digest" in status(cluster)["images"][0]["reason"]
 
 
 def test_an_image_that_nobody_has_is_no_cause_to_write_and_runs_once_somebody_has_it() -> None:
     cluster = cluster_of(3, 1)
     cluster.deploy(cluster.hosts[0], app(1, pin=ONE))
     cluster.run(60.0)
-    assert "cannot get the image img: no member in reach has it" in reasons(cluster)
+    assert "cannot get the image img: no reachable node of the deployment has a copy" in reasons(cluster)
     assert not growth(cluster, 70.0)
     cluster.transfer_service.give(cluster.hosts[0], "img", ONE)
     assert cluster.run_until(lambda: runs(cluster, 1) and len(holders(cluster, ONE)) == 3, 60.0)
@@ -268,7 +268,7 @@ def test_a_host_of_another_platform_declines_and_says_so() -> None:
     cluster = cluster_of(2, 1)
     cluster.deploy(cluster.hosts[0], built(cluster, make_image("img", platforms=["linux/arm64"])))
     cluster.run(5.0)
-    assert "its platform is linux/amd64, and the image is for linux/arm64" in str(status(cluster)["missing"])
+    assert "the node's platform is linux/amd64, but the image is for linux/arm64" in str(status(cluster)["missing"])
 
 
 def test_each_host_runs_its_own_variant_and_keeps_a_copy_of_all() -> None:
@@ -346,5 +346,5 @@ def test_the_doctor_says_what_cannot_be_fetched_and_why() -> None:
     cluster.hosts[0].content_store.damages = True
     cluster.deploy(cluster.hosts[0], built(cluster, ONE, constraints=on(cluster.hosts[0])))
     cluster.run(20.0)
-    why = f"shop: cannot get the image img: {cluster.hosts[0].name}: what it has sent is damaged"
+    why = f"shop: cannot get the image img: {cluster.hosts[0].name}: the received data does not match its digest"
     assert [verdicts(cluster, host).get("content") for host in cluster.hosts] == [None, ("warning", why)]

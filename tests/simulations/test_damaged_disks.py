@@ -81,7 +81,7 @@ def test_a_cluster_of_one_with_deployments_of_its_own_joins_no_other() -> None:
     cluster.start(loner)
     cluster.run(2.0)
     assert cluster.deploy(loner, app(1)).error is None
-    with pytest.raises(AssertionError, match="runs deployments"):
+    with pytest.raises(AssertionError, match="runs its own deployments"):
         join_again(cluster, loner)
 
 
@@ -93,8 +93,8 @@ def test_a_host_that_has_lost_the_secret_of_the_root_says_so_and_has_it_again_af
     assert find_damaged(cluster, host, Table.TRUST, secret)
     cluster.run(60.0)
     assert not vouches(host)
-    assert "has lost the secret" in str(cluster.answer(host, "doctor"))
-    with pytest.raises(AssertionError, match="vouch"):
+    assert "but the key is missing" in str(cluster.answer(host, "doctor"))
+    with pytest.raises(AssertionError, match="does not hold the cluster's CA key"):
         cluster.answer(host, "invite")
     join_again(cluster, host)
     assert vouches(host)

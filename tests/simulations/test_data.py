@@ -104,7 +104,7 @@ def test_a_node_does_not_leave_with_data_until_somebody_abandons_them(seed: int)
     assert refused.error is not None
     error: Any = refused.error["error"]
     assert error["code"] == ErrorCode.REFUSED
-    assert "the data of shop/web/1 would stay behind" in error["message"]
+    assert "the data of shop/web/1 would be left behind" in error["message"]
     assert runs(cluster, 1, [home])
     refused = cluster.command(home, "release", {"app": "shop", "slot": "web/1"})
     assert refused.error is not None, "it runs well where its data are"
@@ -273,7 +273,7 @@ def test_an_anonymous_volume_is_left_when_its_host_dies_and_an_event_says_so(see
     told = [
         event.message for host in cluster.live() if host.agent for event in host.agent.events if event.kind == "volumes"
     ]
-    assert told == [f"what it wrote to anonymous volumes on {home.name} stays there"]
+    assert told == [f"the anonymous volumes on {home.name} were not moved to the replica's new host"]
 
 
 @seeds
@@ -298,7 +298,7 @@ def test_status_names_the_host_that_a_service_waits_for_after_its_removal(seed: 
     cluster.run(20.0)
     cluster.answer(other, "deploy", {"spec": to_json(DATABASE)})
     cluster.run(10.0)
-    assert f"it waits for {home.name}, where its data are" in shown(cluster, other)["missing"][0]["detail"]
+    assert f"waiting for {home.name}, which has the replica's data" in shown(cluster, other)["missing"][0]["detail"]
 
 
 @seeds
@@ -339,7 +339,7 @@ def test_a_host_that_was_away_while_its_application_was_removed_is_waited_for_wh
         cluster.answer(holder, "deploy", {"spec": to_json(DATABASE)})
         cluster.run(60.0)
         assert not cluster.running()
-    assert f"it waits for {home.name}, where its data are" in shown(cluster, others[2])["missing"][0]["detail"]
+    assert f"waiting for {home.name}, which has the replica's data" in shown(cluster, others[2])["missing"][0]["detail"]
     cluster.start(home)
     assert cluster.run_until(lambda: runs(cluster, 1, [home]), 30.0)
 
@@ -525,9 +525,9 @@ def test_doctor_names_the_slot_that_waits_and_a_release_by_mistake_can_be_undone
     cluster.cut(home)
     cluster.run(20.0)
     findings = {finding["check"]: finding for finding in cluster.answer(member, "doctor")["findings"]}
-    assert findings["data"]["what"] == f"shop/web/1 does not run: its data is on {home.name}"
+    assert findings["data"]["what"] == f"shop/web/1 is not running: its data is on {home.name}"
     assert "starts EMPTY" in findings["data"]["remedy"]
-    assert "services whose data they have stay down" in findings["members"]["remedy"]
+    assert "services with data on them stay down" in findings["members"]["remedy"]
 
     cluster.answer(member, "release", {"app": "shop", "slot": "web/1"})
     cluster.run(20.0)

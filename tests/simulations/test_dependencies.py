@@ -78,7 +78,7 @@ def test_the_old_version_runs_on_until_a_migration_has_ended_well(cluster: Clust
     deploy(cluster, MIGRATE="bad", WEB="2")
     cluster.run(60.0)
     waiting = "before its update it waits for migrate/1"
-    assert web(cluster) == ("healthy", False, f"{waiting}, which fails: 'gary logs' may say why")
+    assert web(cluster) == ("healthy", False, f"{waiting}, which is failing: see 'gary logs'")
     assert verdict(cluster) is Progress.JOB_FAILED
     assert growth(cluster, 70.0) == []
     deploy(cluster, MIGRATE="2", WEB="2")
@@ -98,7 +98,7 @@ def test_held_data_hold_up_an_update_that_requires_them_and_never_a_replacement(
     cluster.run(5.0)
     deploy(cluster, WEB="2")
     cluster.run(10.0)
-    assert web(cluster)[2].endswith("db/1, which is held until the host with its data is back")
+    assert web(cluster)[2].endswith("db/1, which cannot start until the host with its data is back")
     deploy(cluster, WEB="2", REQUIRED="false")
     cluster.run(10.0)
     assert web(cluster) == ("healthy", True, "")

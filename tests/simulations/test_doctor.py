@@ -36,7 +36,7 @@ def test_a_sound_cluster_has_nothing_wrong(seed: int) -> None:
         found = verdicts(cluster, host)
         assert {verdict for verdict, _ in found.values()} == {"ok"}, found
         assert list(found) == ["engine docker", *CHECKS]
-    assert "reached by n1, n2, n3" in verdicts(cluster, cluster.hosts[0])["address"][1]
+    assert "reachable from n1, n2, n3" in verdicts(cluster, cluster.hosts[0])["address"][1]
 
 
 def test_an_agent_that_stood_still_says_so() -> None:
@@ -47,7 +47,7 @@ def test_an_agent_that_stood_still_says_so() -> None:
     cluster.run(5.0)
     verdict, what = verdicts(cluster, cluster.hosts[0])["health"]
     assert verdict == "ok"
-    assert "stood still once" in what
+    assert "has stalled once" in what
 
 
 def test_a_node_alone_has_nobody_to_ask() -> None:
@@ -56,7 +56,7 @@ def test_a_node_alone_has_nobody_to_ask() -> None:
     cluster.run(0.5)
     found = verdicts(cluster, cluster.hosts[0])
     assert "clock" not in found
-    assert found["members"] == ("ok", "this node is a cluster of one")
+    assert found["members"] == ("ok", "this is a single-node cluster")
 
 
 @pytest.mark.parametrize(("ahead_s", "verdict"), [(0.5, "ok"), (3.0, "warning"), (-90.0, "problem")])

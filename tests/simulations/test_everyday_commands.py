@@ -74,10 +74,10 @@ def test_a_deploy_says_what_will_not_move_and_why() -> None:
         Service("web", "img"),
     )
     assert _warnings(cluster_of(2, 1), Spec("shop", services)) == [
-        "backup will not move if its host dies: it has to run beside db",
-        "cron will not move if its host dies: the file says partition: hold",
-        "db will not move if its host dies: its data are there (data)",
-        "gpu will not move if its host dies: only n1 satisfies its constraints",
+        "backup will not move if its host fails: it must run on the same host as db",
+        "cron will not move if its host fails: the Compose file sets partition: hold",
+        "db will not move if its host fails: its data is on that host (data)",
+        "gpu will not move if its host fails: only n1 matches its placement constraints",
     ]
 
 
@@ -86,7 +86,9 @@ def test_a_deploy_says_what_fits_and_counts_what_runs_already() -> None:
     cluster = settled(cluster_of(3, 1), app(3, ports=ports))
     assert _warnings(cluster, app(3, ports=ports)) == []
     (warning,) = cluster.answer(cluster.hosts[0], "scale", SHOP | {"services": {"web": 4}})["warnings"]
-    assert "at most 3 of 4 fit on the nodes that are there (each host has port 80 once)" in warning
+    assert (
+        "at most 3 of 4 replicas fit on the available nodes (only one replica per host can publish port 80)" in warning
+    )
     (warning,) = _warnings(cluster, app(10_000, resources=Resources(reserve_cpus=0.001)))
     assert "at most 300 of 10000" in warning
 

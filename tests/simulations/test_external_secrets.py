@@ -124,9 +124,12 @@ def test_only_who_may_command_a_secret_may_use_it() -> None:
     outside = next(host for host in cluster.hosts if host.name not in holders(cluster, DOCUMENT))
     colleague = cluster.operator(outside, KeyPair(b"c" * SEED_SIZE_BYTES))
     for spec in (SHOP, secret(NAME, b"theirs")):
-        with pytest.raises(CommandError, match="may not command"):
+        with pytest.raises(CommandError, match="is not authorized for"):
             list(colleague.command("deploy", {"spec": to_json(spec)}))
-    for origin, words in (("", "has no origin"), (f"{'0' * 32}.1.{outside.node}", "did not get the secret")):
+    for origin, words in (
+        ("", "missing the origin"),
+        (f"{'0' * 32}.1.{outside.node}", "timed out fetching the secret"),
+    ):
         with pytest.raises(CommandError, match=words):
             list(asked(cluster, outside, "deploy", {"spec": to_json(app(1, files=(replace(FILE, origin=origin),)))}))
     cluster.answer(outside, "grant", {"app": DOCUMENT, "operator": colleague.credential(DOCUMENT)})
@@ -214,7 +217,7 @@ def test_the_largest_value_serves_several_services_and_a_second_one_is_too_much(
     put(cluster, large.upper(), name="shop")
     cluster.run(10.0)
     assert are_current(cluster, "secret.shop") == [False]
-    assert "is not taken up" in repr(list(cluster.operator(cluster.hosts[0]).command("events", {"app": "shop"})))
+    assert "cannot apply" in repr(list(cluster.operator(cluster.hosts[0]).command("events", {"app": "shop"})))
     assert "with its external secrets" in repr(cluster.deploy(cluster.hosts[0], spec).error)
 
 

@@ -120,6 +120,6 @@ def test_following_at_a_node_that_lets_go_of_the_deployment_ends_with_the_reason
     idle = next(host for host in cluster.hosts if not host.engine.present(cluster.clock.now))
     command = cluster.post(idle, "logs", {"app": "shop", "follow": True})
     assert cluster.run_until(lambda: any(reply.last for reply in idle.replies[command]), 90.0)
-    with pytest.raises(CommandError, match="let go of the deployment") as caught:
+    with pytest.raises(CommandError, match="no longer a member of the deployment") as caught:
         list(reply_items(idle.replies[command]))
     assert caught.value.code is ErrorCode.UNAVAILABLE

@@ -114,9 +114,12 @@ def test_a_global_service_leaves_out_who_declines_it_and_deploy_says_so() -> Non
 @pytest.mark.parametrize(
     ("needs", "reason"),
     [
-        ({"platform": "linux/arm64"}, "its platform is linux/amd64, not linux/arm64"),
-        ({"engine_runtime": "nvidia"}, "its engine has no runtime nvidia"),
-        ({"device_requests": (DeviceRequest(count=1, capabilities=("gpu",)),)}, "its engine has no GPUs"),
+        ({"platform": "linux/arm64"}, "the node's platform is linux/amd64, not linux/arm64"),
+        ({"engine_runtime": "nvidia"}, "the node's container engine has no runtime named nvidia"),
+        (
+            {"device_requests": (DeviceRequest(count=1, capabilities=("gpu",)),)},
+            "the node's container engine has no GPUs",
+        ),
         ({"constraints": (Constraint("node.platform.arch", True, "aarch64"),)}, "node.platform.arch == aarch64"),
         ({"constraints": (Constraint("node.platform.arch", False, "amd64"),)}, "node.platform.arch != amd64"),
         ({"constraints": (Constraint("engine.labels.disk", True, "ssd"),)}, "engine.labels.disk == ssd"),

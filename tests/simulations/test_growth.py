@@ -44,11 +44,11 @@ def test_without_being_told_what_one_lacks_churn_costs_much_more() -> None:
 @pytest.mark.parametrize(
     ("wrong", "word"),
     [
-        (replace(LARGE, idle_bytes=320.0), "send"),
+        (replace(LARGE, idle_bytes=320.0), "idle traffic"),
         (replace(LARGE, killed=LATE), "killed"),
         (replace(LARGE, silent=LATE), "silent"),
-        (replace(LARGE, news=LATE), "newcomer"),
-        (replace(LARGE, member_bytes=600.0), "takes"),
+        (replace(LARGE, news=LATE), "new member"),
+        (replace(LARGE, member_bytes=600.0), "of memory"),
     ],
 )
 def test_a_cluster_that_costs_more_as_it_grows_is_found_out(wrong: Growth, word: str) -> None:
@@ -62,8 +62,8 @@ def test_a_cluster_that_costs_more_as_it_grows_is_found_out(wrong: Growth, word:
     [
         (replace(WELL, sent=replace(TRAFFIC, mean=601.0)), "sent"),
         (replace(WELL, received=replace(TRAFFIC, p99=4001)), "received"),
-        (replace(WELL, false_deaths=1), "mistake"),
-        (replace(WELL, diverged=1), "view"),
+        (replace(WELL, false_deaths=1), "declared dead"),
+        (replace(WELL, diverged=1), "member list"),
     ],
 )
 def test_a_cluster_that_churn_is_too_much_for_is_found_out(wrong: Churn, word: str) -> None:

@@ -69,7 +69,7 @@ def test_a_database_that_starts_without_its_data_is_found(monkeypatch: pytest.Mo
     assert cluster.run_until(lambda: runs(cluster, 1, others), 60.0)
     (elsewhere,) = set(cluster.running()["web/1"]) - {home}
     (finding,) = histories.findings
-    assert finding.said == f"{elsewhere} starts web/1 without what it wrote to shop_data on {home}"
+    assert finding.said == f"{elsewhere} started web/1 without the data that it wrote to shop_data on {home}"
 
 
 def test_who_starts_again_where_it_wrote_last_has_all_that_it_had() -> None:
@@ -77,15 +77,15 @@ def test_who_starts_again_where_it_wrote_last_has_all_that_it_had() -> None:
     assert not world.start("db/1", 0)
     assert not world.start("db/1", 0)
     assert not world.start("db/2", 1), "each replica has data of its own"
-    assert world.start("db/1", 1) == "n1 starts db/1 without what it wrote to shop_data on n0"
-    assert world.start("db/1", 0) == "n0 starts db/1 without what it wrote to shop_data on n1"
+    assert world.start("db/1", 1) == "n1 started db/1 without the data that it wrote to shop_data on n0"
+    assert world.start("db/1", 0) == "n0 started db/1 without the data that it wrote to shop_data on n1"
 
 
 def test_a_host_that_was_replaced_has_nothing_of_what_was_there() -> None:
     world = Engines()
     assert not world.start("db/1", 0)
     world.cluster.hosts[0].machine += 1
-    assert world.start("db/1", 0) == "n0 starts db/1 without what it wrote to shop_data on n0"
+    assert world.start("db/1", 0) == "n0 started db/1 without the data that it wrote to shop_data on n0"
 
 
 def test_an_operator_may_let_a_slot_go_without_its_data_once() -> None:
@@ -105,11 +105,13 @@ def test_who_uses_what_another_service_writes_belongs_beside_it() -> None:
     world = Engines()
     assert not world.start("db/1", 0)
     assert not world.start("backup/1", 0, READS)
-    assert world.start("backup/1", 1, READS) == "n1 starts backup/1 without what db/1 wrote to shop_data on n0"
+    assert (
+        world.start("backup/1", 1, READS) == "n1 started backup/1 without the data that db/1 wrote to shop_data on n0"
+    )
     world.say("release", app="shop", slot="db/1")
     assert not world.start("backup/1", 2, READS), "what it read is given up as well"
     assert not world.start("db/1", 3)
-    assert world.start("worker/1", 1) == "n1 starts worker/1 without what db/1 wrote to shop_data on n3"
+    assert world.start("worker/1", 1) == "n1 started worker/1 without the data that db/1 wrote to shop_data on n3"
 
 
 def test_who_reads_may_begin_where_an_operator_has_moved_the_one_that_writes() -> None:
@@ -140,7 +142,7 @@ def test_a_restart_beside_a_second_set_of_data_does_not_make_that_the_home() -> 
     world.ask("db/1", 1)
     assert not world.start("db/1", 1), "now it could, but its document does not"
     assert not world.start("db/1", 0)
-    assert world.start("db/1", 2) == "n2 starts db/1 without what it wrote to shop_data on n0"
+    assert world.start("db/1", 2) == "n2 started db/1 without the data that it wrote to shop_data on n0"
 
 
 def test_a_cache_and_what_every_host_has_of_its_own_may_start_anywhere() -> None:
