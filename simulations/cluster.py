@@ -456,7 +456,7 @@ class Cluster:
     def _containers(self, host: Host) -> Sequence[Container]:
         return host.engine.present(self.clock.now)
 
-    def create_released_agent(self) -> dict[str, float]:
+    def started(self) -> dict[str, float]:
         """Return the start time of each running container by ID. Compare two results to detect restarts."""
         running = (c for host in self.hosts for c in self._containers(host) if c.state is ContainerState.RUNNING)
         return {container.id: container.started_at_s for container in running}
