@@ -306,7 +306,7 @@ def test_two_that_founded_one_name_apart_merge_if_one_operator_did_it(is_same_op
     talk(members)
     assert is_level(members) is is_same_operator
     assert [len(member.document.state.holders) for member in members.values()] == [1 + is_same_operator] * 2
-    assert any("another one of this name" in words for words in members[A].told) is not is_same_operator
+    assert any("cannot prove that it is the same one" in words for words in members[A].told) is not is_same_operator
 
 
 def test_an_expelled_node_does_not_contradict_what_is_said_of_it_again_and_again() -> None:

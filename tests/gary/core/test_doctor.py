@@ -365,7 +365,7 @@ def test_without_an_agent_it_tells_what_can_be_seen(tmp_path: Path) -> None:
     findings = {finding["check"]: finding for finding in json.loads(result.stdout)["findings"]}
     assert result.exit_code == 1
     assert list(findings) == ["agent", "settings", "engine docker", "engine process", "disk", "privacy"]
-    assert "there is no socket" in findings["agent"]["what"]
+    assert f"socket {state_dir / 'agent.sock'} does not exist" in findings["agent"]["what"]
     assert "gary agent" in findings["agent"]["remedy"]
     assert "docker.sock: no such file" in findings["engine docker"]["what"]
     assert str(state_dir) in findings["privacy"]["what"]

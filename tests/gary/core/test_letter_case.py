@@ -17,6 +17,6 @@ def _warnings(value: str) -> list[str]:
 
 def test_a_constraint_that_misses_a_node_only_by_letter_case_gets_a_warning() -> None:
     assert _warnings("AMS") == [
-        "web: node.labels.zone is 'ams' on a node, and a constraint has 'AMS': letter case counts"
+        "web: a constraint expects node.labels.zone to be 'AMS', but a node has 'ams': constraints are case-sensitive"
     ]
     assert _warnings("ams") == _warnings("fra") == []

@@ -57,7 +57,7 @@ def test_a_document_in_which_somebody_promises_for_another_is_refused(epoch: int
         document.commit_all(facts_to_copy(before, document))
     assert other.open_document(document.replica.save(), epoch).state == document.state
     document.replica.put({("promises", f"{other.node}/web/1"): b"forged"})
-    with pytest.raises(CorruptReplica, match="a promise is written by its promiser"):
+    with pytest.raises(CorruptReplica, match="cannot write another node's promise to run a replica"):
         other.open_document(document.replica.save(), epoch)
 
 

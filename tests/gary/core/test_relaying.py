@@ -61,7 +61,7 @@ def test_a_stranger_is_refused_and_told_what_to_do(agents: tuple[RealAgent, Real
         assert f"the key {own} is not authorized for" in done.stderr
         assert "gary grant" in done.stderr
     seen = outside.gary("ps")
-    assert "1 more deployment is not yours to see" in seen.stderr
+    assert "1 more deployment is not shown: your operator key has no access" in seen.stderr
     assert WORDS["name"] not in seen.stdout
     assert f"refused a command: the key {own}" in gary(member, "events", WORDS["name"])
     assert outside.gary("status", "nowhere").returncode == 4

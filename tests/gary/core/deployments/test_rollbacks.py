@@ -70,7 +70,7 @@ def test_a_job_does_not_go_back_and_status_says_so() -> None:
     job = spec(service(image="new", update=BACK, is_job=True))
     said = state(promise(A), specs={G1: OLD, G2: job}, trials=(failure(A, "web"),))
     assert rollback_plan(said, view(A)) is None
-    assert "it cannot go back by itself" in updates(said, view(A))[0]["reason"]
+    assert "cannot roll back automatically" in updates(said, view(A))[0]["reason"]
 
 
 @pytest.mark.parametrize("stage", Stage)
