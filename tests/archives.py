@@ -1,10 +1,13 @@
-"""Unpacking the project's own tar archives on every supported Python."""
+"""Extracts the project's own tar archives on every supported Python."""
 
 import tarfile
 from pathlib import Path
 
 
 def extract_all(archive: tarfile.TarFile, directory: Path) -> None:
-    """Debian 12's Python 3.11.2 has no extraction filters, and Python 3.12 warns if none is chosen."""
+    """Extract ``archive`` with the data filter, if available.
+
+    Debian 12's Python 3.11.2 has no extraction filters, and Python 3.12 warns if none is chosen.
+    """
     archive.extraction_filter = getattr(tarfile, "data_filter", None)
     archive.extractall(directory)

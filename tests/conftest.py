@@ -1,8 +1,9 @@
-"""The Hypothesis profile of all tests: few examples, no deadline (a machine may be busy), failures can be replayed.
+"""Hypothesis profiles and fixtures for all tests.
 
-`make test` tries a third of them, `make check` all.
+The profiles use few examples, set no deadline because the machine may be busy, and print how to replay a failure. `make
+test` tries a third of the examples, and `make check` tries all.
 
-And an operator's key for them, so that no test makes or uses that of whoever runs them.
+The fixtures keep tests away from the operator key and the Docker configuration of the user who runs them.
 """
 
 import gc
@@ -23,14 +24,14 @@ settings.load_profile("gary")
 
 
 def pytest_collection_finish() -> None:
-    """What was imported stays; garbage is not looked for in it again and again."""
+    """Exclude the imported modules from garbage collection, so that they are not scanned repeatedly."""
     gc.collect()
     gc.freeze()
 
 
 @pytest.fixture(scope="session", autouse=True)
 def operator_key() -> Iterator[Path]:
-    """Where the operator's key of this run lies; commands of the tests and their children look there."""
+    """Yield the path of a temporary operator key, which the tests' commands and their child processes use."""
     with tempfile.TemporaryDirectory() as directory:
         os.environ[VARIABLE] = str(Path(directory) / "operator.key")
         yield Path(directory) / "operator.key"
@@ -38,8 +39,8 @@ def operator_key() -> Iterator[Path]:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def no_docker_of_the_user() -> Iterator[None]:
-    """Commands of the tests find neither the engine nor the logins of whoever runs them."""
+def isolated_docker_config() -> Iterator[None]:
+    """Hide the user's Docker engine and registry credentials from the tests' commands."""
     with tempfile.TemporaryDirectory() as directory, pytest.MonkeyPatch.context() as patch:
         patch.setenv("DOCKER_HOST", f"unix://{directory}/docker.sock")
         patch.setenv("DOCKER_CONFIG", directory)

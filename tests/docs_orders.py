@@ -1,4 +1,4 @@
-"""The second part of the tour: ``docs/orders`` on three hosts with real engines, of which the database's dies."""
+"""The second part of the tour: runs ``docs/orders`` on three real Docker engines, and kills the database's host."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def scenes() -> Iterator[str]:
 def _gary(orders: Orders, *words: str) -> str:
     host = orders.live[0]
     command = shlex.join(PRESENT.command("--socket", str(host.agent.directory / "agent.sock"), *words))
-    seen = host.machine.run(["sh", "-c", f"PYTHONUNBUFFERED=1 {command} 2>&1"], timeout_s=PATIENCE_S)
-    text = f"{host}$ gary {' '.join(words)}\n{seen}".replace(f"{orders.file.parent}/", "")
+    output = host.machine.run(["sh", "-c", f"PYTHONUNBUFFERED=1 {command} 2>&1"], timeout_s=PATIENCE_S)
+    text = f"{host}$ gary {' '.join(words)}\n{output}".replace(f"{orders.file.parent}/", "")
     return re.sub(r" +$", "", text, flags=re.MULTILINE).rstrip()
 
 

@@ -1,10 +1,9 @@
-"""The tour of ``docs/tour.md``, walked for real: ``python -m tests.docs_tour`` writes its transcript anew.
+"""Runs the tour in ``docs/tour.md``. ``python -m tests.docs_tour`` regenerates its transcript.
 
-The README shows some scenes of it. Its second part, ``tests.docs_orders``, needs root and real engines.
+The README shows some of its scenes. The second part, ``tests.docs_orders``, needs root and real Docker engines.
 
-Agents on loopback ports stand for hosts; each is a process of its own, with the ``process`` runtime. Commands are those
-of the command line, given to each agent's own socket. In the transcript the loopback addresses are replaced by
-addresses as hosts have them; nothing else is touched.
+Each host is an agent process on a loopback port, with the ``process`` runtime. The real CLI sends each command to that
+agent's socket. The transcript replaces the loopback addresses with typical host addresses, and is otherwise unedited.
 """
 
 from __future__ import annotations
@@ -46,11 +45,11 @@ TRANSCRIPT = "tour"
 FILE = "shop.yaml"
 TOKEN = "token"
 TERMINAL = {"TERM": "dumb", "COLUMNS": "112", "LINES": "50"}
-"""It gets no colours and no live tables: only what stays on the screen."""
+"""A terminal without colours or live tables, so that the transcript has only the output that stays on the screen."""
 
 
 class TourFailed(Exception):
-    """A step did not do what the page says."""
+    """A step did not behave as the page describes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +62,7 @@ class Command:
 
 @dataclass(frozen=True, slots=True)
 class PowerCut:
-    """A host dies: its agent and its containers at one instant. Then wait until others have taken over."""
+    """Kills a host's agent and containers at once, then waits until other nodes have taken over."""
 
     node: str
 
@@ -94,28 +93,28 @@ GLIMPSE: tuple[Step, ...] = (
     PowerCut("node-1"),
     Command("node-2", "status shop"),
 )
-"""What the README shows of it: each as it is seen last."""
+"""The steps that the README shows. If a step occurs several times, its last occurrence is used."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scene:
-    """One step and what was seen of it. ``text`` is what the page shows."""
+    """The result of one step. ``text`` is the transcript that the page shows."""
 
     text: str
     exit_code: int = 0
 
 
 class Shell(Protocol):
-    """How the commands of a tour are carried out. Returns what is seen of the output, and the exit code.
+    """Runs a command of the tour, and returns its visible output and its exit code.
 
-    ``into``: where standard output goes, if not to the screen.
+    ``into`` is a file to redirect standard output to, or None.
     """
 
     def __call__(self, words: list[str], environment: dict[str, str], into: Path | None) -> tuple[str, int]: ...
 
 
 def at_terminal(words: list[str], environment: dict[str, str], into: Path | None) -> tuple[str, int]:
-    """A process of its own at a terminal, as for a user."""
+    """Run the command in a separate process on a pseudo-terminal, as a user would."""
     screen, line = pty.openpty()
     with ThreadPoolExecutor(1) as reader:
         seen = reader.submit(_read_screen, screen)
@@ -125,7 +124,7 @@ def at_terminal(words: list[str], environment: dict[str, str], into: Path | None
                 stdin=subprocess.DEVNULL,
                 stdout=line if into is None else subprocess.PIPE,
                 stderr=line,
-                env=_foreign_environment() | environment | TERMINAL,
+                env=_clean_environment() | environment | TERMINAL,
                 check=False,
                 timeout=STEP_TIMEOUT_S,
             )
@@ -142,7 +141,7 @@ def _read_screen(screen: int) -> str:
         while piece := os.read(screen, 65536):
             seen += piece
     except OSError as error:
-        if error.errno != errno.EIO:  # That is how a terminal ends.
+        if error.errno != errno.EIO:  # EIO means that the terminal was closed.
             raise
     finally:
         os.close(screen)
@@ -150,21 +149,21 @@ def _read_screen(screen: int) -> str:
 
 
 def in_process(words: list[str], environment: dict[str, str], into: Path | None) -> tuple[str, int]:
-    """In this process: faster, but what goes to stderr comes first."""
-    cleared = dict.fromkeys(os.environ.keys() - _foreign_environment().keys())
+    """Run the command in this process. This is faster, but stderr output comes first."""
+    cleared = dict.fromkeys(os.environ.keys() - _clean_environment().keys())
     result = CliRunner().invoke(app, words, env={**cleared, **environment})
     if into is not None:
         into.write_text(result.stdout)
     return (result.output if into is None else result.stderr), result.exit_code
 
 
-def _foreign_environment() -> dict[str, str]:
-    """Settings of a real agent on this machine are not for the tour's."""
+def _clean_environment() -> dict[str, str]:
+    """Return the environment without ``GARY_`` variables, which may configure a real agent on this machine."""
     return {name: value for name, value in os.environ.items() if not name.startswith("GARY_")}
 
 
 class Tour:
-    """The hosts of the tour and what is done on them. ``web_port``: where the sample's web server listens."""
+    """Runs the tour's steps on a demo cluster. ``web_port`` is the port of the sample's web server."""
 
     def __init__(self, cluster: DemoCluster, shell: Shell, web_port: int) -> None:
         self._cluster = cluster
@@ -183,7 +182,7 @@ class Tour:
                     yield self._cut(self._agents[node])
 
     def metrics(self, node: str) -> str:
-        """What Prometheus would be told by ``node``."""
+        """Return the Prometheus metrics of ``node``."""
         connection = UnixConnection(Path(self._socket(node)), STEP_TIMEOUT_S)
         try:
             connection.request("GET", "/metrics", headers={"Host": "gary"})
@@ -194,8 +193,10 @@ class Tour:
     def _run(self, node: str, arguments: str) -> Scene:
         if arguments.startswith("deploy"):
             self._until(lambda: self._sees(node) == NODES, f"{node} did not see all others")
-        if arguments == "leave" and self._keeps_web(node):
-            raise TourFailed(f"web has come to {node}, and on one machine nobody else can open its port; try again")
+        if arguments == "leave" and self._runs_web(node):
+            raise TourFailed(
+                f"web was placed on {node}, and no other agent on this machine can open its port; try again"
+            )
         typed, _, target = arguments.partition(" > ")
         words = [self._real(word) for word in shlex.split(typed)]
         output, exit_code = self._shell(
@@ -207,7 +208,7 @@ class Tour:
             self._until(lambda: self._sees("node-1") == self._sees(node), f"{node} was not seen by node-1")
         return Scene(f"{node}$ gary {arguments}\n{self._as_on_hosts(output)}".rstrip(), exit_code)
 
-    def _keeps_web(self, node: str) -> bool:
+    def _runs_web(self, node: str) -> bool:
         slots = self._agents["node-2"].client.call("status", app="shop")["slots"]
         return any((slot["service"], slot["node_name"]) == ("web", node) for slot in slots)
 
@@ -219,33 +220,33 @@ class Tour:
         self._cluster.kill(agent)
         observer = self._agents["node-2"]
 
-        def is_whole_without_it() -> bool:
+        def has_recovered() -> bool:
             status = observer.client.call("status", app="shop")
             return status["state"] == "whole" and all(
                 slot["state"] == "healthy" and slot["node"] != agent.node for slot in status["slots"]
             )
 
-        self._until(is_whole_without_it, f"nobody took over from {agent.name}")
+        self._until(has_recovered, f"no node took over from {agent.name}")
         return Scene(f"# {agent.name} loses its power; {time.monotonic() - started:.1f} s later:")
 
     def _sees(self, node: str) -> int:
         nodes = self._agents[node].client.call("nodes")["nodes"]
         return sum(other["status"] == "alive" for other in nodes)
 
-    def _until(self, condition: Callable[[], bool], complaint: str) -> None:
+    def _until(self, condition: Callable[[], bool], failure: str) -> None:
         deadline = time.monotonic() + STEP_TIMEOUT_S
         while not condition():
             if time.monotonic() > deadline:
-                raise TourFailed(complaint)
+                raise TourFailed(failure)
             time.sleep(LOOK_INTERVAL_S)
 
     def _real(self, word: str) -> str:
-        """What stands for a word of the page here."""
+        """Translate a file name or host address from the page into its real value on this machine."""
         files = {FILE: SAMPLE, TOKEN: self._directory / TOKEN}
         return str(files.get(word, next((real for real, shown in self._hosts.items() if shown == word), word)))
 
     def _as_on_hosts(self, output: str) -> str:
-        """``output`` with the addresses that hosts would have; columns stay where they are."""
+        """Replace the loopback addresses in ``output`` with host addresses, keeping the columns aligned."""
         lines = []
         for line in output.splitlines():
             for real, shown in self._hosts.items():
@@ -264,7 +265,7 @@ def _host_address(name: str) -> str:
 
 @contextmanager
 def tour(shell: Shell, web_port: int | None = None) -> Iterator[Tour]:
-    """Fresh agents; afterwards nothing of them is left. ``web_port`` None: any that is free."""
+    """Start new agents for a tour, and remove them afterwards. If ``web_port`` is None, a free port is used."""
     cluster = DemoCluster(ProcessEngine(), NODES)
     try:
         cluster.wait_until_up()
@@ -274,23 +275,23 @@ def tour(shell: Shell, web_port: int | None = None) -> Iterator[Tour]:
 
 
 def block(text: str, name: str) -> str:
-    """What stands in ``text`` between the markers of ``name``."""
+    """Return the part of ``text`` between the markers of ``name``."""
     begin, end = f"<!-- {name} -->\n", f"<!-- /{name} -->"
     return text.partition(begin)[2].partition(end)[0]
 
 
 def with_block(text: str, name: str, content: str) -> str:
-    """``text`` with ``content`` between the markers of ``name``."""
+    """Return ``text`` with ``content`` between the markers of ``name``."""
     begin, end = f"<!-- {name} -->\n", f"<!-- /{name} -->"
     before, found, rest = text.partition(begin)
     _, closed, after = rest.partition(end)
     if not (found and closed):
-        raise TourFailed(f"the markers of {name!r} are not there")
+        raise TourFailed(f"cannot find the markers of {name!r}")
     return before + begin + content + end + after
 
 
 def glimpse(page: str) -> str:
-    """The transcript for the README, from the one that the text of the page has."""
+    """Return the README's transcript, extracted from the transcript in ``page``."""
     scenes = block(page, TRANSCRIPT).removeprefix("```console\n").removesuffix("\n```\n")
     texts = re.split(r"\n\n(?=node-\d\$|# node-\d loses)", scenes)
     chosen = [[text for text in texts if text.startswith(_beginning(step))][-1] for step in GLIMPSE]

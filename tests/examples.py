@@ -3,9 +3,9 @@
 from hypothesis import settings
 
 EXAMPLES = 60
-"""Of each property, unless its test says another number."""
+"""The default number of examples for each property."""
 
 
 def examples(count: int) -> int:
-    """``count``, or as much less as the profile in use tries of all properties."""
+    """Return ``count``, scaled down by the same factor as the active Hypothesis profile scales ``EXAMPLES``."""
     return count * settings().max_examples // EXAMPLES

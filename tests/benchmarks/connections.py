@@ -1,9 +1,9 @@
-"""What TLS between nodes costs: messages, memory, a storm of restarts, and a cluster at rest, with and without it.
+"""Measures the cost of TLS between nodes: message latency, memory, mass restarts, and an idle cluster.
 
     python -m tests.benchmarks.connections [--only messages,memory,storm,idle] [--json figures.json]
 
-Everything runs on this machine over loopback. The plain form is the same transport without credentials, which no agent
-of Gary runs with; both are measured in turn in one go, because absolute times drift.
+Everything runs on this machine over loopback. "plain" is the same transport without credentials, which Gary's agents
+never use. Both are measured alternately in one run, because absolute times drift.
 """
 
 from __future__ import annotations
@@ -54,10 +54,10 @@ async def node(number: int, authority: Authority | None, **options: Any) -> Asyn
     id = node_id(number)
     credentials = None if authority is None else authority.credentials(id)
     transport = NngTransport(TransportConfig(id, "127.0.0.1:0", credentials=credentials, **options))
-    heard = Recorder(TIMEOUT_S)
-    await transport.start(heard)
+    recorder = Recorder(TIMEOUT_S)
+    await transport.start(recorder)
     try:
-        yield Node(id, transport, heard)
+        yield Node(id, transport, recorder)
     finally:
         await transport.close()
 
@@ -71,17 +71,17 @@ async def _one_way_s(sender: Node, receiver: Node, frame: bytes) -> float:
 
 
 async def messages(authorities: dict[str, Authority | None]) -> Figures:
-    """A first message to a peer that is not connected, and one on a warm connection; one way, in milliseconds."""
+    """Measure the one-way latency in milliseconds of the first message to a peer, and on an open connection."""
     first: dict[str, list[float]] = {form: [] for form in FORMS}
     warm: dict[str, list[float]] = {form: [] for form in FORMS}
     for number in range(NEW_PEERS):
         for form, authority in authorities.items():
-            async with node(1, authority) as one, node(2 + number, authority) as other:
-                first[form].append(await _one_way_s(other, one, b"hello"))
+            async with node(1, authority) as first_node, node(2 + number, authority) as second_node:
+                first[form].append(await _one_way_s(second_node, first_node, b"hello"))
     for form, authority in authorities.items():
-        async with node(1, authority) as one, node(2, authority) as other:
-            await _one_way_s(one, other, b"hello")
-            warm[form] = [await _one_way_s(one, other, b"%d" % number) for number in range(WARM_MESSAGES)]
+        async with node(1, authority) as first_node, node(2, authority) as second_node:
+            await _one_way_s(first_node, second_node, b"hello")
+            warm[form] = [await _one_way_s(first_node, second_node, b"%d" % number) for number in range(WARM_MESSAGES)]
     figures = {}
     for what, found in (("first message", first), ("warm message", warm)):
         for form, taken in found.items():
@@ -92,19 +92,19 @@ async def messages(authorities: dict[str, Authority | None]) -> Figures:
 
 
 async def memory(authorities: dict[str, Authority | None]) -> Figures:
-    """What the memory of a node grows by for each peer that is connected to it on both lanes, in KB."""
+    """Measure a node's memory growth in KB for each peer that is connected on both lanes."""
     figures = {}
     for form, authority in authorities.items():
         for count in CONNECTED:
             [port] = free_ports(1)
             address = f"127.0.0.1:{port}"
-            shown = None if authority is None else authority.shown(node_id(1))
-            child = Child([Plan(node_id(1), address, credentials=shown)])
+            credentials = None if authority is None else authority.shown(node_id(1))
+            child = Child([Plan(node_id(1), address, credentials=credentials)])
             child.wait_until_ready()
             before = resident_mb(child.pid)
             try:
                 async with contextlib.AsyncExitStack() as peers:
-                    # Each says a word on both lanes; nobody answers a stranger.
+                    # Each peer sends a frame on both lanes. The node does not reply to unknown peers.
                     for number in range(count):
                         peer = await peers.enter_async_context(node(10 + number, authority))
                         for lane in Lane:
@@ -119,20 +119,20 @@ async def memory(authorities: dict[str, Authority | None]) -> Figures:
 
 
 async def _settled(measure: Callable[[], float]) -> None:
-    """Until it does not change for a second any more. Raises ``TimeoutError`` if that takes too long."""
+    """Wait until ``measure`` is unchanged for one second. Raises ``TimeoutError``."""
     last, since = measure(), time.monotonic()
     async with asyncio.timeout(SETTLED_S):
         while time.monotonic() - since < 1.0:
-            await asyncio.sleep(0.1)  # between two looks
+            await asyncio.sleep(0.1)  # polling interval
             if measure() != last:
                 last, since = measure(), time.monotonic()
 
 
 def storm(authority: Authority) -> Figures:
-    """All peers of one node restart at once: until it has heard of every new life, and what it suspects meanwhile.
+    """Restart all peers of one node at once, and measure the time until it sees them again, and its suspicions.
 
-    The peers are calm: on hosts of their own each would have a core for what it tells the others. Then the same with
-    members of which none is calm, as many as the cores of one machine can carry.
+    These peers use the ``CALM`` settings, because on real hosts each would have its own CPU core for gossip. A second
+    run uses the default settings, with as many members as one machine can handle.
     """
     return _storm_around_one(authority) | _storm_of_all(authority)
 
@@ -147,20 +147,20 @@ def _storm_around_one(authority: Authority) -> Figures:
         for child in (watching, *children):
             child.wait_until_ready()
         wait_until(partial(_see_all, [watching], STORM_PEERS + 1), TIMEOUT_S, "all have joined")
-        time.sleep(STORM_REST_S)  # what a join leaves behind is over
+        time.sleep(STORM_REST_S)  # let the gossip from the joins die down
         [before] = watching.report()
         began = time.monotonic()
         for child in children:
             child.restart()
-        wait_until(lambda: watching.report()[0]["second_lives"] == STORM_PEERS, TIMEOUT_S, "all are back")
+        wait_until(lambda: watching.report()[0]["second_lives"] == STORM_PEERS, TIMEOUT_S, "all peers have restarted")
         took = time.monotonic() - began
-        time.sleep(STORM_REST_S)  # a suspicion would have come by now
+        time.sleep(STORM_REST_S)  # long enough for any suspicion to arise
         [after] = watching.report()
     finally:
         for child in (watching, *children):
             child.kill()
     return {
-        f"storm of {STORM_PEERS} around one, all heard again after s": took,
+        f"storm of {STORM_PEERS} around one, all seen again after s": took,
         f"storm of {STORM_PEERS} around one, suspicions": after["suspicions"] - before["suspicions"],
         f"storm of {STORM_PEERS} around one, deaths declared": after["deaths"] - before["deaths"],
     }
@@ -170,39 +170,39 @@ def _storm_of_all(authority: Authority) -> Figures:
     ports = free_ports(STORM_MEMBERS)
     members = [(node_id(number), f"127.0.0.1:{port}") for number, port in enumerate(ports, start=1)]
     seeds = [tuple(members[(number + step) % STORM_MEMBERS] for step in (1, 7, 11)) for number in range(STORM_MEMBERS)]
-    plans = [Plan(*one, 1, near, authority.shown(one[0])) for one, near in zip(members, seeds, strict=True)]
+    plans = [Plan(*entry, 1, near, authority.shown(entry[0])) for entry, near in zip(members, seeds, strict=True)]
     children = [Child(plans[number::STORM_PROCESSES]) for number in range(STORM_PROCESSES)]
     try:
         for child in children:
             child.wait_until_ready()
         wait_until(partial(_see_all, children, STORM_MEMBERS), TIMEOUT_S, "all have joined")
-        time.sleep(STORM_REST_S)  # what a join leaves behind is over
+        time.sleep(STORM_REST_S)  # let the gossip from the joins die down
         for child in children:
             child.restart()
         for child in children:
             child.wait_until_restarted()
         began = time.monotonic()
-        wait_until(partial(_all_heard, children), TIMEOUT_S, "each was heard by another")
+        wait_until(partial(_all_heard, children), TIMEOUT_S, "each node has contacted a peer")
         took = time.monotonic() - began
-        time.sleep(STORM_REST_S)  # a suspicion would have come by now
-        said = [one for child in children for one in child.report()]
+        time.sleep(STORM_REST_S)  # long enough for any suspicion to arise
+        reports = [entry for child in children for entry in child.report()]
     finally:
         for child in children:
             child.kill()
     return {
-        f"storm of all {STORM_MEMBERS}, each heard again after s": took,
-        f"storm of all {STORM_MEMBERS}, nodes with a suspicion": sum(one["suspicions"] > 0 for one in said),
-        f"storm of all {STORM_MEMBERS}, deaths declared": sum(one["deaths"] for one in said),
+        f"storm of all {STORM_MEMBERS}, each seen again after s": took,
+        f"storm of all {STORM_MEMBERS}, nodes with a suspicion": sum(entry["suspicions"] > 0 for entry in reports),
+        f"storm of all {STORM_MEMBERS}, deaths declared": sum(entry["deaths"] for entry in reports),
     }
 
 
 def _all_heard(children: Sequence[Child]) -> bool:
-    said = [one for child in children for one in child.report()]
-    return {node for one in said for node in one["heard"]} >= {one["node"] for one in said}
+    reports = [report for child in children for report in child.report()]
+    return {node for report in reports for node in report["heard"]} >= {report["node"] for report in reports}
 
 
 def idle(authorities: dict[str, Authority | None]) -> Figures:
-    """CPU that each agent of a cluster at rest takes, in percent of a core: mean over the agents."""
+    """Measure the mean CPU use of the agents of an idle cluster, in percent of one core."""
     figures = {}
     for form, authority in authorities.items():
         ports = free_ports(IDLE_AGENTS)
@@ -210,14 +210,14 @@ def idle(authorities: dict[str, Authority | None]) -> Figures:
         first = next(iter(addresses))
         children = []
         try:
-            for one, address in addresses.items():
-                seeds = () if one == first else ((first, addresses[first]),)
-                shown = None if authority is None else authority.shown(one)
-                children.append(Child([Plan(one, address, 1, seeds, shown)]))
+            for id, address in addresses.items():
+                seeds = () if id == first else ((first, addresses[first]),)
+                credentials = None if authority is None else authority.shown(id)
+                children.append(Child([Plan(id, address, 1, seeds, credentials)]))
             for child in children:
                 child.wait_until_ready()
-            wait_until(partial(_see_all, children, IDLE_AGENTS), TIMEOUT_S, "all see all")
-            time.sleep(IDLE_REST_S)  # what a join leaves behind is over
+            wait_until(partial(_see_all, children, IDLE_AGENTS), TIMEOUT_S, "all nodes see each other")
+            time.sleep(IDLE_REST_S)  # let the gossip from the joins die down
             before = [cpu_s(child.pid) for child in children]
             time.sleep(IDLE_MEASURED_S)  # the measurement itself
             used = [cpu_s(child.pid) - then for child, then in zip(children, before, strict=True)]
@@ -231,7 +231,7 @@ def idle(authorities: dict[str, Authority | None]) -> Figures:
 
 
 def _see_all(children: Sequence[Child], count: int) -> bool:
-    return all(one["alive"] == count for child in children for one in child.report())
+    return all(report["alive"] == count for child in children for report in child.report())
 
 
 def main() -> None:

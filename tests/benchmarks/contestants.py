@@ -1,4 +1,4 @@
-"""Those that are measured: the bare engine API, Docker Swarm and Gary, each driven through its local API."""
+"""The systems that the benchmarks compare: the raw Docker API, Docker Swarm and Gary, each through its local API."""
 
 from __future__ import annotations
 
@@ -23,27 +23,27 @@ READY_TIMEOUT_S = 30.0
 
 
 class Contestant(Protocol):
-    """One way to get containers to run on the hosts of a cluster."""
+    """A system that runs containers on the hosts of a cluster."""
 
     name: str
     survives: bool
-    """Whether it replaces what a lost host ran."""
+    """Whether it replaces the containers of a lost host."""
 
     def prepare(self, cluster: Cluster) -> None:
-        """Make a cluster of all hosts; they are as after ``Cluster.reset``."""
+        """Form a cluster of all hosts, which have just been reset with ``Cluster.reset``."""
 
     def deploy(self, cluster: Cluster, count: int, network: str) -> float:
-        """Ask for ``count`` containers; the monotonic time at which the request was on its way to the local API."""
+        """Request ``count`` containers, and return the monotonic time at which the request was sent."""
 
     def special(self, cluster: Cluster) -> Host:
-        """The host that the others might depend on: the leader, or where the application was deployed."""
+        """Return the host that the others might depend on: the leader, or the one that received the deploy."""
 
     def clear(self, cluster: Cluster) -> None:
-        """Leave the hosts as they were, all of them on and linked again."""
+        """Undo ``prepare``. All hosts are powered on and connected."""
 
 
 class RawApi:
-    """Each container created and started through its engine's API, all at once: as fast as these engines can be."""
+    """Creates and starts all containers concurrently through the Docker API: the fastest that the engines can do."""
 
     name = "raw API"
     survives = False
@@ -73,7 +73,7 @@ class RawApi:
         return cluster.hosts[0]
 
     def clear(self, cluster: Cluster) -> None:
-        """Nothing is left but containers."""
+        """Nothing to do: ``Cluster.reset`` removes the containers."""
 
 
 class Swarm:
@@ -96,7 +96,7 @@ class Swarm:
             nodes = leader.engine.ask("GET", "/nodes")
             return len(nodes) == len(cluster.hosts) and all(node["Status"]["State"] == "ready" for node in nodes)
 
-        cluster.eventually(ready, READY_TIMEOUT_S, "all of the swarm is ready")
+        cluster.eventually(ready, READY_TIMEOUT_S, "all Swarm nodes are ready")
 
     def _enter(self, host: Host, target: str, more: dict[str, object]) -> None:
         own = f"{address(host.number)}:{SWARM_PORT}"
@@ -119,10 +119,10 @@ class Swarm:
             try:
                 host.engine.ask("POST", "/swarm/leave?force=1")
             except EngineError:
-                self._start_afresh(host)
+                self._delete_swarm_state(host)
 
-    def _start_afresh(self, host: Host) -> None:
-        """A manager without a quorum may not leave in any other way."""
+    def _delete_swarm_state(self, host: Host) -> None:
+        """Delete the Swarm state, which is the only way for a manager without a quorum to leave."""
         host.engine.stop()
         host.engine.forget_swarm()
         host.engine.start()
@@ -154,11 +154,11 @@ class Gary:
         return cluster.hosts[0]
 
     def clear(self, cluster: Cluster) -> None:
-        """What is left is what ``Cluster.reset`` removes."""
+        """Nothing to do: ``Cluster.reset`` removes everything."""
 
 
 def daemons(host: Host, contestant: Contestant) -> list[int]:
-    """The processes that the contestant's orchestration runs in: the agent, or the engine's daemons."""
+    """Return the PIDs of the contestant's orchestration processes: Gary's agent, or the engine's daemons."""
     if isinstance(contestant, Gary):
         return [host.agent.pid]
     return [pid for pid in host.machine.processes() if Path(f"/proc/{pid}/comm").read_text().strip() in _ENGINE_DAEMONS]

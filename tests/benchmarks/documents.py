@@ -1,6 +1,6 @@
-"""What a document costs with the installed Automerge: ``python -m tests.benchmarks.documents [CHANGES]``.
+"""Measures the cost of a document with the installed Automerge: ``python -m tests.benchmarks.documents [CHANGES]``.
 
-Three authors take turns to write one of 60 registers. Times are CPU time, the least of several rounds.
+Three authors take turns to write one of 60 registers. Times are CPU time, the minimum of several rounds.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ AUTHORS = 3
 REGISTERS = 60
 ROUNDS = 5
 KEPT = 20
-"""So many replicas are in memory when that is measured."""
+"""The number of replicas that are loaded to measure memory."""
 
 
 def main(changes_count: int = 1000) -> None:
     changes = _history(changes_count)
-    whole = _applied([changes])
-    snapshot = whole.save()
+    complete = _applied([changes])
+    snapshot = complete.save()
     before_mb = resident_mb(os.getpid())
     kept = [Replica.load(_actor(0), MAPS, snapshot) for _ in range(KEPT)]
     rows = {
@@ -36,10 +36,10 @@ def main(changes_count: int = 1000) -> None:
         "automerge": version("automerge"),
         "memory of a replica, MB": f"{(resident_mb(os.getpid()) - before_mb) / len(kept):.2f}",
         "write a change, µs": f"{_cpu_s(lambda: _written(changes_count)) / changes_count * 1e6:.0f}",
-        "apply a change, µs": f"{_cpu_s(lambda: _applied([[one] for one in changes])) / changes_count * 1e6:.0f}",
+        "apply a change, µs": f"{_cpu_s(lambda: _applied([[change] for change in changes])) / changes_count * 1e6:.0f}",
         "apply all in one batch, ms": f"{_cpu_s(lambda: _applied([changes])) * 1e3:.1f}",
         "load, ms": f"{_cpu_s(lambda: Replica.load(_actor(0), MAPS, snapshot)) * 1e3:.1f}",
-        "save, ms": f"{_cpu_s(whole.save) * 1e3:.2f}",
+        "save, ms": f"{_cpu_s(complete.save) * 1e3:.2f}",
         "snapshot": f"{len(snapshot)} bytes, SHA-256 {hashlib.sha256(snapshot).hexdigest()[:16]}",
     }
     for name, value in rows.items():
@@ -50,24 +50,24 @@ def _actor(number: int) -> bytes:
     return bytes([number + 1]) * 16 + bytes(8)
 
 
-def _write(replica: Replica, chance: random.Random) -> bytes:
-    return replica.put({("promises", f"web/{chance.randrange(REGISTERS)}"): chance.randbytes(40)})
+def _write(replica: Replica, rng: random.Random) -> bytes:
+    return replica.put({("promises", f"web/{rng.randrange(REGISTERS)}"): rng.randbytes(40)})
 
 
 def _history(count: int) -> list[bytes]:
-    chance, authors = random.Random(1), [Replica(_actor(number), MAPS) for number in range(AUTHORS)]
+    rng, authors = random.Random(1), [Replica(_actor(number), MAPS) for number in range(AUTHORS)]
     changes = []
     for turn in range(count):
-        changes.append(_write(authors[turn % AUTHORS], chance))
+        changes.append(_write(authors[turn % AUTHORS], rng))
         for author in authors:
             author.apply(changes[-1:], lambda *_: None)
     return changes
 
 
 def _written(count: int) -> None:
-    chance, replica = random.Random(1), Replica(_actor(0), MAPS)
+    rng, replica = random.Random(1), Replica(_actor(0), MAPS)
     for _ in range(count):
-        _write(replica, chance)
+        _write(replica, rng)
 
 
 def _applied(batches: list[list[bytes]]) -> Replica:

@@ -1,9 +1,9 @@
-"""What a flood of connections that shake no hands does to a node, to who is connected to it, and to who wants to be.
+"""Measures how a flood of incomplete TLS handshakes affects a test node, its connected peers and new peers.
 
     python -m tests.benchmarks.floods [--connections 10000] [--seconds 10] [--json figures.json]
 
-The flood says nothing, half of what a TLS client says first, all of that, or noise; what the node closes comes again at
-once. It comes from 127.0.0.66, and everybody else from 127.0.0.1. The node runs in a process of its own.
+Each connection sends nothing, half a ClientHello, a complete one, or noise, and reconnects as soon as the node closes
+it. The flood comes from 127.0.0.66, and the peers from 127.0.0.1. The node runs in its own process.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from tests.benchmarks.gossip_children import Authority
 from tests.benchmarks.measuring import resident_mb
 
 TIMEOUT_S: Final = 30.0
-ECHO_PATIENCE_S: Final = 1.0
+ECHO_TIMEOUT_S: Final = 1.0
 NEWCOMER_EVERY_S: Final = 1.0
 TABLE_WIDTH: Final = 110
 _IP_BIND_ADDRESS_NO_PORT: Final = 24
@@ -43,20 +43,20 @@ _IP_BIND_ADDRESS_NO_PORT: Final = 24
 Figures = dict[str, float]
 
 
-def open_files() -> None:
-    """As many as this process may have."""
+def raise_file_limit() -> None:
+    """Raise this process's limit on open files to the maximum."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-# -- in processes of their own
+# -- child processes
 
 
 async def be_attacked() -> None:
-    """A node that sends back what it gets, to the address with which that begins, until a line comes in."""
-    open_files()
-    node, *shown = json.loads(sys.stdin.readline())
-    credentials = Credentials(shown[0], shown[1], tuple(shown[2]))
+    """Run a node that echoes each frame to the address at the start of the frame, until a line arrives on stdin."""
+    raise_file_limit()
+    node, *fields = json.loads(sys.stdin.readline())
+    credentials = Credentials(fields[0], fields[1], tuple(fields[2]))
     transport = NngTransport(TransportConfig(node, "127.0.0.1:0", credentials=credentials))
 
     class Echo:
@@ -64,7 +64,7 @@ async def be_attacked() -> None:
             transport.send(Peer(sender, frame.split()[0].decode()), lane, frame)
 
         def unreachable(self, peer: Peer, reason: str) -> None:
-            """A newcomer that has gone again."""
+            """Ignore a new peer that has already disconnected."""
 
     await transport.start(Echo())
     print(transport.address, flush=True)
@@ -73,12 +73,12 @@ async def be_attacked() -> None:
     await transport.close()
 
 
-async def attack(host: str, port: int, connections: int, seconds: float, said: bytes) -> None:
-    """Keep ``connections`` open, and at the end print how many were tried."""
-    open_files()
+async def attack(host: str, port: int, connections: int, seconds: float, payload: bytes) -> None:
+    """Keep ``connections`` open for ``seconds``, then print the number of connection attempts."""
+    raise_file_limit()
     tried = 0
 
-    async def come_again() -> None:
+    async def keep_reconnecting() -> None:
         nonlocal tried
         loop = asyncio.get_running_loop()
         while True:
@@ -88,13 +88,13 @@ async def attack(host: str, port: int, connections: int, seconds: float, said: b
                 sock.bind(("127.0.0.66", 0))
                 tried += 1
                 await loop.sock_connect(sock, (host, port))
-                await loop.sock_sendall(sock, said)
+                await loop.sock_sendall(sock, payload)
                 while await loop.sock_recv(sock, 65_536):
                     pass
 
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            await asyncio.gather(*(come_again() for _ in range(connections)))
+            await asyncio.gather(*(keep_reconnecting() for _ in range(connections)))
     print(tried, flush=True)
 
 
@@ -102,7 +102,7 @@ async def attack(host: str, port: int, connections: int, seconds: float, said: b
 
 
 class Target:
-    """The node under attack, from outside."""
+    """Controls the process of the flooded node."""
 
     def __init__(self, authority: Authority) -> None:
         self._process = subprocess.Popen(
@@ -111,50 +111,50 @@ class Target:
             stdout=subprocess.PIPE,
             text=True,
         )
-        self._say(json.dumps([node_id(1), *astuple(authority.credentials(node_id(1)))]))
-        self.peer = Peer(node_id(1), self._hear())
+        self._write_line(json.dumps([node_id(1), *astuple(authority.credentials(node_id(1)))]))
+        self.peer = Peer(node_id(1), self._read_line())
 
     def resident_mb(self) -> float:
         return resident_mb(self._process.pid)
 
     def end(self) -> dict[str, int]:
-        """Its counters."""
-        self._say("")
-        counters: dict[str, int] = json.loads(self._hear())
+        """Stop the node and return its counters."""
+        self._write_line("")
+        counters: dict[str, int] = json.loads(self._read_line())
         self._process.wait()
         return counters
 
-    def _say(self, line: str) -> None:
+    def _write_line(self, line: str) -> None:
         assert self._process.stdin is not None
         self._process.stdin.write(line + "\n")
         self._process.stdin.flush()
 
-    def _hear(self) -> str:
+    def _read_line(self) -> str:
         assert self._process.stdout is not None
         return self._process.stdout.readline().strip()
 
 
 @contextlib.asynccontextmanager
 async def honest(authority: Authority, number: int) -> AsyncIterator[Node]:
-    # It dials only, and needs an address to which the echo is sent.
+    # This node only dials, but it needs an address to receive the echo.
     transport = NngTransport(
         TransportConfig(node_id(number), "127.0.0.1:0", credentials=authority.credentials(node_id(number)))
     )
-    heard = Recorder(TIMEOUT_S)
-    await transport.start(heard)
+    recorder = Recorder(TIMEOUT_S)
+    await transport.start(recorder)
     try:
-        yield Node(node_id(number), transport, heard)
+        yield Node(node_id(number), transport, recorder)
     finally:
         await transport.close()
 
 
-async def echo_s(node: Node, peer: Peer, patience_s: float = ECHO_PATIENCE_S) -> float | None:
-    """Seconds until a frame has come back; None if it does not in time."""
+async def echo_s(node: Node, peer: Peer, timeout_s: float = ECHO_TIMEOUT_S) -> float | None:
+    """Return the round-trip time of a frame in seconds, or None on a timeout."""
     began = time.perf_counter()
     frame = f"{node.transport.address} {began}".encode()
     node.transport.send(peer, Lane.PROBE, frame)
     try:
-        async with asyncio.timeout(patience_s):
+        async with asyncio.timeout(timeout_s):
             await node.heard.frame(frame)
     except TimeoutError:
         return None
@@ -164,15 +164,15 @@ async def echo_s(node: Node, peer: Peer, patience_s: float = ECHO_PATIENCE_S) ->
 
 
 async def entry_s(authority: Authority, number: int, peer: Peer) -> float:
-    """Seconds until a new peer has got through, which tries again as protocols do."""
+    """Return the seconds until a new peer gets a response. It retries, as the real protocols do."""
     async with honest(authority, number) as newcomer:
         began = time.perf_counter()
-        while await echo_s(newcomer, peer, patience_s=0.5) is None and time.perf_counter() - began < TIMEOUT_S:
+        while await echo_s(newcomer, peer, timeout_s=0.5) is None and time.perf_counter() - began < TIMEOUT_S:
             pass
         return time.perf_counter() - began
 
 
-async def flood(what: str, said: bytes, connections: int, seconds: float) -> Figures:
+async def flood(what: str, payload: bytes, connections: int, seconds: float) -> Figures:
     authority = Authority()
     target = Target(authority)
     host, port = split_address(target.peer.address)
@@ -182,7 +182,7 @@ async def flood(what: str, said: bytes, connections: int, seconds: float) -> Fig
         assert await echo_s(connected, target.peer) is not None
         before = peak = target.resident_mb()
         flooding = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-m", __spec__.name, "--attack", host, str(port), said.hex() or "-"),
+            *(sys.executable, "-m", __spec__.name, "--attack", host, str(port), payload.hex() or "-"),
             *("--connections", str(connections), "--seconds", str(seconds)),
             stdout=subprocess.PIPE,
         )
@@ -195,7 +195,7 @@ async def flood(what: str, said: bytes, connections: int, seconds: float) -> Fig
             if time.monotonic() > next_entry:
                 entries.append(await entry_s(authority, 3 + len(entries), target.peer))
                 next_entry = time.monotonic() + NEWCOMER_EVERY_S
-            await asyncio.sleep(0.01)  # asks a hundred times a second, and is no flood itself
+            await asyncio.sleep(0.01)  # at most 100 requests per second, so that this is not a flood itself
         await flooding.wait()
     counters = target.end()
     came_back = sorted(echo for echo in echoes if echo is not None)
@@ -213,7 +213,7 @@ async def flood(what: str, said: bytes, connections: int, seconds: float) -> Fig
 
 
 def client_hello() -> bytes:
-    """The first that a TLS client says."""
+    """Return a TLS ClientHello."""
     context = ssl.create_default_context()
     coming, going = ssl.MemoryBIO(), ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):
@@ -232,18 +232,18 @@ def main() -> None:
     if options.be_attacked:
         return asyncio.run(be_attacked())
     if options.attack is not None:
-        host, port, said = options.attack
-        data = b"" if said == "-" else bytes.fromhex(said)
+        host, port, payload = options.attack
+        data = b"" if payload == "-" else bytes.fromhex(payload)
         return asyncio.run(attack(host, int(port), options.connections, options.seconds, data))
     hello = client_hello()
     figures: Figures = {}
-    for what, said in (
+    for what, payload in (
         ("silence", b""),
         ("half a hello", hello[: len(hello) // 2]),
         ("hello", hello),
         ("noise", b"\r\n"),
     ):
-        figures |= asyncio.run(flood(what, said, options.connections, options.seconds))
+        figures |= asyncio.run(flood(what, payload, options.connections, options.seconds))
     table = Table("what", "figure")
     for name, value in figures.items():
         table.add_row(name, f"{value:.3g}")

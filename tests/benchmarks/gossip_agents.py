@@ -1,12 +1,14 @@
-"""A process of gossip alone, for benchmarks: agents of ``gossip.Swim`` on ``NngTransport``, and nothing of Gary above.
+"""A benchmark process that runs ``gossip.Swim`` agents on ``NngTransport``, without the rest of Gary.
 
-python -m tests.benchmarks.gossip_agents    reads what to run as JSON on standard input, writes ``ready``, and then
-                                            obeys each line, until input ends: ``report`` is answered with JSON,
-                                                ``restart`` with ``restarted`` once all live their next life, and
-                                                ``join ADDRESS`` with nothing; agents that tell write a line
-                                                ``NODE STATUS`` for each change of a member
+``python -m tests.benchmarks.gossip_agents`` reads a JSON list of plans from stdin and prints ``ready``. It then
+executes one command per line until the input ends:
 
-``tests.benchmarks.gossip_children`` is the other side.
+- ``report`` prints the agents' state as JSON.
+- ``restart`` restarts all agents with their next epoch, and prints ``restarted``.
+- ``join ADDRESS`` prints nothing.
+
+An agent whose plan has ``tells`` prints ``NODE STATUS`` whenever a member changes. ``tests.benchmarks.gossip_children``
+controls this process.
 """
 
 from __future__ import annotations
@@ -41,10 +43,11 @@ CALM = SwimConfig(probe_interval_s=20.0, gossip_fanout=1, gossip_interval_s=0.5)
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One agent. ``credentials``: certificate, key and roots; none for the plain form. ``seeds``: node and address.
+    """The settings of one agent.
 
-    ``is_calm``: it seldom probes and gossips, so that one machine can stand for many. ``tells``: it writes down what it
-    learns of members.
+    ``credentials`` are the certificate, key and roots, or None for no TLS. ``seeds`` are (node, address) pairs. With
+    ``is_calm`` the agent rarely probes and gossips, so that one machine can run many. With ``tells`` it prints
+    membership changes.
     """
 
     node: str
@@ -57,7 +60,7 @@ class Plan:
 
 
 class GossipAgent:
-    """One member of the cluster: executes what ``Swim`` asks for."""
+    """One cluster member, which performs the effects that ``Swim`` returns."""
 
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
@@ -125,7 +128,7 @@ async def _serve() -> None:
     loop = asyncio.get_running_loop()
     lines = asyncio.StreamReader(limit=1 << 24)
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
-    plans = [_plan(one) for one in json.loads(await lines.readline())]
+    plans = [_plan(fields) for fields in json.loads(await lines.readline())]
     agents = [GossipAgent(plan) for plan in plans]
     await asyncio.gather(*(agent.start() for agent in agents))
     print("ready", flush=True)
@@ -146,8 +149,8 @@ async def _serve() -> None:
 
 
 def _plan(given: dict[str, Any]) -> Plan:
-    shown = given["credentials"]
-    credentials = None if shown is None else (shown[0], shown[1], tuple(shown[2]))
+    fields = given["credentials"]
+    credentials = None if fields is None else (fields[0], fields[1], tuple(fields[2]))
     seeds = tuple((node, address) for node, address in given["seeds"])
     return Plan(given["node"], given["address"], given["epoch"], seeds, credentials, given["is_calm"], given["tells"])
 

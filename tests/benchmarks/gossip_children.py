@@ -1,4 +1,4 @@
-"""Processes of gossip alone (``tests.benchmarks.gossip_agents``) and credentials for them, from the outside."""
+"""Starts and controls ``tests.benchmarks.gossip_agents`` processes, and issues their credentials."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from tests.benchmarks.gossip_agents import Plan
 
 
 class Authority:
-    """Makes credentials of one root, as the notary does."""
+    """Issues credentials under one root CA, as an agent's certificate issuer does."""
 
     def __init__(self) -> None:
-        made = answer(CreateCa("gary root benchmark", "0" * 32))
-        assert isinstance(made, CaCreated)
-        self._root = made
+        root = answer(CreateCa("gary root benchmark", "0" * 32))
+        assert isinstance(root, CaCreated)
+        self._root = root
 
     def credentials(self, node: str) -> Credentials:
         keys = answer(MakeKeys((1).to_bytes(32, "big")))
@@ -31,25 +31,25 @@ class Authority:
         return Credentials(leaf.certificate, keys.tls_key, (self._root.root_certificate,))
 
     def shown(self, node: str) -> tuple[str, str, tuple[str, ...]]:
-        """The same in a form for ``Plan``."""
-        made = self.credentials(node)
-        return made.certificate, made.key, made.roots
+        """Return new credentials as a tuple for ``Plan``."""
+        issued = self.credentials(node)
+        return issued.certificate, issued.key, issued.roots
 
 
 class Child:
-    """A process with some agents in it."""
+    """A child process that runs one or more gossip agents."""
 
     def __init__(
         self, plans: Sequence[Plan], entering: Callable[[Sequence[str]], Sequence[str]] = lambda command: command
     ) -> None:
-        """``entering(command)`` gives the command line that runs ``command`` where it is meant to run."""
+        """``entering(command)`` returns the command line that runs ``command`` in the desired namespace."""
         self._process = subprocess.Popen(
             entering([sys.executable, "-m", "tests.benchmarks.gossip_agents"]),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
         )
-        self._say(json.dumps([asdict(plan) for plan in plans]))
+        self._write_line(json.dumps([asdict(plan) for plan in plans]))
 
     @property
     def pid(self) -> int:
@@ -57,28 +57,28 @@ class Child:
 
     @property
     def output(self) -> IO[str]:
-        """What it writes; for those who read it themselves."""
+        """The process's stdout, for callers that read it directly."""
         assert self._process.stdout is not None
         return self._process.stdout
 
     def wait_until_ready(self) -> None:
-        assert self._hear() == "ready"
+        assert self._read_line() == "ready"
 
     def report(self) -> list[dict[str, Any]]:
-        self._say("report")
-        found: list[dict[str, Any]] = json.loads(self._hear())
+        self._write_line("report")
+        found: list[dict[str, Any]] = json.loads(self._read_line())
         return found
 
     def restart(self) -> None:
-        """End all agents in it and start them anew, each with its next epoch; does not wait."""
-        self._say("restart")
+        """Restart all agents with their next epoch, without waiting."""
+        self._write_line("restart")
 
     def wait_until_restarted(self) -> None:
-        assert self._hear() == "restarted"
+        assert self._read_line() == "restarted"
 
     def join(self, address: str) -> None:
-        """Have all agents in it join at ``address``; does not wait."""
-        self._say(f"join {address}")
+        """Make all agents join at ``address``, without waiting."""
+        self._write_line(f"join {address}")
 
     def kill(self) -> None:
         self._process.kill()
@@ -87,11 +87,11 @@ class Child:
             assert stream is not None
             stream.close()
 
-    def _say(self, line: str) -> None:
+    def _write_line(self, line: str) -> None:
         assert self._process.stdin is not None
         self._process.stdin.write(line + "\n")
         self._process.stdin.flush()
 
-    def _hear(self) -> str:
+    def _read_line(self) -> str:
         assert self._process.stdout is not None
         return self._process.stdout.readline().strip()

@@ -1,10 +1,10 @@
-"""How fast images travel, beside ``docker save``, a pipe with TLS, and ``docker load`` between the same hosts.
+"""Compares the speed of Gary's image transfers with ``docker save`` piped over TLS to ``docker load``.
 
     python -m tests.benchmarks.images [--megabytes 500] [--rate 200mbit] [pipe ten layer healing]
 
-The hosts are real engines on this machine, so they share its processors and its disk. ``--rate`` limits what each host
-sends, as a real link does. An image has five layers that cannot be compressed, and at first only one engine has it.
-It needs root, what the tests on engines need, ``socat`` and ``openssl``.
+The hosts are real engines that share this machine's CPUs and disk. ``--rate`` limits each host's outgoing bandwidth.
+The image has five incompressible layers, and starts on only one engine. Needs root, the prerequisites of the engine
+tests, ``socat`` and ``openssl``.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from tests.engines.hosts import Cluster, Host, cluster
 from tests.engines.images import MB, FreshImage, fresh_image
 from tests.engines.namespaces import address, run
 
-PATIENCE_S = 600.0
+TIMEOUT_S = 600.0
 NAME = "ballast:1"
 LAYERS = 5
 
@@ -35,7 +35,7 @@ def seconds(begin: Callable[[], object], is_done: Callable[[], bool]) -> float:
     os.sync()
     began = time.perf_counter()
     begin()
-    wait_until(is_done, PATIENCE_S, "it has ended")
+    wait_until(is_done, TIMEOUT_S, "the operation has finished")
     return time.perf_counter() - began
 
 
@@ -52,7 +52,7 @@ def scale(host: Host, replicas: int) -> None:
 
 
 def deployed_on_one(hosts: Cluster, image: FreshImage, others: int) -> Sequence[Host]:
-    """The host that runs it, and others that have joined since."""
+    """Deploy the image on one host, then join ``others`` more. Return all of them, with the deploying host first."""
     hosts.reset()
     first, *rest = everyone = hosts.hosts[: 1 + others]
     first.agent.start()
@@ -60,7 +60,7 @@ def deployed_on_one(hosts: Cluster, image: FreshImage, others: int) -> Sequence[
     hosts.deploy(first, spread(1))
     for host in rest:
         join(host, first)
-    wait_until(lambda: all(hosts.sees(host, everyone) for host in everyone), PATIENCE_S, "all see all")
+    wait_until(lambda: all(hosts.sees(host, everyone) for host in everyone), TIMEOUT_S, "all nodes see each other")
     return everyone
 
 
@@ -75,24 +75,24 @@ def counted(hosts: Sequence[Host], name: str) -> int:
 
 
 def children_mb(pid: int) -> float:
-    with contextlib.suppress(OSError, AssertionError):  # One has just ended.
+    with contextlib.suppress(OSError, AssertionError):  # A child has just exited.
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
         return max((resident_mb(int(child)) for child in children), default=0.0)
     return 0.0
 
 
 def children_cpu_s(pid: int) -> float:
-    """Of those that run."""
+    """Return the CPU time of a process's running children."""
     ticks = 0
     for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
-        with contextlib.suppress(OSError):  # It has just ended.
+        with contextlib.suppress(OSError):  # The child has just exited.
             ticks += sum(map(int, Path(f"/proc/{child}/stat").read_text().rpartition(")")[2].split()[11:13]))
     return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def by_gary(hosts: Cluster, image: FreshImage, others: int) -> str:
     first, *waiting = everyone = deployed_on_one(hosts, image, others)
-    # An agent grows with its first document and its first container, whether an image travels or not.
+    # An agent's first document and container use memory even without a transfer, so exclude them.
     hosts.deploy(first, application(len(everyone), name="other", per_node_max=1))
     counts = {name: counted(everyone, name) for name in ("suspicions", "probes_indirect")}
     before = {host.agent.pid: resident_mb(host.agent.pid) for host in everyone}
@@ -109,8 +109,8 @@ def by_gary(hosts: Cluster, image: FreshImage, others: int) -> str:
     taken = seconds(lambda: scale(first, 1 + others), is_everywhere)
     noticed = ", ".join(f"{name} +{counted(everyone, name) - was}" for name, was in counts.items())
     sender_s, receiver_s = (children_cpu_s(host.agent.pid) for host in (first, everyone[-1]))
-    noticed += f"; CPU of couriers: {sender_s:.2f} s to send, {receiver_s:.2f} s to receive"
-    return f"Gary to {others}: {taken:.1f} s; an agent +{grown:.1f} MB, its courier {worker:.0f} MB; {noticed}"
+    noticed += f"; CPU of transfer workers: {sender_s:.2f} s to send, {receiver_s:.2f} s to receive"
+    return f"Gary to {others}: {taken:.1f} s; an agent +{grown:.1f} MB, its transfer worker {worker:.0f} MB; {noticed}"
 
 
 def pipe(hosts: Cluster, image: FreshImage) -> Iterator[str]:
@@ -132,11 +132,11 @@ def pipe(hosts: Cluster, image: FreshImage) -> Iterator[str]:
             f"socat -b 262144 -u OPENSSL-LISTEN:9000,reuseaddr,cert={certificate},key={key},verify=0 - | docker load"
         )
         loading = second.machine.spawn(["sh", "-c", listen], log, second.agent.docker_environment)
-        wait_until(lambda: ":9000" in second.machine.run(["ss", "-ltn"]), PATIENCE_S, "it listens")
+        wait_until(lambda: ":9000" in second.machine.run(["ss", "-ltn"]), TIMEOUT_S, "socat is listening")
         send = f"docker save {NAME} | socat -b 262144 -t 600 - OPENSSL:{address(second.number)}:9000,verify=0"
         sending = first.machine.entering(["sh", "-c", send], first.agent.docker_environment)
-        taken = seconds(lambda: run(sending, timeout_s=PATIENCE_S), lambda: image.is_at(second))
-        loading.wait(PATIENCE_S)
+        taken = seconds(lambda: run(sending, timeout_s=TIMEOUT_S), lambda: image.is_at(second))
+        loading.wait(TIMEOUT_S)
     second.engine.remove_tag(NAME)
     yield f"save, pipe, load: {taken:.1f} s"
     yield by_gary(hosts, image, 1)
@@ -153,9 +153,9 @@ def layer(hosts: Cluster, image: FreshImage) -> Iterator[str]:
     changed.give_to(first, NAME)
     before = second.bytes_carried()
     taken = seconds(lambda: hosts.deploy(first, spread(2), "--detach"), lambda: changed.is_at(second))
-    yield f"a layer of 100 KB, from typing deploy: {taken:.1f} s, {(second.bytes_carried() - before) / 1000:.0f} KB"
+    yield f"a layer of 100 KB, including the deploy: {taken:.1f} s, {(second.bytes_carried() - before) / 1000:.0f} KB"
     saving = first.machine.entering(["sh", "-c", f"docker save {NAME} >/dev/null"], first.agent.docker_environment)
-    yield f"docker save alone: {seconds(lambda: run(saving, timeout_s=PATIENCE_S), lambda: True):.1f} s"
+    yield f"docker save alone: {seconds(lambda: run(saving, timeout_s=TIMEOUT_S), lambda: True):.1f} s"
     third = hosts.hosts[2]
     image.give_to(third, NAME)
     join(third, first)
@@ -186,7 +186,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", default=list(PARTS), help=", ".join(PARTS))
     parser.add_argument("--megabytes", type=int, default=500)
-    parser.add_argument("--rate", help="as tc takes it")
+    parser.add_argument("--rate", help="bandwidth limit in tc's syntax, such as 200mbit")
     options = parser.parse_args()
     image = fresh_image(*[options.megabytes * MB // LAYERS] * LAYERS)
     with cluster(11 if "ten" in options.parts else 4) as hosts, contextlib.ExitStack() as links:

@@ -1,10 +1,10 @@
-"""What it costs to let nodes in: joins a second into one agent, and how long a whole ``gary join`` takes.
+"""Measures how many joins per second one agent handles, and how long a complete ``gary join`` takes.
 
     python -m tests.benchmarks.joining [--guests 200] [--at-once 16] [--agents 5] [--json figures.json]
 
-Everything runs on this machine, over loopback, with real certificates. The guests of the first figure are made of this
-process: each dials with its invitation, asks for a certificate, and hears the answer; their own keys are made before
-the clock starts. The second figure is what a user waits for: the command, the agent behind it, and that at the door.
+Everything runs on this machine, over loopback, with real certificates. For the first figure, this process acts as the
+joining nodes: each connects with its invitation and requests a certificate. Their keys are created before timing
+starts. The second figure is the time that a user waits, which includes the CLI and both agents.
 """
 
 from __future__ import annotations
@@ -38,38 +38,38 @@ TABLE_WIDTH = 100
 
 
 def joins(issuer: DemoAgent, guests: int, at_once: int) -> tuple[float, list[float]]:
-    """Seconds for all, and for each."""
+    """Return the total time of all join requests, and the time of each, in seconds."""
     text = issuer.client.call("invite", uses=guests)["token"]
     token = read(str(text))
     make = load_transport("nng")
-    made = answer(MakeKeys(token.guest_number))
-    assert isinstance(made, Keys)
-    visits = []
+    keys = answer(MakeKeys(token.guest_number))
+    assert isinstance(keys, Keys)
+    requests = []
     for number in range(guests):
         key = KeyPair(os.urandom(32))
-        frame = encode(create_join_request(key, made.tls_public, f"guest-{number}", vouches=True))
-        credentials = token.credentials(made.guest_key)
-        visit = SendJoinRequest(issuer.address, token.guest, credentials, frame, addressee(node_id_of(key.public)))
-        visits.append((key, visit))
+        frame = encode(create_join_request(key, keys.tls_public, f"guest-{number}", vouches=True))
+        credentials = token.credentials(keys.guest_key)
+        request = SendJoinRequest(issuer.address, token.guest, credentials, frame, addressee(node_id_of(key.public)))
+        requests.append((key, request))
 
-    async def one(key: KeyPair, visit: SendJoinRequest, room: asyncio.Semaphore) -> float:
-        async with room:
+    async def timed_join(key: KeyPair, request: SendJoinRequest, limit: asyncio.Semaphore) -> float:
+        async with limit:
             began = time.perf_counter()
-            entry = open_answer(await send_join_request(make, visit), key)
+            entry = open_answer(await send_join_request(make, request), key)
             assert isinstance(entry, Approval), entry
             return time.perf_counter() - began
 
-    async def all_of_them() -> list[float]:
-        room = asyncio.Semaphore(at_once)
-        return await asyncio.gather(*(one(key, visit, room) for key, visit in visits))
+    async def join_all() -> list[float]:
+        limit = asyncio.Semaphore(at_once)
+        return await asyncio.gather(*(timed_join(key, request, limit) for key, request in requests))
 
     began = time.perf_counter()
-    each = asyncio.run(all_of_them())
+    each = asyncio.run(join_all())
     return time.perf_counter() - began, each
 
 
-def whole_joins(issuer: DemoAgent, others: Sequence[DemoAgent]) -> list[float]:
-    """Seconds of ``gary join``, one after the other."""
+def cli_joins(issuer: DemoAgent, others: Sequence[DemoAgent]) -> list[float]:
+    """Run ``gary join`` on each agent in turn, and return the durations in seconds."""
     token = str(issuer.client.call("invite", uses=len(others))["token"])
     taken = []
     for agent in others:
@@ -97,17 +97,17 @@ def main() -> None:
     try:
         cluster.wait_until_up()
         issuer, *others = cluster.agents
-        whole = whole_joins(issuer, others)
+        cli_durations = cli_joins(issuer, others)
         total, each = joins(issuer, options.guests, options.at_once)
     finally:
         cluster.close()
     each.sort()
     figures = {
         "joins_per_second": options.guests / total,
-        "at_the_door_p50_s": statistics.median(each),
-        "at_the_door_p99_s": each[int(len(each) * 0.99)],
-        "gary_join_median_s": statistics.median(whole),
-        "gary_join_max_s": max(whole),
+        "join_request_p50_s": statistics.median(each),
+        "join_request_p99_s": each[int(len(each) * 0.99)],
+        "gary_join_median_s": statistics.median(cli_durations),
+        "gary_join_max_s": max(cli_durations),
     }
     table = Table("what", "figure")
     for name, value in figures.items():

@@ -1,9 +1,9 @@
-"""How fast ``gary logs`` is: at the container's keeper, at a fellow member, and at a node that is no member.
+"""Measures the speed of ``gary logs`` on the container's node, on another member, and on a non-member.
 
     python -m tests.benchmarks.logs [--lines 100000]
 
-Three agents run on this machine, over loopback. A plain process writes lines of 100 bytes; its runtime keeps 10 MB of
-them. The time is that of the whole command, and the CPU that of all agents.
+Three agents run on this machine, over loopback. A plain process writes lines of 100 bytes, and its runtime keeps 10 MB
+of them. The time covers the complete command, and the CPU time covers all agents.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from gary.cli.demo.cluster import DemoAgent, DemoCluster
 from gary.cli.demo.engines import ProcessEngine
 from tests.benchmarks.measuring import cpu_s, wait_until
 
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 APPLICATION = """
 name: shop
 x-gary: {{resilience: 2}}
@@ -46,20 +46,20 @@ def holds(agent: DemoAgent) -> bool:
 
 def measure(cluster: DemoCluster, lines: int) -> Table:
     cluster.wait_until_up()
-    keeper, *others = cluster.agents
-    token = keeper.client.call("invite", uses=len(others))["token"]
+    runner, *others = cluster.agents
+    token = runner.client.call("invite", uses=len(others))["token"]
     for agent in others:
         agent.client.call("join", token=token)
-    gary(keeper, "deploy", "-", given=APPLICATION.format(lines=lines))
-    wait_until(lambda: any(map(holds, others)), PATIENCE_S, "there is a second member")
-    outsider, fellow = sorted(others, key=holds)
-    table = Table("asked at", "lines", "seconds", "of the keeper's speed", "CPU seconds")
+    gary(runner, "deploy", "-", given=APPLICATION.format(lines=lines))
+    wait_until(lambda: any(map(holds, others)), TIMEOUT_S, "there is a second member")
+    outsider, member = sorted(others, key=holds)
+    table = Table("run on", "lines", "seconds", "relative speed", "CPU seconds")
     taken = []
-    for name, agent in (("the keeper", keeper), ("a fellow member", fellow), ("no member", outsider)):
-        began, before_s = time.perf_counter(), sum(cpu_s(one.process.pid) for one in cluster.agents)
+    for name, agent in (("the container's node", runner), ("another member", member), ("a non-member", outsider)):
+        began, before_s = time.perf_counter(), sum(cpu_s(each.process.pid) for each in cluster.agents)
         read = gary(agent, "logs", "shop").count("\n")
         taken.append(time.perf_counter() - began)
-        used_s = sum(cpu_s(one.process.pid) for one in cluster.agents) - before_s
+        used_s = sum(cpu_s(each.process.pid) for each in cluster.agents) - before_s
         table.add_row(name, str(read), f"{taken[-1]:.2f}", f"{taken[0] / taken[-1]:.2f}", f"{used_s:.2f}")
     return table
 

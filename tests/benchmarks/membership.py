@@ -1,12 +1,12 @@
-"""Gary's membership library beside Serf: 30 agents each, in the same network namespaces, in one go.
+"""Compares Gary's membership library with Serf: 30 agents each, in the same network namespaces, in one run.
 
     python -m tests.benchmarks.membership [--only serf,gary] [--works join,idle,kill,freeze,cut,starve] [--json F.json]
 
-Needs root and Debian's package ``serf``. Each agent is a process in a namespace of its own, with a cable to one switch.
-Serf runs with its LAN profile and an encryption key, Gary's agents are ``gossip`` alone with TLS. The clock starts when
-the harm is done, and stops when the agents themselves write down what they learn; everything is read by one thread.
+Needs root and Debian's package ``serf``. Each agent is a process in its own namespace, connected to one switch. Serf
+uses its LAN profile and an encryption key. Gary's agents run only ``gossip``, with TLS. Timing starts when the fault is
+injected, and stops when the agents print the membership change. One thread reads all output.
 
-Bytes are what went over an agent's cable, with all headers down to Ethernet's, sent and received together halved.
+Traffic is the mean of the bytes sent and received on an agent's link, including all headers down to Ethernet.
 """
 
 from __future__ import annotations
@@ -47,11 +47,11 @@ DETECTION_TIMEOUT_S = 60.0
 RETURN_TIMEOUT_S = 120.0
 QUIET_S = 5.0
 IDLE_REST_S = 60.0
-"""More than two rounds of probes: connections are made in the first."""
+"""Longer than two rounds of probes. The first round opens the connections."""
 IDLE_S = 30.0
 STARVED_S = 60.0
 STARVED_CPU_S = 0.01
-"""Seconds of CPU that all starved agents together get in each second: less than they need at rest."""
+"""The CPU seconds per second that all starved agents share, which is less than they need when idle."""
 VICTIMS = (AGENTS, AGENTS // 2, 7)
 TABLE_WIDTH = 120
 REPOSITORY = Path(__file__).parents[2]
@@ -61,8 +61,8 @@ Figures = dict[str, list[float]]
 
 
 @dataclass(frozen=True, slots=True)
-class Learned:
-    """``observer`` wrote at ``at`` that it holds ``about`` alive, or no longer."""
+class MemberEvent:
+    """A membership change: at the time ``at``, ``observer`` reported the agent ``about`` as alive or not."""
 
     at: float
     observer: int
@@ -71,21 +71,21 @@ class Learned:
 
 
 class Contestant(Protocol):
-    """How one kind of agent is run. Agents are known by their numbers, from 1."""
+    """Runs one kind of agent. Agents are identified by numbers, starting at 1."""
 
     name: str
 
     def start(self, machine: Machine, number: int, epoch: int) -> subprocess.Popen[str]:
-        """Start an agent that writes what it learns to its output. After its first epoch it finds the others itself."""
+        """Start an agent that prints membership changes. After its first epoch, it rejoins automatically."""
 
     def join(self, process: subprocess.Popen[str]) -> None:
-        """Have an agent of the first epoch join through the first agent, if it does not by itself."""
+        """Make an agent in its first epoch join through agent 1, unless it does so automatically."""
 
     def is_up(self, line: str) -> bool:
-        """Whether this is the line by which an agent says that it has started."""
+        """Whether ``line`` is the agent's startup message."""
 
     def read(self, line: str) -> tuple[int, bool] | None:
-        """Whom a line is about, and whether it is held alive; None for lines about nothing of the kind."""
+        """Parse a membership change into the agent's number and whether it is alive. Return None for other lines."""
 
 
 class Serf:
@@ -104,7 +104,7 @@ class Serf:
         return _spawn(machine, command)
 
     def join(self, process: subprocess.Popen[str]) -> None:
-        """It has been told on its command line."""
+        """Nothing to do: the join address is on the command line."""
 
     def is_up(self, line: str) -> bool:
         return "Serf agent running!" in line
@@ -131,11 +131,11 @@ class Gossip:
         seeds = ((node_id(other), f"{address(other)}:{PORT}"),) if epoch > 1 else ()
         where = f"{address(number)}:{PORT}"
         plan = Plan(node_id(number), where, epoch, seeds, self._credentials[number], tells=True)
-        _say(process, json.dumps([asdict(plan)]))
+        _write_line(process, json.dumps([asdict(plan)]))
         return process
 
     def join(self, process: subprocess.Popen[str]) -> None:
-        _say(process, f"join {address(1)}:{PORT}")
+        _write_line(process, f"join {address(1)}:{PORT}")
 
     def is_up(self, line: str) -> bool:
         return line == "ready"
@@ -155,20 +155,20 @@ def _spawn(
     return subprocess.Popen(entering, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True)
 
 
-def _say(process: subprocess.Popen[str], line: str) -> None:
+def _write_line(process: subprocess.Popen[str], line: str) -> None:
     assert process.stdin is not None
     process.stdin.write(line + "\n")
     process.stdin.flush()
 
 
 class Observer:
-    """Reads what all agents write, and when; in a thread of its own, so that no look of ours delays a reading."""
+    """Reads and timestamps the output of all agents, in its own thread so that polling cannot delay it."""
 
     def __init__(self, contestant: Contestant) -> None:
         self._contestant = contestant
         self._selector = selectors.DefaultSelector()
         self._lock = threading.Lock()
-        self._learned: list[Learned] = []
+        self._learned: list[MemberEvent] = []
         self._views: dict[int, set[int]] = {}
         self._up: dict[int, float] = {}
         self._is_over = False
@@ -192,18 +192,18 @@ class Observer:
             os.close(descriptor)
 
     def up(self) -> dict[int, float]:
-        """When each agent said that it is up."""
+        """Return the time at which each agent reported that it had started."""
         with self._lock:
             return dict(self._up)
 
     def all_see(self, numbers: set[int]) -> bool:
-        """Whether each of these agents holds alive exactly these."""
+        """Whether each of these agents considers exactly these agents alive."""
         with self._lock:
             return all(self._views.get(number) == numbers for number in numbers)
 
-    def learned(self, since: float) -> list[Learned]:
+    def learned(self, since: float) -> list[MemberEvent]:
         with self._lock:
-            return [one for one in self._learned if one.at >= since]
+            return [event for event in self._learned if event.at >= since]
 
     def _read(self) -> None:
         while not self._is_over:
@@ -221,20 +221,20 @@ class Observer:
                 rest[:] = left
                 with self._lock:
                     for line in lines:
-                        self._heard(at, number, line.decode(errors="replace").strip())
+                        self._parse_line(at, number, line.decode(errors="replace").strip())
 
-    def _heard(self, at: float, number: int, line: str) -> None:
+    def _parse_line(self, at: float, number: int, line: str) -> None:
         if self._contestant.is_up(line):
             self._up[number] = at
         change = self._contestant.read(line)
         if change is not None:
             about, is_alive = change
-            self._learned.append(Learned(at, number, about, is_alive))
+            self._learned.append(MemberEvent(at, number, about, is_alive))
             (self._views[number].add if is_alive else self._views[number].discard)(about)
 
 
 class Field:
-    """Machines on one switch, and the agents of one contestant in them."""
+    """Machines on one switch that run the agents of one contestant."""
 
     def __init__(self, contestant: Contestant, machines: dict[int, Machine], switch: Switch) -> None:
         self._contestant = contestant
@@ -258,15 +258,15 @@ class Field:
             self._contestant.join(self._processes[number])
 
     def pid(self, number: int) -> int:
-        """The agent's own process: ``nsenter`` waits for it."""
+        """Return the PID of the agent itself, which is a child of ``nsenter``."""
         parent = self._processes[number].pid
         return int(Path(f"/proc/{parent}/task/{parent}/children").read_text().split()[0])
 
     def signal(self, number: int, which: signal.Signals) -> None:
         os.kill(self.pid(number), which)
 
-    def go_on(self, number: int) -> None:
-        """End a stop. ``nsenter`` stops together with the process that it waits for."""
+    def resume(self, number: int) -> None:
+        """Resume a stopped agent, and ``nsenter``, which stops together with its child."""
         self.signal(number, signal.SIGCONT)
         self._processes[number].send_signal(signal.SIGCONT)
 
@@ -293,21 +293,21 @@ class Field:
                 stream.close()
 
     def _forget(self, number: int) -> None:
-        # Its output stays open until it has been read to the end.
+        # Keep the process's output open until it has been read completely.
         process = self._processes.pop(number)
         process.wait()
         self._ended.append(process)
 
-    def await_whole(self, timeout_s: float) -> float:
-        """Until all see all; when that was."""
-        wait_until(lambda: self.observer.all_see(self.numbers), timeout_s, "all see all")
+    def await_convergence(self, timeout_s: float) -> float:
+        """Wait until all agents see each other, and return that time."""
+        wait_until(lambda: self.observer.all_see(self.numbers), timeout_s, "all agents see each other")
         return time.monotonic()
 
     def bytes_over_cables(self) -> dict[int, int]:
         return self._switch.bytes_carried(sorted(self.numbers))
 
 
-# The pieces of work. Each leaves the cluster whole.
+# The scenarios. Each ends with a converged cluster.
 
 
 def join(field: Field) -> Figures:
@@ -319,17 +319,17 @@ def join(field: Field) -> Figures:
     up = max(field.observer.up().values())
     field.join()
     asked = time.monotonic()
-    whole = field.await_whole(JOIN_TIMEOUT_S)
+    converged = field.await_convergence(JOIN_TIMEOUT_S)
     return {
         "all processes up, s": [up - began],
-        "all see all since the first process was started, s": [whole - began],
-        "all see all since all are up, s": [whole - max(up, asked)],
+        "all see each other, from the first start, s": [converged - began],
+        "all see each other, from the last start, s": [converged - max(up, asked)],
     }
 
 
 def idle(field: Field) -> Figures:
-    """A cluster in which nothing happens, after all have gone round once: connections are there by then."""
-    time.sleep(IDLE_REST_S)  # the round
+    """Measure an idle cluster, after a round of probes has opened all connections."""
+    time.sleep(IDLE_REST_S)  # wait for the first rounds of probes
     pids = [field.pid(number) for number in sorted(field.numbers)]
     began, cpu_before, bytes_before = time.monotonic(), [cpu_s(pid) for pid in pids], field.bytes_over_cables()
     time.sleep(IDLE_S)  # the measurement itself
@@ -345,23 +345,23 @@ def idle(field: Field) -> Figures:
 
 
 def kill(field: Field) -> Figures:
-    """A process is killed: its host refuses connections. Then it is started again."""
+    """Kill a process, so that its host refuses connections, then start it again."""
     return _losses(field, "killed", VICTIMS, field.kill, field.start)
 
 
 def freeze(field: Field) -> Figures:
-    """A process is stopped: its host takes connections, and nobody answers."""
+    """Stop a process with SIGSTOP, so that its host accepts connections but sends no response."""
     return _losses(
         field,
         "frozen",
         VICTIMS[:2],
         lambda number: field.signal(number, signal.SIGSTOP),
-        field.go_on,
+        field.resume,
     )
 
 
 def cut(field: Field) -> Figures:
-    """A host's cable is pulled."""
+    """Disconnect a host from the switch."""
     return _losses(field, "cut off", VICTIMS[:2], field.cut, field.restore)
 
 
@@ -371,44 +371,44 @@ def _losses(
     first, last, back = [], [], []
     for victim in victims:
         others = field.numbers - {victim}
-        time.sleep(QUIET_S)  # the news of what was before has been told
+        time.sleep(QUIET_S)  # let earlier gossip die down
         began = time.monotonic()
         lose(victim)
 
         def deaths(since: float = began, lost: int = victim) -> dict[int, float]:
-            said = [one for one in field.observer.learned(since) if one.about == lost and not one.is_alive]
-            return {one.observer: one.at - since for one in reversed(said) if one.observer != lost}
+            events = [event for event in field.observer.learned(since) if event.about == lost and not event.is_alive]
+            return {event.observer: event.at - since for event in reversed(events) if event.observer != lost}
 
         def all_know(wanted: Set[int] = others, known: Callable[[], dict[int, float]] = deaths) -> bool:
             return wanted <= known().keys()
 
-        wait_until(all_know, DETECTION_TIMEOUT_S, f"{victim} is missed")
+        wait_until(all_know, DETECTION_TIMEOUT_S, f"{victim} is reported dead")
         first.append(min(deaths().values()))
         last.append(max(deaths().values()))
         restored = time.monotonic()
         give_back(victim)
-        back.append(field.await_whole(RETURN_TIMEOUT_S) - restored)
+        back.append(field.await_convergence(RETURN_TIMEOUT_S) - restored)
     return {
-        f"{how}, first knows, s": first,
-        f"{how}, all know, s": last,
-        f"{how}, whole again after its return, s": back,
+        f"{how}: first detection, s": first,
+        f"{how}: known to all, s": last,
+        f"{how}: converged after its return, s": back,
     }
 
 
 def starve(field: Field) -> Figures:
-    """A third of the agents get less CPU than they need at rest, together, for a minute."""
+    """Limit a third of the agents to less CPU than they need when idle, for one minute."""
     starved = set(sorted(field.numbers)[-STARVED:])
-    time.sleep(QUIET_S)  # the news of what was before has been told
+    time.sleep(QUIET_S)  # let earlier gossip die down
     began = time.monotonic()
     with _starving([field.pid(number) for number in sorted(starved)]):
         time.sleep(STARVED_S)  # the measurement itself
-    field.await_whole(RETURN_TIMEOUT_S)
-    deaths = [one for one in field.observer.learned(began) if not one.is_alive]
-    about_well = [one for one in deaths if one.about not in starved]
+    field.await_convergence(RETURN_TIMEOUT_S)
+    deaths = [event for event in field.observer.learned(began) if not event.is_alive]
+    about_healthy = [event for event in deaths if event.about not in starved]
     return {
-        "starved, deaths told of agents that are well": [len(about_well)],
-        "starved, of these at agents that are well": [sum(one.observer not in starved for one in about_well)],
-        "starved, deaths told of starved agents": [len(deaths) - len(about_well)],
+        "starved: healthy agents reported dead": [len(about_healthy)],
+        "starved: of these, by healthy agents": [sum(event.observer not in starved for event in about_healthy)],
+        "starved: starved agents reported dead": [len(deaths) - len(about_healthy)],
     }
 
 
@@ -425,7 +425,7 @@ CONTESTANTS: dict[str, Callable[[], Contestant]] = {"serf": Serf, "gary": Gossip
 
 @contextlib.contextmanager
 def _starving(pids: Sequence[int]) -> Iterator[None]:
-    """The processes share ``STARVED_CPU_S`` seconds of CPU in each second."""
+    """Limit the processes to a shared ``STARVED_CPU_S`` seconds of CPU per second."""
     group = CGROUPS / f"gary-membership-{os.getpid()}"
     group.mkdir()
     try:
@@ -460,17 +460,17 @@ def _machines() -> Iterator[tuple[dict[int, Machine], Switch]]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", default=",".join(CONTESTANTS), help="contestants (default: %(default)s)")
-    parser.add_argument("--works", default=",".join(WORKS), help="pieces of work (default: %(default)s)")
+    parser.add_argument("--works", default=",".join(WORKS), help="scenarios (default: %(default)s)")
     parser.add_argument(
-        "--json", type=Path, default=None, help="write all figures to this file, too, after each piece of work"
+        "--json", type=Path, default=None, help="also write all figures to this file after each scenario"
     )
     options = parser.parse_args()
     works = options.works.split(",")
     if works[0] != "join":
-        parser.error("the first piece of work is always: join")
-    # Whoever ends this by a signal is not left with its processes, namespaces and groups.
+        parser.error("the first scenario must be join")
+    # Clean up the processes, namespaces and cgroups on SIGTERM too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    told = Console(stderr=True)
+    progress = Console(stderr=True)
     figures: dict[str, Figures] = {}
     with _machines() as (machines, switch):
         for name in options.only.split(","):
@@ -479,7 +479,7 @@ def main() -> None:
             found = figures[contestant.name] = {}
             try:
                 for work in works:
-                    told.print(f"{contestant.name}: {work}", style="dim")
+                    progress.print(f"{contestant.name}: {work}", style="dim")
                     found |= WORKS[work](field)
                     if options.json is not None:
                         options.json.write_text(json.dumps(figures, indent=2))
@@ -496,7 +496,7 @@ def _table(figures: dict[str, Figures]) -> Table:
 
 
 def _range(values: Sequence[float]) -> str:
-    """One value, or lowest, median and highest."""
+    """Format a single value, or the minimum, median and maximum."""
     if len(values) == 1:
         return f"{values[0]:.3g}"
     return f"{min(values):.2f} / {statistics.median(values):.2f} / {max(values):.2f}"

@@ -1,10 +1,10 @@
-"""Private networks beside Docker Swarm's overlay, a bare WireGuard link and the bare engine API, on the same engines.
+"""Compares private networks with Docker Swarm's overlay, a bare WireGuard link and the raw Docker API.
 
     python -m tests.benchmarks.networks [--only death] [--repeats 3] [--rest-minutes 1] [--json figures.json]
 
-Needs root and what the tests on engines need. Clients ask by name all the time, each time on a new connection. Where
-the kernel has no WireGuard, both Gary and the bare link use ``wireguard-go``, so only their ratio says anything.
-That program stands in for the kernel, and does not count as a part of the agent at rest.
+Needs root and the prerequisites of the engine tests. All contestants use the same engines. Clients continuously open
+new connections by name. If the kernel has no WireGuard, both Gary and the bare link use ``wireguard-go``, so only their
+ratio is meaningful. That program replaces the kernel, so it is not counted as part of an idle agent.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from tests.engines.networked import PORT, ROUTER, answering, anywhere, bare_tunn
 
 T = TypeVar("T")
 
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 STREAM_S = 2.0
 ROUND_TRIPS = 1000
 NETWORKS = 10
@@ -47,7 +47,7 @@ BARE_PORT = 51999
 TABLE_WIDTH = 170
 ROWS = ("name", "death", "tunnel", "wireguard", "deploy", "rest")
 
-# No request waits for the one before it. ``$`` is written ``$$``, as in Compose files.
+# Requests run concurrently. ``$`` is escaped as ``$$``, as in Compose files.
 ASKING = f"""
 while usleep 25000; do (
     read -r begin rest </proc/uptime
@@ -63,7 +63,7 @@ Ends = tuple[Path, Path, str]
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """Times are in seconds since 1970. ``answer``: the host name of the container that answered; empty: none did."""
+    """One client request, with Unix times. ``answer`` is the responding container's host name, or empty."""
 
     begin_s: float
     end_s: float
@@ -72,7 +72,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One piece of work: what Gary took, and what somebody else took beside it."""
+    """One measurement, with Gary's results and those of the system that it is compared with."""
 
     work: str
     unit: str
@@ -83,23 +83,23 @@ class Row:
 
 
 class Overlay(Contestant, Protocol):
-    """One that connects containers on different hosts by name."""
+    """A contestant that connects containers on different hosts by name."""
 
     def run(self, cluster: Cluster, name: str, on: Sequence[Host], *command: str) -> None:
-        """Run a service with one replica on each of these hosts, besides what runs already; all reach each other."""
+        """Add a service with one replica on each of these hosts. All services can reach each other."""
 
     def healthy_at_s(self, cluster: Cluster, name: str) -> float:
-        """When it first said that a replica of that service is healthy, in seconds since 1970; 0: not yet."""
+        """Return the Unix time when a replica of the service was first reported healthy, or 0 if none was."""
 
     def dead_at_s(self, cluster: Cluster, host: Host) -> float:
-        """When any of its nodes first said that this host is dead, in seconds since 1970; 0: not yet."""
+        """Return the Unix time when any node first reported this host as dead, or 0 if none has."""
 
     def container(self, host: Host, name: str) -> str:
-        """The id of the running container of that service. Raises ``EngineError`` while there is none."""
+        """Return the ID of the service's running container. Raises ``EngineError`` if there is none."""
 
 
 class PrivateGary(Gary):
-    """With a private network for each application."""
+    """Gary with a private network for each application."""
 
     name = "Gary's private network"
 
@@ -118,29 +118,29 @@ class PrivateGary(Gary):
         cluster.deploy(cluster.hosts[0], {"name": "shop", "services": self._services})
 
     def healthy_at_s(self, cluster: Cluster, name: str) -> float:
-        return self._said_at_s(cluster, "healthy", f"{name}/")
+        return self._first_event_at_s(cluster, "healthy", f"{name}/")
 
     def dead_at_s(self, cluster: Cluster, host: Host) -> float:
-        return self._said_at_s(cluster, f"node {host.name} is dead")
+        return self._first_event_at_s(cluster, f"node {host.name} is dead")
 
     def container(self, host: Host, name: str) -> str:
         return _only(host, f"service={name}")
 
-    def _said_at_s(self, cluster: Cluster, message: str, slot: str = "") -> float:
+    def _first_event_at_s(self, cluster: Cluster, message: str, slot: str = "") -> float:
         events = (event for host in cluster.hosts if host.is_on for event in host.agent.events())
-        said = (event for event in events if event["message"] == message and event["slot"].startswith(slot))
-        return min((float(event["at"]) for event in said), default=0.0)
+        matching = (event for event in events if event["message"] == message and event["slot"].startswith(slot))
+        return min((float(event["at"]) for event in matching), default=0.0)
 
 
 class PlainGary(Gary):
-    """With private networks turned off."""
+    """Gary with private networks turned off."""
 
     def prepare(self, cluster: Cluster) -> None:
         cluster.start_agents(len(cluster.hosts), arguments=["--network-port", "0"])
 
 
 class RawApiWithNames(RawApi):
-    """On a bridge as Compose makes it, which is there before. Unlike on the default one, containers get a resolver."""
+    """The raw API on an existing user-defined bridge, as in Compose. Unlike the default bridge, it provides DNS."""
 
     def prepare(self, cluster: Cluster) -> None:
         in_parallel(lambda host: host.engine.ask("POST", "/networks/create", {"Name": "own"}), cluster.hosts)
@@ -153,7 +153,7 @@ class RawApiWithNames(RawApi):
 
 
 class OverlaySwarm(Swarm):
-    """With an overlay network, not encrypted."""
+    """Swarm with an unencrypted overlay network."""
 
     name = "Swarm's overlay"
 
@@ -172,15 +172,15 @@ class OverlaySwarm(Swarm):
             "Networks": [{"Target": "shop"}],
             "Placement": {"Constraints": [f"node.id != {node}" for node in others]},
         }
-        # its virtual addresses need IPVS, which not every kernel has
+        # Swarm's virtual IPs need IPVS, which not every kernel has.
         file = {"Name": name, "TaskTemplate": task, "Mode": {"Global": {}}, "EndpointSpec": {"Mode": "dnsrr"}}
         cluster.hosts[0].engine.ask("POST", "/services/create", file)
 
     def healthy_at_s(self, cluster: Cluster, name: str) -> float:
         leader = cluster.hosts[0].engine
         id = leader.ask("GET", f"/services/{name}")["ID"]
-        said = [task["Status"] for task in leader.ask("GET", "/tasks") if task["ServiceID"] == id]
-        return min((_seconds(one["Timestamp"]) for one in said if one["State"] == "running"), default=0.0)
+        matching = [task["Status"] for task in leader.ask("GET", "/tasks") if task["ServiceID"] == id]
+        return min((_seconds(one["Timestamp"]) for one in matching if one["State"] == "running"), default=0.0)
 
     def dead_at_s(self, cluster: Cluster, host: Host) -> float:
         down = [node for node in cluster.hosts[0].engine.ask("GET", "/nodes") if node["Status"]["State"] == "down"]
@@ -202,7 +202,7 @@ def _only(host: Host, label: str) -> str:
 
 
 class Connected:
-    """A client and a service on other hosts, and what they make of the way between them."""
+    """Measures the connectivity between a client and a service on different hosts."""
 
     def __init__(self, hosts: Cluster, overlay: Overlay) -> None:
         self._hosts = hosts
@@ -211,42 +211,42 @@ class Connected:
         self._replicas = hosts.hosts[-2:]  # none of Swarm's managers
 
     def name_s(self) -> float:
-        """From when a new service is said to be healthy to the first answer that a client elsewhere has by name."""
+        """Return the time from a new service becoming healthy to its first response to a remote client, by name."""
         hosts, overlay = self._hosts, self._overlay
         overlay.run(hosts, "client", [self._client], "sh", "-c", ASKING)
-        hosts.eventually(self._requests, PATIENCE_S, "the client asks")
+        hosts.eventually(self._requests, TIMEOUT_S, "the client sends requests")
         overlay.run(hosts, "server", self._replicas, *answering("hostname"))
-        answered = hosts.eventually(self._answered, PATIENCE_S, "the client reaches the server")
-        healthy_s = hosts.eventually(lambda: overlay.healthy_at_s(hosts, "server"), PATIENCE_S, "it is healthy")
+        answered = hosts.eventually(self._answered, TIMEOUT_S, "the client reaches the server")
+        healthy_s = hosts.eventually(lambda: overlay.healthy_at_s(hosts, "server"), TIMEOUT_S, "the server is up")
         return max(0.0, min(one.end_s for one in answered) - healthy_s)
 
     def death_s(self) -> float:
-        """From when the host of one of two replicas is known to be dead to the last request that misses the other.
+        """Return the time from detecting the death of one of two replicas' hosts to the last failed request.
 
-        It goes on from ``name_s``.
+        Call ``name_s`` first.
         """
         hosts = self._hosts
         homes = hosts.eventually(
             lambda: {self._inspected(host, "server")["Config"]["Hostname"]: host for host in self._replicas},
-            PATIENCE_S,
+            TIMEOUT_S,
             "both run",
         )
         time.sleep(SETTLE_S)
         lost = homes[self._answered()[-1].answer]  # a resolver may prefer one of them
         lost.power_off()
-        known_s = hosts.eventually(lambda: self._overlay.dead_at_s(hosts, lost), PATIENCE_S, "the death is known")
+        known_s = hosts.eventually(lambda: self._overlay.dead_at_s(hosts, lost), TIMEOUT_S, "the host is dead")
 
         def last_miss_s() -> float:
             return max([known_s, *(one.begin_s for one in self._requests() if not one.answer)])
 
-        hosts.eventually(lambda: self._answered()[-1].begin_s > last_miss_s() + SETTLE_S, PATIENCE_S, "none misses")
+        hosts.eventually(lambda: self._answered()[-1].begin_s > last_miss_s() + SETTLE_S, TIMEOUT_S, "no failures")
         return last_miss_s() - known_s
 
     def idle_ends(self) -> Ends:
-        """Start a container that does nothing on each of the first two hosts."""
+        """Start an idle container on each of the first two hosts."""
         self._overlay.run(self._hosts, "client", [self._client], *SLEEP)
         self._overlay.run(self._hosts, "server", [self._server], *SLEEP)
-        ends = self._hosts.eventually(self._ends, PATIENCE_S, "both run")
+        ends = self._hosts.eventually(self._ends, TIMEOUT_S, "both run")
         time.sleep(SETTLE_S)
         return ends
 
@@ -279,7 +279,7 @@ class Connected:
 
 
 def use_kernel_tunnel(hosts: Sequence[Host]) -> None:
-    """Have the routers of two hosts talk without encryption. The agents are gone, or they would repair it."""
+    """Connect two hosts' routers with unencrypted VXLAN. The agents must be stopped, or they would undo this."""
     for host, peer in zip(hosts, reversed(hosts), strict=True):
         tunnel = f"type vxlan id 77 remote {address(peer.number)} dev eth0 dstport 4790"
         host.machine.run(["ip", "link", "add", "plain0", *tunnel.split()])
@@ -291,7 +291,7 @@ def use_kernel_tunnel(hosts: Sequence[Host]) -> None:
 
 @contextmanager
 def bare_link(hosts: Sequence[Host]) -> Iterator[Ends]:
-    """A WireGuard link between two hosts and nothing else."""
+    """Create a plain WireGuard link between two hosts."""
     keys = {host: key_pair(host) for host in hosts}
     for host, peer in zip(hosts, reversed(hosts), strict=True):
         endpoint = f"{address(peer.number)}:{BARE_PORT}"
@@ -302,7 +302,7 @@ def bare_link(hosts: Sequence[Host]) -> Iterator[Ends]:
 
 
 def inside(network: Path, make: Callable[[], T]) -> T:
-    """Call it in a thread that has entered the namespace; its sockets stay in there."""
+    """Call ``make`` in a network namespace. The sockets that it opens stay there."""
 
     def enter_and_make() -> T:
         enter_network(network)
@@ -313,9 +313,9 @@ def inside(network: Path, make: Callable[[], T]) -> T:
 
 
 def connected(client: Path, server: Path, target: str) -> tuple[socket.socket, socket.socket]:
-    """A TCP connection between two network namespaces."""
+    """Open a TCP connection between two network namespaces, and return both ends."""
     with inside(server, lambda: socket.create_server((target, 0))) as listening:
-        ours = inside(client, lambda: socket.create_connection(listening.getsockname(), PATIENCE_S))
+        ours = inside(client, lambda: socket.create_connection(listening.getsockname(), TIMEOUT_S))
         theirs, _ = listening.accept()
     for each in (ours, theirs):
         each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -323,7 +323,7 @@ def connected(client: Path, server: Path, target: str) -> tuple[socket.socket, s
 
 
 def megabits(client: Path, server: Path, target: str) -> float:
-    """What one connection carries in a second."""
+    """Return the throughput of one connection in Mbit/s."""
     ours, theirs = connected(client, server, target)
     received = 0
 
@@ -345,7 +345,7 @@ def megabits(client: Path, server: Path, target: str) -> float:
 
 
 def round_trip_us(client: Path, server: Path, target: str) -> float:
-    """The median of many."""
+    """Return the median round-trip time in microseconds."""
     ours, theirs = connected(client, server, target)
 
     def answer() -> None:
@@ -367,7 +367,7 @@ def round_trip_us(client: Path, server: Path, target: str) -> float:
 
 
 def delays(hosts: Cluster, chosen: Collection[str], repeats: int) -> Iterator[Row]:
-    """The rows ``name`` and ``death``, which share their trials."""
+    """Yield the rows ``name`` and ``death``, which share their trials."""
 
     def trial(overlay: Overlay) -> dict[str, float]:
         with Trial(hosts, overlay):
@@ -385,7 +385,7 @@ def delays(hosts: Cluster, chosen: Collection[str], repeats: int) -> Iterator[Ro
 
 
 def over_kernel_tunnel(hosts: Cluster, repeats: int) -> Iterator[Row]:
-    """Gary's routers without encryption, beside Swarm's overlay."""
+    """Compare Gary's routers, without encryption, with Swarm's overlay."""
     rates, trips = [], []
     for overlay in (PrivateGary(), OverlaySwarm()):
         with Trial(hosts, overlay):
@@ -401,7 +401,7 @@ def over_kernel_tunnel(hosts: Cluster, repeats: int) -> Iterator[Row]:
 
 
 def over_wireguard(hosts: Cluster, repeats: int) -> Iterator[Row]:
-    """Gary and a bare link, by turns."""
+    """Measure Gary and a bare WireGuard link alternately."""
     gary = PrivateGary()
     with Trial(hosts, gary), bare_link(hosts.hosts[:2]) as bare:
         ends = Connected(hosts, gary).idle_ends()
@@ -414,7 +414,7 @@ def over_wireguard(hosts: Cluster, repeats: int) -> Iterator[Row]:
 
 
 def deployments(benchmark: Benchmark, repeats: int) -> Iterator[Row]:
-    """Until all containers run: with a private network, and by the bare engine API on either kind of bridge."""
+    """Measure the time until all containers run: with a private network, and with the raw API on both bridges."""
 
     def taken_s(contestant: Contestant) -> float:
         taken = benchmark.deploy(contestant)
@@ -429,9 +429,10 @@ def deployments(benchmark: Benchmark, repeats: int) -> Iterator[Row]:
 
 
 def at_rest(hosts: Cluster, contestant: Gary, minutes: int) -> tuple[tuple[float, ...], tuple[float, ...]]:
-    """Resident megabytes and percent of one core of each agent that keeps containers of ten applications.
+    """Return the resident megabytes and CPU percentage of each idle agent that runs containers of ten applications.
 
-    Each minute has one repair of the networks. The programs that the agent runs for it count, to some 10 ms in all.
+    The agent repairs its networks once a minute. The programs that it runs for this are included, with a total
+    precision of about 10 ms.
     """
     with Trial(hosts, contestant):
         some = hosts.hosts[:3]
@@ -447,7 +448,7 @@ def at_rest(hosts: Cluster, contestant: Gary, minutes: int) -> tuple[tuple[float
 
 
 def measured(hosts: Cluster, chosen: Collection[str], repeats: int, minutes: int, console: Console) -> Iterator[Row]:
-    """The chosen ones of ``ROWS``, each as soon as it is there."""
+    """Yield each chosen row as soon as it has been measured."""
     if "name" in chosen or "death" in chosen:
         yield from delays(hosts, chosen, repeats)
     if "tunnel" in chosen:
@@ -455,7 +456,7 @@ def measured(hosts: Cluster, chosen: Collection[str], repeats: int, minutes: int
     if "wireguard" in chosen:
         yield from over_wireguard(hosts, repeats)
     if "deploy" in chosen:
-        yield from deployments(Benchmark(hosts, "bridge", PATIENCE_S, console), repeats)
+        yield from deployments(Benchmark(hosts, "bridge", TIMEOUT_S, console), repeats)
     if "rest" in chosen:
         (with_mb, with_cpu), (mb, cpu) = (at_rest(hosts, each, minutes) for each in (PrivateGary(), PlainGary()))
         work = f"an agent at rest with {NETWORKS} networks"
@@ -464,10 +465,10 @@ def measured(hosts: Cluster, chosen: Collection[str], repeats: int, minutes: int
 
 
 def table(rows: Sequence[Row]) -> Table:
-    """Medians, with the least and the most."""
+    """Return a table of medians, with minimums and maximums."""
     shown = Table(title="median (minimum to maximum)")
-    for name in ("work", "Gary", "beside it", "", "ratio", "to reach"):
-        shown.add_column(name, justify="left" if name in ("work", "beside it") else "right")
+    for name in ("work", "Gary", "compared with", "", "ratio", "target"):
+        shown.add_column(name, justify="left" if name in ("work", "compared with") else "right")
     for row in rows:
         ours, theirs = statistics.median(row.ours), statistics.median(row.theirs)
         ratio = f"{ours / theirs:.2f}" if theirs else ""
@@ -480,11 +481,11 @@ def _text(values: Sequence[float], unit: str) -> str:
 
 
 def main() -> int:
-    """Measure and print; exit code 2 where engines cannot run."""
-    parser = argparse.ArgumentParser(description="Private networks beside Swarm's overlay, on the same engines.")
-    parser.add_argument("--repeats", type=int, default=3, help="how often each piece of work is measured")
+    """Run the benchmark and print the results. Return exit code 2 if engines cannot run."""
+    parser = argparse.ArgumentParser(description="Compare private networks with Swarm's overlay on the same engines.")
+    parser.add_argument("--repeats", type=int, default=3, help="number of runs of each measurement")
     parser.add_argument("--only", choices=ROWS, action="append", help="measure only this row (repeatable)")
-    parser.add_argument("--rest-minutes", type=int, default=1, help="for how long to measure at rest")
+    parser.add_argument("--rest-minutes", type=int, default=1, help="minutes to measure idle agents")
     parser.add_argument("--json", type=Path, help="also write all values to this file")
     chosen = parser.parse_args()
     console = Console(stderr=True)

@@ -1,10 +1,10 @@
-"""Gary beside Docker Swarm and the bare engine API, on the same five engines in one go.
+"""Compares Gary with Docker Swarm and the raw Docker API, on the same five engines in one run.
 
     python -m tests.benchmarks.orchestrators [--repeats 3] [--only gary] [--json figures.json]
 
-Needs root and what the tests on engines need. The clock starts when the request reaches the local API, or when the host
-is lost, and stops when the engines report the containers running. Nobody is given a head start: the containers are the
-same, with the same image and network mode, and the engines are warm.
+Needs root and the prerequisites of the engine tests. Timing starts when the request is sent to the local API, or when
+the host is lost, and stops when the engines report the containers as running. All contestants use the same image and
+network mode, on warm engines.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ TABLE_WIDTH = 140
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """A way to lose hosts. ``chosen`` picks them, ``lose`` does it, ``target`` is what Gary is to reach, in seconds."""
+    """A failure scenario. ``chosen`` picks the hosts, ``lose`` makes them fail, and ``target`` is Gary's time goal."""
 
     work: str
     chosen: Callable[[Cluster, Contestant], Sequence[Host]]
@@ -46,7 +46,7 @@ class Loss:
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """What one contestant took for one piece of work; None stands for: not within the patience."""
+    """One contestant's results for one measurement. A value of None means a timeout."""
 
     work: str
     contestant: str
@@ -55,7 +55,7 @@ class Figures:
 
     @property
     def text(self) -> str:
-        """Minimum, median and maximum; or that it never came to be."""
+        """The minimum, median and maximum, or "never" if every run timed out."""
         reached = sorted(value for value in self.values if value is not None)
         if not reached:
             return "never"
@@ -78,7 +78,7 @@ def _special(hosts: Cluster, contestant: Contestant) -> Sequence[Host]:
 
 
 def _most(hosts: Cluster, contestant: Contestant) -> Sequence[Host]:
-    """Three of five: the special host and two more, among them a second manager of three."""
+    """Return three of the five hosts, including the special host and a majority of Swarm's managers."""
     return hosts.hosts[:3]
 
 
@@ -89,7 +89,7 @@ def _all_but_one(hosts: Cluster, contestant: Contestant) -> Sequence[Host]:
 DEPLOY = f"{CONTAINERS} containers over {HOSTS} engines running"
 LOSSES = (
     Loss("a host cut off, its share running elsewhere", _ordinary, cut, "6 s"),
-    Loss("the special host (leader, sponsor) cut off", _special, cut, "6 s"),
+    Loss("the special host (leader or deploying node) cut off", _special, cut, "6 s"),
     Loss("3 of 5 hosts killed at once", _most, power_off, "10 s"),
     Loss("all but one killed at once", _all_but_one, power_off, "15 s"),
 )
@@ -99,23 +99,23 @@ TARGETS = {DEPLOY: "1.25 x raw", **{loss.work: loss.target for loss in LOSSES}, 
 
 
 class Benchmark:
-    """Measures on one cluster; each measurement begins and ends with bare hosts."""
+    """Runs measurements on one cluster. Each starts and ends with freshly reset hosts."""
 
-    def __init__(self, hosts: Cluster, network: str, patience_s: float, console: Console) -> None:
+    def __init__(self, hosts: Cluster, network: str, failover_timeout_s: float, console: Console) -> None:
         self._hosts = hosts
         self._network = network
-        self._patience_s = patience_s
+        self._failover_timeout_s = failover_timeout_s
         self._console = console
 
     def deploy(self, contestant: Contestant) -> float | None:
-        """Seconds until all containers run."""
+        """Return the seconds until all containers run."""
         with Trial(self._hosts, contestant), watching(self._hosts.hosts) as watch:
             begin = contestant.deploy(self._hosts, CONTAINERS, self._network)
             end = watch.wait_until(at_least(CONTAINERS, self._hosts.hosts), DEPLOY_TIMEOUT_S)
             return None if end is None else end - begin
 
     def loss(self, contestant: Contestant, loss: Loss) -> float | None:
-        """Seconds until all containers run on the hosts that are left."""
+        """Return the seconds until all containers run on the remaining hosts."""
         with Trial(self._hosts, contestant), watching(self._hosts.hosts) as watch:
             contestant.deploy(self._hosts, CONTAINERS, self._network)
             if watch.wait_until(at_least(CONTAINERS, self._hosts.hosts), DEPLOY_TIMEOUT_S) is None:
@@ -125,11 +125,11 @@ class Benchmark:
             left = [host for host in self._hosts.hosts if host not in lost]
             begin = time.monotonic()
             loss.lose(lost)
-            end = watch.wait_until(at_least(CONTAINERS, left), self._patience_s)
+            end = watch.wait_until(at_least(CONTAINERS, left), self._failover_timeout_s)
             return None if end is None else end - begin
 
     def rest(self, contestant: Contestant, duration_s: float) -> tuple[float, float]:
-        """Resident megabytes, and percent of one core, of its daemons on the median host while nothing happens."""
+        """Return the resident megabytes and CPU percentage of the contestant's idle daemons on the median host."""
         with Trial(self._hosts, contestant), watching(self._hosts.hosts) as watch:
             contestant.deploy(self._hosts, CONTAINERS, self._network)
             if watch.wait_until(at_least(CONTAINERS, self._hosts.hosts), DEPLOY_TIMEOUT_S) is None:
@@ -146,15 +146,15 @@ class Benchmark:
             return memory, 100 * used / passed_s
 
     def _settle(self) -> None:
-        """Let what follows a deployment pass, so that what comes next is measured alone."""
+        """Wait for the activity after a deploy to die down, so that it does not affect the next measurement."""
         time.sleep(3)
 
-    def say(self, what: str) -> None:
+    def log(self, what: str) -> None:
         self._console.print(f"[dim]{time.strftime('%H:%M:%S')}[/] {what}")
 
 
 class Trial:
-    """One measurement's surroundings: hosts reset and the contestant prepared, and all of it undone afterwards."""
+    """A context manager that prepares the contestant for one measurement, and resets the hosts afterwards."""
 
     def __init__(self, hosts: Cluster, contestant: Contestant) -> None:
         self._hosts = hosts
@@ -170,12 +170,12 @@ class Trial:
 
 
 def measure(benchmark: Benchmark, contestants: Sequence[Contestant], repeats: int, rest_s: float) -> list[Figures]:
-    """All figures of all contestants, round by round, so that a slow minute of the machine meets everybody."""
+    """Measure all contestants in interleaved rounds, so that a temporary slowdown of the machine affects them all."""
     values: dict[tuple[str, str], list[float | None]] = {}
 
     def note(work: str, contestant: Contestant, value: float | None, unit: str = "s") -> None:
         values.setdefault((work, contestant.name), []).append(value)
-        benchmark.say(f"{contestant.name}: {work}: {'never' if value is None else f'{value:.2f} {unit}'}")
+        benchmark.log(f"{contestant.name}: {work}: {'never' if value is None else f'{value:.2f} {unit}'}")
 
     for _ in range(repeats):
         for contestant in contestants:
@@ -186,7 +186,7 @@ def measure(benchmark: Benchmark, contestants: Sequence[Contestant], repeats: in
                 value = benchmark.loss(contestant, loss)
                 note(loss.work, contestant, value)
                 if value is None:
-                    break  # it would be the same again, at the price of our patience
+                    break  # a repeat would only time out again
     if rest_s:
         for contestant in contestants:
             memory, processor = benchmark.rest(contestant, rest_s)
@@ -199,13 +199,13 @@ def measure(benchmark: Benchmark, contestants: Sequence[Contestant], repeats: in
 
 
 def table(figures: Sequence[Figures], contestants: Sequence[Contestant], rest_s: float) -> Table:
-    """One row to a piece of work: minimum / median / maximum."""
+    """Return a table with the minimum, median and maximum of each measurement."""
     about_rest = f"at rest: the median host in {rest_s:g} s; raw API and Swarm are dockerd and containerd"
     shown = Table(title="minimum / median / maximum", caption=about_rest)
     shown.add_column("work")
     for contestant in contestants:
         shown.add_column(contestant.name, justify="right")
-    shown.add_column("to reach", justify="right")
+    shown.add_column("target", justify="right")
     by_place = {(each.work, each.contestant): each.text for each in figures}
     for work, target in TARGETS.items():
         if any(work == each.work for each in figures):
@@ -214,19 +214,17 @@ def table(figures: Sequence[Figures], contestants: Sequence[Contestant], rest_s:
 
 
 def main() -> int:
-    """Measure and print; exit code 2 where engines cannot run."""
+    """Run the benchmark and print the results. Return exit code 2 if engines cannot run."""
     parser = argparse.ArgumentParser(
-        description="Gary beside Docker Swarm and the bare engine API, on the same engines."
+        description="Compare Gary with Docker Swarm and the raw Docker API on the same engines."
     )
-    parser.add_argument("--repeats", type=int, default=3, help="how often each piece of work is measured")
+    parser.add_argument("--repeats", type=int, default=3, help="number of runs of each measurement")
     parser.add_argument(
-        "--only", choices=sorted(CONTESTANTS), action="append", help="measure only this one (repeatable)"
+        "--only", choices=sorted(CONTESTANTS), action="append", help="measure only this contestant (repeatable)"
     )
     parser.add_argument("--network", choices=("host", "bridge"), default="host", help="network mode of all containers")
-    parser.add_argument(
-        "--patience", type=float, default=90, help="seconds after which a loss counts as never repaired"
-    )
-    parser.add_argument("--rest", type=float, default=60, help="seconds to measure at rest; 0: not at all")
+    parser.add_argument("--patience", type=float, default=90, help="seconds to wait for a failover")
+    parser.add_argument("--rest", type=float, default=60, help="seconds to measure at rest; 0 skips this")
     parser.add_argument("--json", type=Path, help="also write all values to this file")
     chosen = parser.parse_args()
     console = Console(stderr=True)
@@ -239,7 +237,7 @@ def main() -> int:
         figures = measure(benchmark, contestants, chosen.repeats, chosen.rest)
     output = Console()
     if not output.is_terminal:
-        output = Console(width=TABLE_WIDTH)  # a file has no width of its own
+        output = Console(width=TABLE_WIDTH)  # a file has no terminal width
     output.print(table(figures, contestants, chosen.rest))
     if chosen.json:
         chosen.json.write_text(json.dumps([asdict(each) for each in figures], indent=2) + "\n")

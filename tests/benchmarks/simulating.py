@@ -1,9 +1,9 @@
-"""How fast whole agents run in virtual time, and what memory they take.
+"""Measures the speed and memory use of complete agents in the simulator.
 
     python -m tests.benchmarks.simulating [--nodes 500,1000,2000] [--faults] [--compiled]
 
-A deployment of three containers for every ten hosts; measured at rest, after start. With ``--faults`` also 200 hosts
-with all kinds of faults, checkers included. Each size runs in a process of its own.
+There is one deployment of three containers for every ten hosts, and the idle cluster is measured after startup.
+``--faults`` adds a run of 200 hosts with all kinds of faults and the checkers. Each size runs in its own process.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ FAULTY = 200
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """``speed``: seconds of virtual time in one of real time."""
+    """One result. ``speed`` is the number of simulated seconds per real second."""
 
     what: str
     speed: float
@@ -48,7 +48,7 @@ def at_rest(nodes: int) -> Row:
     scenario = Scenario(hosts=(Hosts(nodes),), deployments=())
     cluster, _ = build(scenario)
     cluster.found()
-    # Each ten are a cluster of their own until their deployment runs: so not everybody has to hear how it came about.
+    # Each group of ten hosts stays separate until its deployment runs, which avoids cluster-wide startup gossip.
     for first in range(0, nodes, NODES_PER_DEPLOYMENT):
         cluster.acquaint(cluster.hosts[first : first + NODES_PER_DEPLOYMENT])
         spec = Spec(f"app-{first}", (Service("web", image="registry.example/app:1", replicas=3),))
@@ -79,7 +79,7 @@ def main() -> None:
     parser.add_argument("--nodes", default="500,1000,2000", help="sizes (default: %(default)s)")
     parser.add_argument("--faults", action="store_true", help=f"{FAULTY} hosts with all faults, too")
     parser.add_argument(
-        "--compiled", action="store_true", help="what runs most is compiled, as gary simulate --compiled"
+        "--compiled", action="store_true", help="compile the most used modules, like gary simulate --compiled"
     )
     options = parser.parse_args()
     if options.compiled:
@@ -90,7 +90,7 @@ def main() -> None:
         rows = [pool.apply(at_rest, (nodes,)) for nodes in map(int, options.nodes.split(","))]
         if options.faults:
             rows.append(pool.apply(with_faults, (FAULTY,)))
-    table = Table("whole agents in virtual time", "x real time", "MB")
+    table = Table("simulated cluster", "x real time", "MB")
     for row in rows:
         table.add_row(row.what, f"{row.speed:.1f}", f"{row.memory_mb:.0f}")
     Console().print(table)

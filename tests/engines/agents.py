@@ -1,4 +1,4 @@
-"""A real agent in a machine, and the real command line to talk to it."""
+"""Runs a real agent, and the real CLI to control it, on a test machine."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ CLI_TIMEOUT_S = 120.0
 
 
 class AgentError(Exception):
-    """The agent did not start, or its API does not answer."""
+    """The agent did not start, or its API does not respond."""
 
 
 class GaryCommandError(Exception):
-    """A ``gary`` command ended with another exit code than 0."""
+    """A ``gary`` command exited with a non-zero code."""
 
     def __init__(self, command: Sequence[str], exit_code: int, output: str, talk: str) -> None:
         super().__init__(f"gary {' '.join(command)}: exit code {exit_code}\n{output}\n{talk}")
@@ -39,7 +39,7 @@ class GaryCommandError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class CommandResult:
-    """What a ``gary`` command printed (``output``), told the user on stderr (``talk``) and ended with."""
+    """The exit code, stdout (``output``) and stderr (``talk``) of a ``gary`` command."""
 
     exit_code: int
     output: str
@@ -49,14 +49,14 @@ class CommandResult:
         return json.loads(self.output)
 
     def lines(self) -> list[Any]:
-        """The lines of a command that prints one JSON value to a line."""
+        """Parse the output of a command that prints one JSON value per line."""
         return [json.loads(line) for line in self.output.splitlines() if line.strip()]
 
 
 class Agent:
-    """One ``gary agent``, and the ``gary`` command of the version that its host has.
+    """One ``gary agent`` process, and the ``gary`` CLI of the same version.
 
-    ``directory`` is the state directory: kept over restarts until ``wipe``.
+    ``directory`` is the state directory. It persists across restarts until ``wipe`` is called.
     """
 
     def __init__(self, machine: Machine, engine: Engine, directory: Path, number: int, name: str) -> None:
@@ -75,12 +75,12 @@ class Agent:
 
     @property
     def socket(self) -> Path:
-        """The socket of its API, as seen from outside of the machine."""
+        """The agent's API socket, as seen from outside the machine."""
         return self._machine.outside(self.directory / "agent.sock")
 
     @property
     def docker_environment(self) -> dict[str, str]:
-        """What somebody who types on this host has: its engine, and logins of their own."""
+        """The environment of a user on this host: its Docker engine and its own registry credentials."""
         logins = str(self.directory.with_name("docker"))
         return {"DOCKER_HOST": self._engine.url, "DOCKER_CONFIG": logins, **self._engine.docker.environment}
 
@@ -91,12 +91,12 @@ class Agent:
     @property
     def pid(self) -> int:
         pid = self._process.pid if self._process is not None else None
-        assert pid is not None, "the agent does not run"
+        assert pid is not None, "the agent is not running"
         return pid
 
     def start(self, *, release: Release = PRESENT, arguments: Sequence[str] = (), clock_ahead_s: float = 0.0) -> None:
-        """Start it as ``release`` and wait until its API answers. Raises ``AgentError`` with the end of its log."""
-        assert not self.runs, "the agent runs"
+        """Start the agent as ``release`` and wait until its API responds. Raises ``AgentError`` with its log."""
+        assert not self.runs, "the agent is already running"
         self._release = release
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         options = {
@@ -115,31 +115,31 @@ class Agent:
         while not self.answers():
             if self._process.exit_code is not None or time.monotonic() > deadline:
                 raise AgentError(f"the agent of {self._name} did not start; the end of its log:\n{self.log_tail(40)}")
-            time.sleep(0.02)  # the interval between two looks
+            time.sleep(0.02)  # polling interval
 
     def stop(self) -> None:
-        """SIGTERM, as ``systemctl stop gary`` does, and wait for its end. Its containers run on."""
-        assert self._process is not None, "the agent does not run"
+        """Send SIGTERM, like ``systemctl stop gary``, and wait for the exit. The containers keep running."""
+        assert self._process is not None, "the agent is not running"
         self._process.send(signal.SIGTERM)
         self._process.wait(STOP_TIMEOUT_S)
         self._process = None
 
     def kill(self) -> None:
-        """SIGKILL, as the kernel does when memory runs out. Its containers run on."""
+        """Send SIGKILL, like the kernel's OOM killer. The containers keep running."""
         if self._process is not None:
             self._process.send(signal.SIGKILL)
             self._process.wait(START_TIMEOUT_S)
             self._process = None
 
     def gone(self) -> None:
-        """The machine was switched off, and the agent with it."""
+        """Reap the agent's process after its machine was powered off."""
         if self._process is not None:
             self._process.wait(START_TIMEOUT_S)
             self._process = None
 
     def wipe(self) -> None:
-        """Lose the state directory's contents; the directory itself may be a mount point."""
-        assert not self.runs, "the agent runs"
+        """Delete the contents of the state directory, but not the directory, which may be a mount point."""
+        assert not self.runs, "the agent is still running"
         if self.directory.exists():
             for entry in self.directory.iterdir():
                 if entry.is_dir():
@@ -155,46 +155,46 @@ class Agent:
         return True
 
     def ask(self, target: str) -> Any:
-        """``GET target`` of its API, decoded. Raises ``AgentError`` for an error status or when it does not answer."""
+        """GET ``target`` from the API and decode the JSON. Raises ``AgentError`` on an error status or no response."""
         return json.loads(self.read(target))
 
     def read(self, target: str) -> bytes:
-        """``GET target`` of its API, as bytes. Raises ``AgentError``."""
+        """GET ``target`` from the API and return the raw body. Raises ``AgentError``."""
         try:
             status, answer = request(self.socket, "GET", target)
         except (OSError, http.client.HTTPException) as error:
-            raise AgentError(f"the agent of {self._name} does not answer: {error}") from error
+            raise AgentError(f"the agent of {self._name} is not responding: {error}") from error
         if status >= 400:
             raise AgentError(f"{target} at {self._name}: {status} {answer.decode(errors='replace')}")
         return answer
 
     def run(self, *command: str, stdin: str = "", timeout_s: float = CLI_TIMEOUT_S) -> CommandResult:
-        """Run ``gary command`` on the agent's machine, whatever its exit code."""
+        """Run ``gary command`` on the agent's machine and return the result, even if it fails."""
         environment = {"GARY_SOCKET": str(self.directory / "agent.sock"), "NO_COLOR": "1", **self.docker_environment}
         entering = self._machine.entering(self._release.command(*command), environment)
         done = subprocess.run(entering, input=stdin, capture_output=True, text=True, timeout=timeout_s, check=False)
         return CommandResult(done.returncode, done.stdout, done.stderr)
 
     def gary(self, *command: str, timeout_s: float = CLI_TIMEOUT_S) -> Any:
-        """Run ``gary command --json`` and return what it answered. Raises ``GaryCommandError``."""
+        """Run ``gary command --json`` and return the parsed output. Raises ``GaryCommandError``."""
         done = self.run(*command, "--json", timeout_s=timeout_s)
         if done.exit_code:
             raise GaryCommandError(command, done.exit_code, done.output, done.talk)
         return done.json() if done.output.strip() else None
 
     def gary_lines(self, *command: str, timeout_s: float = CLI_TIMEOUT_S) -> list[Any]:
-        """Like ``gary``, for a command that answers one JSON value to a line."""
+        """Like ``gary``, but for a command that prints one JSON value per line."""
         done = self.run(*command, "--json", timeout_s=timeout_s)
         if done.exit_code:
             raise GaryCommandError(command, done.exit_code, done.output, done.talk)
         return done.lines()
 
     def invite(self, uses: int = 1) -> str:
-        """A token with which so many others can join its cluster."""
+        """Return a token with which ``uses`` nodes can join this agent's cluster."""
         return str(self.gary("invite", "--uses", str(max(1, uses)))["token"])
 
     def events(self) -> list[Any]:
-        """The events that it remembers, oldest first."""
+        """Return the agent's recent events, oldest first."""
         return [json.loads(line) for line in self.read("/v1/events").splitlines() if line.strip()]
 
     def log_tail(self, lines: int) -> str:
@@ -204,12 +204,12 @@ class Agent:
 
 
 def fake_time_library() -> Path | None:
-    """The library that gives a process another wall clock; the kernel gives a namespace only other monotonic ones."""
+    """Find libfaketime, which shifts a process's wall clock. Time namespaces can only shift monotonic clocks."""
     return next(iter(sorted(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))), None)
 
 
 def _other_clock(ahead_s: float) -> dict[str, str]:
-    """The environment of a process whose wall clock is ahead; how fast time passes stays the same."""
+    """Return the environment that sets a process's wall clock ``ahead_s`` ahead, without changing its speed."""
     if not ahead_s:
         return {}
     library = fake_time_library()

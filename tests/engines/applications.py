@@ -1,4 +1,4 @@
-"""The applications that the tests deploy, as Compose files. JSON is YAML, so they are written as JSON."""
+"""Compose files for the applications that the tests deploy. They are written as JSON, which is valid YAML."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def application(
     per_node_max: int = 0,
     parallelism: int = 0,
 ) -> dict[str, Any]:
-    """One service, ``web``, on the host's network; it ends at once when asked to."""
+    """Return an application with one service, ``web``, that uses the host's network and stops immediately."""
     placement: dict[str, Any] = {"constraints": list(constraints)} if constraints else {}
     if per_node_max:
         placement["max_replicas_per_node"] = per_node_max
@@ -35,7 +35,7 @@ def application(
         "image": image,
         "command": list(command),
         "network_mode": "host",
-        "stop_signal": "SIGKILL",  # a shell as first process ignores SIGTERM, and nothing here needs time to end
+        "stop_signal": "SIGKILL",  # a shell with PID 1 ignores SIGTERM, and no graceful shutdown is needed
         "deploy": deploy,
     }
     if environment:
@@ -50,5 +50,5 @@ def application(
 
 
 def slots(count: int, service: str = "web") -> list[str]:
-    """The slots of a service with so many replicas."""
+    """Return the slot names of a service with ``count`` replicas."""
     return [f"{service}/{index}" for index in range(1, count + 1)]

@@ -1,4 +1,4 @@
-"""Where a secret may have come to rest: an agent's memory, its files, what it says, and what its host received."""
+"""Searches for leaked secrets (canaries) in an agent's memory, files and output, and in its host's network traffic."""
 
 from __future__ import annotations
 
@@ -31,21 +31,21 @@ _FORCE_RECEIVE_BUFFER = 33  # SO_RCVBUFFORCE
 
 
 def canary(where: str) -> str:
-    """A word that nobody else uses, fit for every place where a name may stand; ``where`` tells it from others."""
+    """Return a unique string that is valid as any kind of name. ``where`` labels the place where it is planted."""
     return f"canary{where}{secrets.token_hex(8)}"
 
 
 def found(canaries: Mapping[str, str], data: bytes) -> list[str]:
-    """Which canaries, by where they were planted, occur in ``data``.
+    """Return the keys of the ``canaries`` that occur in ``data``.
 
-    They are sought plain, in UTF-16, in hexadecimal and in base64, and in what the Automerge chunks in it inflate to.
+    The search covers plain text, UTF-16, hexadecimal and base64, and the decompressed contents of Automerge chunks.
     """
     haystack = b"\n".join([data, *_inflated(data)])
     return [where for where, word in sorted(canaries.items()) if any(form in haystack for form in _forms(word))]
 
 
 def _inflated(data: bytes) -> Iterator[bytes]:
-    """What is compressed in Automerge's chunks. Where a stream begins depends on what precedes it: try all places."""
+    """Yield the decompressed streams in Automerge chunks. A stream's offset varies, so every offset is tried."""
     position = data.find(_CHUNK_MAGIC)
     while position >= 0:
         content = position + _CHUNK_LENGTH_AT
@@ -59,7 +59,7 @@ def _inflated(data: bytes) -> Iterator[bytes]:
 
 
 def _chunk_length(encoded: bytes) -> int:
-    """How far a chunk may go on from where its length stands, in LEB128."""
+    """Return an upper bound for a chunk's size, counted from its LEB128 length field ``encoded``."""
     length = 0
     for place, byte in enumerate(encoded):
         length |= (byte & 127) << 7 * place
@@ -73,12 +73,12 @@ def _forms(word: str) -> Iterator[bytes]:
     yield plain
     yield word.encode("utf-16-le")
     yield plain.hex().encode()
-    for offset in range(3):  # base64 of a word depends on its place in the whole
+    for offset in range(3):  # the base64 encoding depends on the word's offset in the data
         yield base64.b64encode(bytes(offset) + plain)[4:-4]
 
 
 def memory(pid: int) -> bytes:
-    """All writable memory of a process, as a core dump would have it; the process goes on and does not notice."""
+    """Return all writable memory of a process, like a core dump, without interrupting the process."""
     return b"".join(_memory(pid))
 
 
@@ -86,7 +86,7 @@ def _memory(pid: int) -> Iterator[bytes]:
     with Path(f"/proc/{pid}/mem").open("rb", buffering=0) as content:
         for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
             span, permissions, *_ = line.split()
-            # what is not writable is the programs' own code and data
+            # Read-only mappings hold only the program's own code and constants.
             if not permissions.startswith("rw"):
                 continue
             start, end = (int(address, 16) for address in span.split("-"))
@@ -96,7 +96,10 @@ def _memory(pid: int) -> Iterator[bytes]:
 
 
 def files(directory: Path) -> bytes:
-    """Contents and names of all files below a directory, and each value in a database, whose pages may divide it."""
+    """Return the names and contents of all files under ``directory``.
+
+    SQLite values are also read separately, because a value may be split across database pages.
+    """
     parts = []
     for path in sorted(directory.rglob("*")):
         parts.append(str(path.relative_to(directory)).encode())
@@ -117,7 +120,7 @@ def _values(database: Path) -> Iterator[bytes]:
 
 @contextlib.contextmanager
 def copied(database: Path) -> Iterator[sqlite3.Connection]:
-    """A copy of a database that its agent keeps locked, its write-ahead log included."""
+    """Open a copy of a database, including its write-ahead log. The agent keeps the original locked."""
     with tempfile.TemporaryDirectory() as directory:
         for path in sorted(database.parent.glob(f"{database.name}*")):
             shutil.copy(path, directory)
@@ -126,12 +129,12 @@ def copied(database: Path) -> Iterator[sqlite3.Connection]:
 
 
 def words_of(agent: Agent) -> bytes:
-    """What an agent says without asking others about deployments: its log, its metrics, and its view of the nodes."""
+    """Return an agent's log, metrics, node list and version. None of these queries peers about deployments."""
     return agent.log.read_bytes() + agent.read("/metrics") + agent.read("/v1/nodes") + agent.read("/v1/version")
 
 
 class Wire:
-    """Everything that a machine or container receives from when the tap is placed, as its link delivers it."""
+    """Captures all packets that a machine or container receives on its network interface."""
 
     def __init__(self, network: Path) -> None:
         self._socket = _packet_socket(network)
@@ -141,14 +144,14 @@ class Wire:
         self._thread.start()
 
     def received(self) -> bytes:
-        """The payloads so far, each stream's pieces in order, so that what two packets share is found, too."""
+        """Return the payloads so far. Each stream is reassembled, so that a canary that spans packets is found."""
         with self._lock:
             return b"\n".join(
                 b"".join(piece for _, piece in sorted(pieces.items())) for _, pieces in sorted(self._streams.items())
             )
 
     def senders(self) -> set[str]:
-        """The addresses from which anything has come so far."""
+        """Return the source addresses of all packets so far."""
         with self._lock:
             return {socket.inet_ntoa(flow[:4]) for flow in self._streams}
 
@@ -178,7 +181,7 @@ class Wire:
             if packet[9] == _TCP and len(segment) >= 20:
                 (sequence,) = struct.unpack_from("!I", segment, 4)
                 payload = segment[(segment[12] >> 4) * 4 :]
-                # an empty acknowledgement has the number of what follows, and a repeat may be the longer one
+                # An empty ACK has the next segment's sequence number, and a retransmission may be longer.
                 if len(payload) > len(pieces.get(sequence, b"")):
                     pieces[sequence] = payload
             else:
@@ -186,7 +189,7 @@ class Wire:
 
 
 def _packet_socket(network: Path) -> socket.socket:
-    """A packet socket in a network namespace: it stays in that network, whatever its maker does next."""
+    """Open a packet socket in a network namespace. The socket stays in that namespace."""
     made: list[socket.socket] = []
 
     def make() -> None:
@@ -201,13 +204,13 @@ def _packet_socket(network: Path) -> socket.socket:
     thread.start()
     thread.join()
     if not made:
-        raise OSError("no packet socket could be made in there")
+        raise OSError(f"cannot open a packet socket in {network}")
     return made[0]
 
 
 @contextlib.contextmanager
 def tapped(network: Path) -> Iterator[Wire]:
-    """Listen to what a machine or container receives, given its network namespace."""
+    """Capture the packets that arrive in the network namespace of a machine or container."""
     wire = Wire(network)
     try:
         yield wire

@@ -1,4 +1,4 @@
-"""People who use what runs on the cluster: they ask the same server all the time, and remember what went wrong."""
+"""Clients that continuously send requests to a server in the cluster, and record the failures."""
 
 from __future__ import annotations
 
@@ -16,30 +16,30 @@ ANSWER_TIMEOUT_S = 2.0
 
 
 class Failure(Exception):
-    """The server answered, but not what it should have."""
+    """The server returned an unexpected response."""
 
 
 class Client:
-    """Asks from a machine's network, again ``PAUSE_S`` after each answer, until it is closed."""
+    """Repeats a request from a machine's network namespace, pausing ``PAUSE_S`` in between, until it is closed."""
 
     def __init__(self, machine: Machine, what: str, ask: Callable[[], None]) -> None:
         self._machine = machine
         self._what = what
         self._ask = ask
-        self._ends = threading.Event()
+        self._closed = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self.answered = 0
         self.failures: list[str] = []
         self._thread.start()
 
     def close(self) -> None:
-        self._ends.set()
+        self._closed.set()
         self._thread.join()
 
     def _run(self) -> None:
         self._machine.enter_network()
         begin = time.monotonic()
-        while not self._ends.wait(PAUSE_S):
+        while not self._closed.wait(PAUSE_S):
             try:
                 self._ask()
                 self.answered += 1
@@ -48,7 +48,7 @@ class Client:
 
 
 def web_page(host: str, port: int, expected: bytes) -> Callable[[], None]:
-    """Fetch ``/`` on a connection of its own."""
+    """Return a function that fetches ``/`` on a new connection and checks the page."""
 
     def ask() -> None:
         connection = http.client.HTTPConnection(host, port, timeout=ANSWER_TIMEOUT_S)
@@ -63,9 +63,9 @@ def web_page(host: str, port: int, expected: bytes) -> Callable[[], None]:
 
 
 class Counting:
-    """Writes to a Redis server and reads back: a number that goes up by one, and loses nothing.
+    """Increments a counter in Redis and reads it back, to check that no write is lost.
 
-    One connection for all, as an application has it; a new one only after a failure.
+    Like a real application, it reuses one connection and reconnects only after a failure.
     """
 
     def __init__(self, host: str, port: int) -> None:
@@ -81,7 +81,7 @@ class Counting:
             raise
         self.count += 1
         if (written, read) != (f":{self.count}", str(self.count)):
-            raise Failure(f"{self.count} was to be written; the answers are {written} and {read}")
+            raise Failure(f"expected the count {self.count}, but INCR returned {written} and GET returned {read}")
 
     def close(self) -> None:
         if self._connection is not None:
@@ -89,7 +89,7 @@ class Counting:
             self._connection = None
 
     def _command(self, line: str) -> str:
-        """Send an inline command; the last line of its answer."""
+        """Send an inline command and return the last line of the response."""
         if self._connection is None:
             self._connection = socket.create_connection(self._address, ANSWER_TIMEOUT_S)
         self._connection.sendall(f"{line}\r\n".encode())

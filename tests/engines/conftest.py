@@ -1,4 +1,4 @@
-"""One cluster of engines for each process that tests: starting it costs more than cleaning it between two tests."""
+"""Fixtures that share one cluster of Docker engines per test process, since a reset is faster than a new start."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ from tests.engines.requirement import require_engines
 
 HOSTS = 6
 KEEP_LOGS = "GARY_TEST_KEEP_LOGS"
-"""The environment variable that names a directory in which the logs of failed tests are kept."""
+"""The environment variable that names a directory for the logs of failed tests."""
 
 _failed = pytest.StashKey[bool]()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """The tour's application takes minutes. If it began last, the other workers would have nothing to do."""
+    """Run the slow ``test_orders.py`` first, so that the other workers are not left idle at the end."""
     items.sort(key=lambda item: item.path.name != "test_orders.py")
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Iterator[None]:
     report = yield
-    if report.failed:  # type: ignore[attr-defined]  # what the hook's implementations return is not in its type
+    if report.failed:  # type: ignore[attr-defined]  # the hook's result is not typed
         item.stash[_failed] = True
     return report
 
@@ -41,9 +41,9 @@ def engines() -> Iterator[Cluster]:
 
 @pytest.fixture
 def hosts(engines: Cluster, request: pytest.FixtureRequest) -> Iterator[Cluster]:
-    """The hosts, all on and linked, without agents or containers."""
+    """The hosts, all powered on and connected, without agents or containers."""
     engines.replay = f"python -m pytest '{request.node.nodeid}'"
-    if engines.is_used:  # The reset after the last test has failed.
+    if engines.is_used:  # The reset after the previous test failed.
         engines.reset()
     engines.is_used = True
     yield engines

@@ -1,4 +1,4 @@
-"""Packages of another Debian suite, unpacked from the mirror that this machine uses."""
+"""Downloads and unpacks packages of another Debian suite from this machine's mirror."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ class Suite:
         self._apt("apt-get", "update")
 
     def dependencies(self, package: str) -> list[str]:
-        """The names of the packages on which ``package`` depends directly."""
+        """Return the names of the direct dependencies of ``package``."""
         fields = (line.split() for line in self._apt("apt-cache", "depends", package).splitlines())
         return [words[1] for words in fields if words[0] == "Depends:"]
 
     def unpack(self, root: Path, *packages: str) -> None:
-        """Put the files of ``packages`` below ``root``. No dependency is added, and no script runs."""
+        """Extract ``packages`` under ``root``, without their dependencies and without running their scripts."""
         self._apt("apt-get", "download", *packages)
         for package in sorted(self._state.glob("*.deb")):
             run(["dpkg-deb", "--extract", str(package), str(root)], timeout_s=DOWNLOAD_TIMEOUT_S)
@@ -51,21 +51,21 @@ class Suite:
 
 @contextlib.contextmanager
 def suite(name: str) -> Iterator[Suite]:
-    """Apt gets a state directory of its own, so nothing is installed and the machine's package lists do not change."""
+    """Yield the suite ``name``. Apt uses a temporary state directory, so the machine's own state is unchanged."""
     with tempfile.TemporaryDirectory() as directory:
         state = Path(directory)
         for below in ("lists/partial", "sources.list.d"):
             (state / below).mkdir(parents=True)
         (state / "status").touch()
         (state / "sources.list").write_text(f"deb [signed-by={_KEYRING}] {debian_mirror()} {name} main\n")
-        made = Suite(state)
-        made.update()
-        yield made
+        packages = Suite(state)
+        packages.update()
+        yield packages
 
 
 def debian_mirror() -> str:
-    """Where this machine gets Debian's main packages."""
+    """Return the URL of this machine's Debian mirror."""
     query = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Created-By: Packages", "Label: Debian"]
     mirrors = run(query).split()
-    assert mirrors, "apt knows no mirror of Debian: run 'apt-get update'"
+    assert mirrors, "apt has no Debian mirror: run 'apt-get update'"
     return mirrors[0]

@@ -1,6 +1,6 @@
-"""The versions of Docker that the tests' hosts can run.
+"""The Docker versions that test hosts can run.
 
-``GARY_TEST_DOCKER`` names the one that hosts run unless a test chooses another.
+``GARY_TEST_DOCKER`` selects the default, which a test can override.
 """
 
 from __future__ import annotations
@@ -21,21 +21,21 @@ _PROGRAMS = ("usr/sbin", "usr/bin", "usr/libexec/docker/cli-plugins")
 
 @dataclass(frozen=True, slots=True)
 class Docker:
-    """``is_current``: unpacked from Debian's suite ``SUITE``. Otherwise it is the one installed on this machine."""
+    """A Docker version: unpacked from Debian's ``SUITE`` if ``is_current``, otherwise installed on this machine."""
 
     is_current: bool
     has_containerd_store: bool
 
     @property
     def environment(self) -> dict[str, str]:
-        """Makes ``dockerd``, ``docker`` and ``containerd`` this version's. The first use downloads it."""
+        """The environment that selects this version's programs. The first use downloads them."""
         if not self.is_current:
             return {}
-        return {"PATH": os.pathsep.join([*(str(unpacked() / one) for one in _PROGRAMS), os.environ["PATH"]])}
+        return {"PATH": os.pathsep.join([*(str(unpacked() / programs) for programs in _PROGRAMS), os.environ["PATH"]])}
 
     @property
     def settings(self) -> dict[str, object]:
-        """For its ``daemon.json``."""
+        """The settings for this version's ``daemon.json``."""
         return {"features": {"containerd-snapshotter": self.has_containerd_store}} if self.is_current else {}
 
 
@@ -46,17 +46,17 @@ DEFAULT = {"current": CURRENT, "classic": CLASSIC, "installed": INSTALLED}[os.en
 
 
 def buildx() -> Path:
-    """The program of the plug-in. It works with all of these versions."""
+    """Return the path of the buildx plugin, which works with all of these versions."""
     return unpacked() / _PROGRAMS[-1] / "docker-buildx"
 
 
 def unpacked() -> Path:
-    """The root of the current Docker's files, which stay until ``make clean``. Raises ``CommandError``."""
+    """Return the directory of the unpacked Docker, which is cached until ``make clean``. Raises ``CommandError``."""
     once(UNPACKED, _unpack)
     return UNPACKED
 
 
 def _unpack() -> None:
-    """The programs use the machine's libraries and its runc."""
+    """Unpack the packages. Their programs use the machine's libraries and its runc."""
     with suite(SUITE) as debian:
         debian.unpack(UNPACKED, *PACKAGES)

@@ -1,7 +1,7 @@
-"""Real container engines, one ``dockerd`` to a machine, and what the engines themselves say about their containers.
+"""Runs real Docker engines, one ``dockerd`` per test machine, and queries them about their containers.
 
-``single_engine`` is all that a test of one runtime needs. The questions go over the engine's socket with the standard
-library alone, so that what the tests count does not depend on the client that Gary uses.
+A test of a single runtime needs only ``single_engine``. Queries use only the standard library, so that the tests'
+observations do not depend on Gary's Docker client.
 """
 
 from __future__ import annotations
@@ -36,8 +36,9 @@ START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 20.0
 NEEDED_PROGRAMS = ("dockerd", "containerd", "iptables", "ip", "busybox", "nsenter", "unshare", "apt-get")
 
-# Of each machine's own: /run, because it does not survive a reboot, and a name server that refuses at once, because a
-# silent one costs ten seconds for each container start. With systemd-resolved, resolv.conf is a link into /run.
+# Each machine gets its own /run, which a reboot clears, and a DNS server address that refuses queries immediately. An
+# unresponsive server would delay each container start by ten seconds. With systemd-resolved, resolv.conf is a symbolic
+# link into /run.
 MACHINE_SETUP = """
 resolver=$(readlink -f /etc/resolv.conf)
 mount -t tmpfs -o mode=0755 tmpfs /run
@@ -53,7 +54,7 @@ _UNMOUNT_BELOW = 'findmnt --list --noheadings --output TARGET | grep "^$1/" | so
 
 
 def missing_for_engines() -> str:
-    """Why engines cannot run here, in words; empty when they can."""
+    """Return the reason why engines cannot run on this machine, or an empty string if they can."""
     if os.geteuid() != 0:
         return "engines in network namespaces need root"
     missing = [program for program in NEEDED_PROGRAMS if shutil.which(program) is None]
@@ -63,7 +64,7 @@ def missing_for_engines() -> str:
 
 
 class EngineError(Exception):
-    """The engine answered with an error status, or did not start."""
+    """The engine returned an error status, or did not start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +101,7 @@ class UnixConnection(http.client.HTTPConnection):
 def request(
     path: Path, method: str, target: str, body: bytes = b"", content_type: str = "application/json"
 ) -> tuple[int, bytes]:
-    """One HTTP exchange over the unix socket at ``path``: status and body. Raises ``OSError`` when nobody answers."""
+    """Send an HTTP request to the Unix socket at ``path``, and return the status and body. Raises ``OSError``."""
     connection = UnixConnection(path)
     with contextlib.closing(connection):
         connection.request(method, target, body or None, {"Content-Type": content_type})
@@ -109,7 +110,7 @@ def request(
 
 
 class Engine:
-    """One ``dockerd`` in a machine. ``directory`` keeps its disk over restarts of engine and machine."""
+    """One ``dockerd`` on a machine. ``directory`` holds its data across restarts of the engine and the machine."""
 
     def __init__(self, machine: Machine, directory: Path, cgroup: str, docker: Docker = DEFAULT) -> None:
         self.machine = machine
@@ -125,7 +126,7 @@ class Engine:
 
     @property
     def proc(self) -> Path:
-        """Where its machine's ``/proc`` is found from outside, with the pids that the engine knows."""
+        """The machine's ``/proc`` as seen from outside. It has the PIDs that the engine reports."""
         return self.machine.outside(Path("/proc"))
 
     @property
@@ -133,7 +134,7 @@ class Engine:
         return self._directory / "dockerd.log"
 
     def start(self) -> None:
-        """Start ``dockerd`` and wait until it answers. Raises ``EngineError`` with the end of its log."""
+        """Start ``dockerd`` and wait until it responds. Raises ``EngineError`` with the end of its log."""
         self._directory.mkdir(parents=True, exist_ok=True)
         with self.log.open("ab") as log:
             self._process = self.machine.spawn(
@@ -155,7 +156,7 @@ class Engine:
         self.wait_until_it_answers()
 
     def _configuration(self) -> Path:
-        """A file of its own: the real machine's /etc/docker/daemon.json is none of these engines' business."""
+        """Write a separate configuration file, so that the engine ignores the real /etc/docker/daemon.json."""
         path = self._directory / "daemon.json"
         path.write_text(json.dumps({"insecure-registries": [f"{NETWORK}.0/24"], **self.docker.settings}))
         return path
@@ -167,7 +168,7 @@ class Engine:
         while not self.answers():
             if process.exit_code is not None or time.monotonic() > deadline:
                 raise EngineError(f"dockerd did not start; the end of its log: {self.log.read_text()[-2000:]}")
-            time.sleep(0.02)  # the interval between two looks
+            time.sleep(0.02)  # polling interval
 
     def answers(self) -> bool:
         try:
@@ -177,7 +178,7 @@ class Engine:
         return status == 200
 
     def stop(self) -> None:
-        """Stop it in order, as ``systemctl stop docker`` does: it ends its containers first."""
+        """Shut the engine down gracefully, like ``systemctl stop docker``. It stops its containers first."""
         if self._process is None:
             return
         self.go_on()
@@ -190,7 +191,7 @@ class Engine:
         self._process = None
 
     def reinstall(self, docker: Docker) -> None:
-        """Replace it with ``docker`` on an empty disk that has only the image ``IMAGE``."""
+        """Replace the engine with ``docker``, starting from an empty disk that has only the image ``IMAGE``."""
         self.stop()
         self.machine.run(["sh", "-c", _UNMOUNT_BELOW, "-", str(self._directory)])
         shutil.rmtree(self._directory / "data")
@@ -199,34 +200,34 @@ class Engine:
         self.import_image(image_archive())
 
     def hang(self) -> None:
-        """It answers nobody until ``go_on``; what it has started runs on."""
-        assert self._process is not None, "the engine does not run"
+        """Freeze ``dockerd`` until ``go_on`` is called. Its containers keep running."""
+        assert self._process is not None, "the engine is not running"
         self._process.send(signal.SIGSTOP)
 
     def go_on(self) -> None:
-        assert self._process is not None, "the engine does not run"
+        assert self._process is not None, "the engine is not running"
         self._process.send(signal.SIGCONT)
 
     def forget_swarm(self) -> None:
-        """Drop what Docker Swarm has on the disk of a stopped engine."""
-        assert self._process is None, "the engine runs"
+        """Delete the Docker Swarm state of a stopped engine."""
+        assert self._process is None, "the engine is still running"
         shutil.rmtree(self._directory / "data" / "swarm", ignore_errors=True)
 
     def gone(self) -> None:
-        """The machine was switched off, and ``dockerd`` with it."""
+        """Reap the ``dockerd`` process after its machine was powered off."""
         if self._process is not None:
             self._process.wait(STOP_TIMEOUT_S)
             self._process = None
 
     def ask(self, method: str, target: str, body: object = None) -> Any:
-        """One question to the engine's API, answered with decoded JSON or None. Raises ``EngineError``."""
+        """Send a request to the engine's API and return the decoded JSON, or None. Raises ``EngineError``."""
         status, answer = request(self.socket, method, target, b"" if body is None else json.dumps(body).encode())
         if status >= 400:
             raise EngineError(f"{method} {target}: {status} {answer.decode(errors='replace').strip()}")
         return json.loads(answer) if answer.strip().startswith((b"{", b"[")) else None
 
     def containers(self, label: str = "", *, running: bool = True) -> list[RunningContainer]:
-        """Its containers that carry ``label``, by name; all when ``running`` is False."""
+        """Return the containers with ``label``, sorted by name. ``running=False`` includes stopped containers."""
         filters: dict[str, list[str]] = {"label": [label]} if label else {}
         if running:
             filters["status"] = ["running"]
@@ -235,17 +236,17 @@ class Engine:
         return sorted(containers, key=lambda container: container.name)
 
     def started_at(self, container_id: str) -> str:
-        """When the container's process started, in the engine's words: it changes with every restart."""
+        """Return the start time that the engine reports for a container. It changes with every restart."""
         started: str = self.ask("GET", f"/containers/{container_id}/json")["State"]["StartedAt"]
         return started
 
     def environment(self, container_id: str) -> list[str]:
-        """The container's environment, ``NAME=value``."""
+        """Return the container's environment as ``NAME=value`` strings."""
         found: list[str] = self.ask("GET", f"/containers/{container_id}/json")["Config"]["Env"]
         return found
 
     def has_created(self, label: str, since_s: float) -> bool:
-        """Whether it created a container with this label since then (seconds since 1970), even if it is gone by now."""
+        """Whether the engine created a container with ``label`` since the Unix time ``since_s``, even if removed."""
         query = {
             "since": f"{since_s:.3f}",
             "until": f"{time.time():.3f}",
@@ -261,31 +262,31 @@ class Engine:
         return sorted(volume["Name"] for volume in found)
 
     def remove_everything(self) -> None:
-        """Remove all containers and volumes, Gary's networks, and the images that Gary or a registry brought."""
+        """Remove all containers and volumes, Gary's networks, and the images from Gary or a test registry."""
         for container in self.containers(running=False):
-            with contextlib.suppress(EngineError):  # one that another removal is at work on
+            with contextlib.suppress(EngineError):  # another removal may be in progress
                 self.ask("DELETE", f"/containers/{container.id}?force=1&v=1")
         for volume in self.volumes():
             self.ask("DELETE", f"/volumes/{volume}?force=1")
         self.ask("POST", "/networks/prune?" + urlencode({"filters": json.dumps({"label": ["gary.network"]})}))
         for name in self.image_names():
             if name.startswith(("gary.local/", f"{NETWORK}.")):
-                request(self.socket, "DELETE", f"/images/{name}?force=1")  # a digest may have gone with its tag
+                request(self.socket, "DELETE", f"/images/{name}?force=1")  # a digest may be removed with its tag
 
     def image_names(self) -> list[str]:
-        """All tags and digests."""
+        """Return all tags and digests."""
         listed = self.ask("GET", "/images/json")
         return sorted(name for image in listed for key in ("RepoTags", "RepoDigests") for name in image[key] or ())
 
     def import_image(self, archive: bytes, tag: str = IMAGE, *, above: Sequence[bytes] = ()) -> None:
-        """Make an image of a tar archive of a root file system, and of layers ``above`` it: the same on each engine."""
+        """Load an image made of the root file system ``archive`` and the layers ``above``. It is reproducible."""
         saved = saved_image([archive, *above], tag)
         status, answer = request(self.socket, "POST", "/images/load?quiet=1", saved, "application/x-tar")
         if status >= 400 or b'"error"' in answer:
             raise EngineError(f"importing {tag}: {status} {answer.decode(errors='replace')}")
 
     def tag_image(self, tag: str, image: str = IMAGE) -> None:
-        """Give an image another name."""
+        """Add a tag to an image."""
         name, _, version = _tagged(tag).rpartition(":")
         self.ask("POST", f"/images/{image}/tag?" + urlencode({"repo": name, "tag": version}))
 
@@ -298,7 +299,7 @@ def _tagged(name: str) -> str:
 
 
 def tar_of(files: Mapping[str, bytes]) -> bytes:
-    """A tar archive, which may serve as a layer."""
+    """Return a tar archive of ``files``, which can be used as a layer."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         for name, content in files.items():
@@ -313,15 +314,15 @@ def digest_of(content: bytes) -> str:
 
 
 def configuration_of(layers: Sequence[bytes], architecture: str = ARCHITECTURE) -> bytes:
-    """That of an image which says nothing but its layers."""
+    """Return a minimal image configuration for ``layers``."""
     created = {"created": "2024-01-01T00:00:00Z"}
     contents = {"type": "layers", "diff_ids": [digest_of(layer) for layer in layers]}
-    said = {"architecture": architecture, "os": "linux", "config": {}, "history": [created] * len(layers)}
-    return json.dumps({**created, **said, "rootfs": contents}).encode()
+    fields = {"architecture": architecture, "os": "linux", "config": {}, "history": [created] * len(layers)}
+    return json.dumps({**created, **fields, "rootfs": contents}).encode()
 
 
 def saved_image(layers: Sequence[bytes], tag: str, architecture: str = ARCHITECTURE) -> bytes:
-    """What ``docker save`` gives of that image."""
+    """Return an image archive in the format of ``docker save``."""
     configuration = configuration_of(layers, architecture)
     name = f"{hashlib.sha256(configuration).hexdigest()}.json"
     files = {f"{index}/layer.tar": layer for index, layer in enumerate(layers)}
@@ -330,8 +331,10 @@ def saved_image(layers: Sequence[bytes], tag: str, architecture: str = ARCHITECT
 
 
 def image_archive(*installed: str) -> bytes:
-    """A tar archive of a root file system with busybox, a link for each of its programs, and what else is installed
-    here: programs by name or path, with the libraries that they need, and other files and directories by path.
+    """Return a tar archive of a root file system with busybox and a link for each of its applets.
+
+    ``installed`` adds files from this machine: programs by name or path, with the libraries that they need, and other
+    files and directories by path.
     """
     busybox = shutil.which("busybox")
     assert busybox is not None
@@ -367,20 +370,20 @@ def image_archive(*installed: str) -> bytes:
 
 
 def _with_libraries(installed: str) -> list[str]:
-    """The paths of a program and of all that the dynamic linker loads for it, the linker included; or another path."""
+    """Return the paths of a program, its shared libraries and the dynamic linker. Other paths are returned as is."""
     path = shutil.which(installed)
     if path is None:
         assert Path(installed).exists(), f"{installed} is not installed"
         return [installed]
-    loaded = subprocess.run(["ldd", path], capture_output=True, text=True, check=False)  # fails for a static one
+    loaded = subprocess.run(["ldd", path], capture_output=True, text=True, check=False)  # fails for a static program
     return [path, *re.findall(r"(/\S+) \(0x", loaded.stdout)]
 
 
 @contextlib.contextmanager
 def single_engine(docker: Docker = DEFAULT) -> Iterator[Engine]:
-    """One engine on a machine of its own, with the image ``IMAGE``; all of it is gone afterwards.
+    """Yield one engine on its own machine, with the image ``IMAGE``, and remove everything afterwards.
 
-    Containers with bridge networking work; their published ports answer inside the machine only.
+    Bridge networking works, but published ports are reachable only inside the machine.
     """
     with workspace() as directory:
         switch, machine = Switch(), Machine(MACHINE_SETUP)

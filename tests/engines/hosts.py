@@ -1,4 +1,4 @@
-"""Hosts and a cluster of them: machine, engine and agent together, what can be done to them, and what is the case."""
+"""Test hosts (a machine, an engine and an agent) and clusters of them, with fault injection and state checks."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from tests.engines.namespaces import NETWORK, Machine, Switch, address, run, wor
 from tests.engines.releases import PRESENT, Release
 
 POLL_INTERVAL_S = 0.2
-"""Listing containers costs an engine with the containerd store much processor time."""
+"""Not shorter, because listing containers uses a lot of CPU on an engine with the containerd image store."""
 JOIN_TIMEOUT_S = 20.0
 TAKE_OVER_TIMEOUT_S = 20.0
-"""For what a dead host kept. It takes some 4 s; the rest is for a busy machine."""
+"""The time limit for failing over a dead host's replicas. That takes about 4 s; the rest allows for a busy machine."""
 
-# The devices go first: that ends wireguard-go, and frees the names of their other ends at once.
+# Delete the devices first. That stops wireguard-go and immediately frees the names of their veth peers.
 _REMOVE_ROUTERS = """
 for router in $(ls /run/netns); do
     for device in $(ip -netns $router -brief link | sed '/^lo /d; s/[@ ].*//'); do
@@ -54,7 +54,7 @@ R = TypeVar("R")
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """A running container of Gary's, the host it runs on, and since when, in the engine's words."""
+    """A running container that Gary started, with its host and the start time that the engine reports."""
 
     host: str
     slot: str
@@ -83,7 +83,7 @@ class Host:
         return self.machine.is_on
 
     def power_on(self) -> None:
-        """Boot it: network and engine. The engine's disk and the agent's are as they were."""
+        """Boot the host's network and engine. The engine's data and the agent's state are preserved."""
         self.machine.power_on()
         self._switch.plug_in(self.machine, self.number)
         self._link_is_up = True
@@ -96,7 +96,7 @@ class Host:
 
     @contextlib.contextmanager
     def having(self, directory: Path, at: Path) -> Iterator[None]:
-        """It alone sees that directory at that path, after reboots too."""
+        """Mount ``directory`` at the path ``at`` on this host only, also after a reboot."""
         self._mounts[at] = directory
         self._mount(at)
         try:
@@ -107,11 +107,11 @@ class Host:
                 self.machine.run(["umount", "--lazy", str(at)])
 
     def power_off(self) -> None:
-        """Kill every process on it at once: agent, engine, containers."""
+        """Kill all of the host's processes at once: the agent, the engine and the containers."""
         power_off([self])
 
     def cut(self) -> None:
-        """Take its link down."""
+        """Take the host's network link down."""
         self._switch.cut(self.number)
         self._link_is_up = False
 
@@ -121,7 +121,7 @@ class Host:
             self._link_is_up = True
 
     def lose_all_from(self, other: Host) -> None:
-        """Drop whatever the other host sends to this one; the way back stays open."""
+        """Drop all packets from ``other`` to this host. The opposite direction still works."""
         loss = ["-m", "statistic", "--mode", "random", "--probability", "1.0"]
         self.machine.run(["iptables", "-I", "INPUT", "-s", address(other.number), *loss, "-j", "DROP"])
 
@@ -130,12 +130,12 @@ class Host:
         self.machine.run(["sh", "-ec", _FIREWALL])
 
     def lose_nothing(self) -> None:
-        """Take back ``lose_all_from`` and ``enable_firewall``."""
+        """Undo ``lose_all_from`` and ``enable_firewall``."""
         self.machine.run(["sh", "-ec", "iptables -P INPUT ACCEPT; iptables -F INPUT"])
 
     @contextlib.contextmanager
     def sending_at(self, rate: str) -> Iterator[None]:
-        """Its link carries no more than that away from it, such as ``100mbit``."""
+        """Limit the host's outgoing bandwidth to ``rate``, such as ``100mbit``."""
         root = ["dev", "eth0", "root"]
         self.machine.run(["tc", "qdisc", "add", *root, "tbf", "rate", rate, "burst", "256k", "latency", "20ms"])
         try:
@@ -146,7 +146,7 @@ class Host:
 
     @contextlib.contextmanager
     def small_disk(self, size: str) -> Iterator[None]:
-        """Give its agent a disk of its own for its state."""
+        """Put the agent's state directory on a separate file system of ``size``."""
         directory = str(self.agent.directory)
         self.machine.run(["mkdir", "-p", directory])
         self.machine.run(["mount", "-t", "tmpfs", "-o", f"size={size},mode=0700", "tmpfs", directory])
@@ -158,18 +158,21 @@ class Host:
                 self.machine.run(["umount", "--lazy", directory])
 
     def end_ingress_proxies(self) -> None:
-        """Free the IPv6 ports that outlive a killed agent. Its engine must have no containers, and so no proxies."""
+        """Kill the IPv6 port proxies that outlive a killed agent.
+
+        The engine must have no containers, so that it has no proxies of its own.
+        """
         for pid in self.machine.processes():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It has just exited.
                 if Path(f"/proc/{pid}/comm").read_text() == "docker-proxy\n":
                     os.kill(pid, signal.SIGKILL)
 
     def bytes_carried(self) -> int:
-        """By its link, both ways."""
+        """Return the bytes sent and received on the host's link."""
         return self._switch.bytes_carried([self.number])[self.number]
 
     def reset_docker_client(self) -> None:
-        """Give Docker's command line no logins and no settings, and buildx as its only plug-in."""
+        """Reset the Docker CLI to no credentials and no settings, with buildx as its only plugin."""
         directory = Path(self.agent.docker_environment["DOCKER_CONFIG"])
         if directory.exists():
             shutil.rmtree(directory)
@@ -177,19 +180,19 @@ class Host:
         (directory / "cli-plugins" / "docker-buildx").symlink_to(buildx())
 
     def docker(self, *command: str, stdin: str = "") -> str:
-        """What Docker's own command line prints on this host. Raises ``CommandError``."""
+        """Run the Docker CLI on this host and return its output. Raises ``CommandError``."""
         entering = self.machine.entering(["docker", *command], self.agent.docker_environment)
         return run(entering, stdin=stdin, timeout_s=CLI_TIMEOUT_S)
 
     def running(self, deployment: str = "") -> list[RunningContainer]:
-        """Its running containers that Gary started; none when its engine is away. ``deployment``: the opaque id."""
-        if not self.is_on or not self.agent.log.exists() or not self.engine.answers():  # No log: it has had no agent.
+        """Return Gary's running containers, or none if the engine is down. ``deployment`` filters by opaque ID."""
+        if not self.is_on or not self.agent.log.exists() or not self.engine.answers():  # No log means no agent has run.
             return []
         return self.engine.containers(f"gary.deployment={deployment}" if deployment else "gary.deployment")
 
 
 def power_off(hosts: Sequence[Host]) -> None:
-    """Kill every process of all these hosts in one instant."""
+    """Kill all processes of these hosts simultaneously."""
     for host in hosts:
         host.machine.pull_plug()
     for host in hosts:
@@ -199,13 +202,16 @@ def power_off(hosts: Sequence[Host]) -> None:
 
 
 def in_parallel(work: Callable[[T], R], items: Iterable[T]) -> list[R]:
-    """Do it for all at once; the results in order. The first exception is raised when all have ended."""
+    """Call ``work`` on all items concurrently and return the results in order.
+
+    The first exception is raised after all calls have finished.
+    """
     with ThreadPoolExecutor(max_workers=32) as pool:
         return list(pool.map(work, items))
 
 
 class Cluster:
-    """Hosts on one switch. ``hosts`` are all there are; those that have an agent are up to the test."""
+    """Hosts connected to one switch. Each test decides which of the ``hosts`` run an agent."""
 
     def __init__(self, directory: Path, size: int) -> None:
         self._directory = directory
@@ -215,7 +221,7 @@ class Cluster:
         self.is_used = False
 
     def power_on(self) -> None:
-        """Boot all hosts, with the image on each; no agent yet."""
+        """Boot all hosts and load the test image on each. No agent is started."""
         self._switch.start()
         archive = image_archive()
 
@@ -231,7 +237,7 @@ class Cluster:
         self._switch.stop()
 
     def reset(self) -> None:
-        """Whatever a test has done: all hosts on and linked, no agent, no container, no network, no state."""
+        """Power on and reconnect all hosts, and remove all agents, containers, networks and state."""
         self.unite()
 
         def restore(host: Host) -> None:
@@ -263,10 +269,9 @@ class Cluster:
         clocks_ahead_s: Mapping[int, float] = types.MappingProxyType({}),
         arguments: Sequence[str] = (),
     ) -> list[Host]:
-        """Start agents on the first ``count`` hosts and join them into one cluster. Returns these hosts.
+        """Start agents on the first ``count`` hosts, join them into one cluster, and return these hosts.
 
-        ``clocks_ahead_s``: by number of the host, how far the agent's clock is ahead of the others'. ``arguments``: of
-        each agent.
+        ``clocks_ahead_s`` maps a host's number to how far its agent's clock is ahead. ``arguments`` go to each agent.
         """
         hosts = self.hosts[:count]
 
@@ -279,12 +284,14 @@ class Cluster:
         first, *others = hosts
         token = _post(first, "/v1/invitations", {"uses": max(1, len(others))})["token"]
         in_parallel(lambda host: _post(host, "/v1/join", {"token": token}), others)
-        self.eventually(lambda: all(self.sees(host, hosts) for host in hosts), JOIN_TIMEOUT_S, "all see all alive")
+        self.eventually(
+            lambda: all(self.sees(host, hosts) for host in hosts), JOIN_TIMEOUT_S, "all nodes see each other"
+        )
         return hosts
 
     @contextlib.contextmanager
     def own_directories(self) -> Iterator[Path]:
-        """A path at which each host has an empty directory of its own. All else on their disks they share."""
+        """Yield a path at which each host has its own empty directory. The hosts share all other files."""
         with tempfile.TemporaryDirectory(dir="/var/tmp") as parent, contextlib.ExitStack() as mounts:
             path = Path(parent, "project")
             path.mkdir()
@@ -294,7 +301,7 @@ class Cluster:
             yield path
 
     def sees(self, host: Host, alive: Sequence[Host]) -> bool:
-        """Whether ``host`` holds exactly these hosts for alive."""
+        """Whether ``host`` considers exactly the hosts in ``alive`` to be alive."""
         try:
             nodes = host.agent.ask("/v1/nodes")["nodes"]
         except AgentError:
@@ -302,7 +309,7 @@ class Cluster:
         return sorted(node["name"] for node in nodes if node["status"] == "alive") == sorted(h.name for h in alive)
 
     def divide(self, *sides: Sequence[Host]) -> None:
-        """Partition these hosts; all others stay together on a side of their own."""
+        """Partition the network into ``sides``. All remaining hosts form one more side."""
         self._switch.separate([[host.number for host in side] for side in sides])
 
     def unite(self) -> None:
@@ -310,22 +317,22 @@ class Cluster:
         self._switch.unite([host.number for host in self.hosts if host.is_on])
 
     def deploy(self, host: Host, file: Mapping[str, Any], *flags: str) -> Any:
-        """``gary deploy`` on a host; the answer. Raises ``GaryCommandError``."""
+        """Run ``gary deploy`` on ``host`` and return its JSON output. Raises ``GaryCommandError``."""
         return host.agent.gary("deploy", str(self.write(file)), *flags)
 
     def write(self, file: Mapping[str, Any]) -> Path:
-        """A Compose file of its own name, where every host can read it."""
+        """Write a Compose file, named after the application, to a path that every host can read."""
         path = self._directory / f"{file['name']}.yaml"
         path.write_text(json.dumps(file, indent=2))
         return path
 
     def placed(self, hosts: Sequence[Host] | None = None) -> list[Placed]:
-        """Gary's running containers with their starting times, by host and slot."""
+        """Return Gary's running containers with their start times, sorted by host and slot."""
 
         def of(host: Host) -> list[Placed]:
             found = []
             for container in host.running():
-                with contextlib.suppress(EngineError):  # removed between the two questions
+                with contextlib.suppress(EngineError):  # removed between the two requests
                     found.append(Placed(host.name, container.slot, container.id, host.engine.started_at(container.id)))
             return found
 
@@ -333,13 +340,13 @@ class Cluster:
         return sorted((one for host in each for one in host), key=lambda one: (one.host, one.slot))
 
     def running(self, hosts: Sequence[Host] | None = None) -> dict[str, list[str]]:
-        """The slots that really run, by host: what the engines say."""
+        """Return the running slots of each host, as reported by the engines."""
         chosen = self.hosts if hosts is None else hosts
         each = in_parallel(lambda host: host.running(), chosen)
         return {h.name: sorted(c.slot for c in containers) for h, containers in zip(chosen, each, strict=True)}
 
     def count(self, hosts: Sequence[Host] | None = None) -> int:
-        """How many containers of Gary's really run."""
+        """Return the number of Gary's containers that the engines report as running."""
         return sum(len(slots) for slots in self.running(hosts).values())
 
     def each_once(self, slots: Iterable[str], hosts: Sequence[Host] | None = None) -> bool:
@@ -348,9 +355,9 @@ class Cluster:
         return sorted(slot for each in running.values() for slot in each) == sorted(slots)
 
     def eventually(self, condition: Callable[[], T], timeout_s: float, why: str) -> T:
-        """Look until the condition is true and return what it returned. Fails with the state of everything.
+        """Poll ``condition`` until its result is true, and return that result. A timeout reports all hosts' state.
 
-        An ``AgentError`` or ``EngineError`` of the condition means: not yet.
+        An ``AgentError``, ``EngineError`` or ``OSError`` from the condition counts as false.
         """
         deadline = time.monotonic() + timeout_s
         last_error = ""
@@ -361,29 +368,29 @@ class Cluster:
             except (AgentError, EngineError, OSError) as error:
                 last_error = f"{type(error).__name__}: {error}"
             if time.monotonic() > deadline:
-                raise AssertionError(f"not within {timeout_s:g} s: {why}\n{last_error}\n{self.report()}")
-            time.sleep(POLL_INTERVAL_S)  # the interval between two looks
+                raise AssertionError(f"timed out after {timeout_s:g} s, expected: {why}\n{last_error}\n{self.report()}")
+            time.sleep(POLL_INTERVAL_S)  # polling interval
 
     def always(self, condition: Callable[[], bool], duration_s: float, why: str) -> None:
-        """Look again and again for ``duration_s``; the condition must hold at each look."""
+        """Poll ``condition`` for ``duration_s``, and fail if it is ever false."""
         deadline = time.monotonic() + duration_s
         while time.monotonic() < deadline:
             if not condition():
-                raise AssertionError(f"no longer: {why}\n{self.report()}")
-            time.sleep(POLL_INTERVAL_S)  # the interval between two looks
+                raise AssertionError(f"no longer true: {why}\n{self.report()}")
+            time.sleep(POLL_INTERVAL_S)  # polling interval
 
     def eventually_each_once(
         self, slots: Sequence[str], timeout_s: float, why: str, *, on: Sequence[Host] | None = None
     ) -> None:
-        """Look until exactly these slots run on these hosts (all, unless said), each of them once."""
+        """Wait until exactly these slots run, each once, on the hosts ``on`` (by default, all)."""
         self.eventually(lambda: self.each_once(slots, on), timeout_s, why)
 
     def stays_each_once(self, slots: Sequence[str], duration_s: float) -> None:
-        """Exactly these slots run, each of them once, now and for ``duration_s``."""
+        """Assert that exactly these slots run, each once, for the next ``duration_s``."""
         self.always(lambda: self.each_once(slots), duration_s, f"{len(slots)} slots run, each once")
 
     def eventually_constant(self, value: Callable[[], object], duration_s: float, timeout_s: float, why: str) -> None:
-        """Look until the value has not changed for ``duration_s``."""
+        """Wait until ``value`` has not changed for ``duration_s``."""
         last, since = value(), time.monotonic()
 
         def constant() -> bool:
@@ -395,10 +402,10 @@ class Cluster:
         self.eventually(constant, timeout_s, why)
 
     def report(self) -> str:
-        """The state of all hosts, and how to run this test again."""
+        """Describe the state of all hosts, and the command that reruns this test."""
         parts = [_state(host) for host in self.hosts if host.agent.log.exists()]
         if self.replay:
-            parts.append(f"again: {self.replay}")
+            parts.append(f"rerun with: {self.replay}")
         return "\n".join(parts)
 
     def keep_logs(self, directory: Path) -> None:
@@ -411,7 +418,7 @@ class Cluster:
 
 
 def _post(host: Host, target: str, body: Mapping[str, Any]) -> Any:
-    """A request to the agent's API, which saves the start of a command. Raises ``AgentError``."""
+    """POST to the agent's API, which is faster than starting the CLI. Raises ``AgentError``."""
     status, answer = request(host.agent.socket, "POST", target, json.dumps(body).encode())
     if status >= 400:
         raise AgentError(f"{target} at {host}: {status} {answer.decode(errors='replace')}")
@@ -424,7 +431,7 @@ def _state(host: Host) -> str:
     try:
         containers = ", ".join(f"{c.slot or c.name} {c.state}" for c in host.engine.containers(running=False))
     except (EngineError, OSError) as error:
-        containers = f"the engine does not answer: {error}"
+        containers = f"the engine is not responding: {error}"
     lines = [f"--- {host.name}: agent {'runs' if host.agent.runs else 'does not run'}", f"    containers: {containers}"]
     try:
         nodes = host.agent.ask("/v1/nodes")["nodes"]
@@ -439,7 +446,7 @@ def _state(host: Host) -> str:
 
 @contextlib.contextmanager
 def cluster(size: int) -> Iterator[Cluster]:
-    """``size`` hosts with engines; everything is gone afterwards, whatever happens."""
+    """Yield ``size`` hosts with engines, and remove them afterwards, even after an error."""
     with workspace() as directory:
         hosts = Cluster(directory, size)
         try:

@@ -1,4 +1,4 @@
-"""Images that no host has yet, and how to see where they get."""
+"""Creates images that no host has yet, and checks which hosts have received them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ MB = 10**6
 
 @dataclass(frozen=True)
 class FreshImage:
-    """``top``: the diff id of its last layer. That is the same in every engine, unlike the id."""
+    """An image with random contents.
+
+    ``top`` is the diff ID of its last layer. Unlike the image ID, it is the same in every engine.
+    """
 
     layers: Sequence[bytes]
     top: str
@@ -24,29 +27,31 @@ class FreshImage:
         host.engine.import_image(self.layers[0], name, above=self.layers[1:])
 
     def is_at(self, host: Host) -> bool:
-        return any(_top_of(host.engine, one["Id"]) == self.top for one in host.engine.ask("GET", "/images/json"))
+        return any(_top_of(host.engine, image["Id"]) == self.top for image in host.engine.ask("GET", "/images/json"))
 
 
 def fresh_image(*sizes_bytes: int, on: Sequence[bytes] = ()) -> FreshImage:
-    """Busybox or the layers ``on``, and above that a layer of each size, which cannot be compressed."""
+    """Return busybox, or the layers ``on``, plus one incompressible layer of each size."""
     more = [tar_of({f"ballast-{number}": os.urandom(size)}) for number, size in enumerate(sizes_bytes, len(on))]
     layers = [*(on or [image_archive()]), *more]
     return FreshImage(layers, digest_of(layers[-1]))
 
 
 def images_running(hosts: Sequence[Host]) -> list[str]:
-    """The ``top`` of the image of each container that runs."""
+    """Return the ``top`` of each running container's image."""
     return [
-        _top_of(host.engine, one["ImageID"]) for host in hosts for one in host.engine.ask("GET", "/containers/json")
+        _top_of(host.engine, container["ImageID"])
+        for host in hosts
+        for container in host.engine.ask("GET", "/containers/json")
     ]
 
 
 def own_tags(host: Host) -> list[str]:
-    """The tags that Gary has given."""
+    """Return the image tags that Gary created on ``host``."""
     return [name for name in host.engine.image_names() if name.startswith("gary.local/") and "@" not in name]
 
 
 def _top_of(engine: Engine, id: str) -> str:
-    """Empty if the image has just been removed."""
+    """Return the diff ID of an image's last layer, or an empty string if the image was just removed."""
     _, answer = request(engine.socket, "GET", f"/images/{id}/json")
     return json.loads(answer).get("RootFS", {}).get("Layers", [""])[-1]

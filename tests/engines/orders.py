@@ -1,4 +1,4 @@
-"""The application of ``docs/orders`` on three hosts, with an image made of the Debian packages that are installed."""
+"""Runs the application in ``docs/orders`` on three hosts, with an image built from the installed Debian packages."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _MODULES = "gunicorn psycopg2 redis async_timeout deprecated wrapt packaging pkg
 
 
 def archive() -> bytes:
-    """The image's root file system."""
+    """Return the image's root file system."""
     require_packages("nginx", "gunicorn", "python3-psycopg2", "python3-redis", "redis-server", "curl")
     programs = ("nginx", "redis-server", "redis-cli", "/usr/bin/gunicorn", *postgresql(), *_python())
     buffer = io.BytesIO(image_archive(*programs))
@@ -42,7 +42,7 @@ def archive() -> bytes:
 
 
 def _python() -> list[str]:
-    """The paths of Debian's Python, of the application's modules, and of the libraries that these load."""
+    """Return the paths of Debian's Python, the application's modules, and the libraries that they load."""
     standard = Path("/usr/lib") / _PYTHON.resolve().name
     paths = [path for path in standard.iterdir() if not path.name.startswith(("config-", "test", "sitecustomize"))]
     paths += [path for name in _MODULES.split() for path in Path("/usr/lib/python3/dist-packages").glob(f"{name}*")]
@@ -79,36 +79,38 @@ class Orders:
         return f"{address(self.live[-1].number)}:{PORT}{path}"
 
     def answer(self, method: str, path: str, beginning: str) -> str:
-        """Ask one host from another until the answer has this ``beginning``."""
+        """Send the request from one host to another until the response starts with ``beginning``."""
 
         def ask() -> str:
             line = f"curl --silent --noproxy '*' --max-time 3 -X {method} {self.url(path)} || true"
-            said = self.live[0].machine.run(["sh", "-c", line]).strip()
-            return said if said.startswith(beginning) else ""
+            response = self.live[0].machine.run(["sh", "-c", line]).strip()
+            return response if response.startswith(beginning) else ""
 
         return self._cluster.eventually(ask, PATIENCE_S, f"{method} {path} answers {beginning!r}")
 
     def settle(self, *, held: str = "") -> None:
-        """Wait until live hosts keep every slot well, but for the one that is ``held``, and run nothing else."""
+        """Wait until all slots except ``held`` are healthy on live hosts, and no other container runs."""
         names = {host.name for host in self.live}
 
         def is_settled() -> bool:
             slots = self.slots()
             if held and slots.pop(held)["state"] != "held":
                 return False
-            are_kept = all(slot["state"] == "healthy" and slot["node_name"] in names for slot in slots.values())
-            return are_kept and self._cluster.each_once(set(SERVERS) - {held}, self.live)
+            are_healthy = all(slot["state"] == "healthy" and slot["node_name"] in names for slot in slots.values())
+            return are_healthy and self._cluster.each_once(set(SERVERS) - {held}, self.live)
 
-        self._cluster.eventually(is_settled, PATIENCE_S, f"all runs on {sorted(names)}; held: {held or 'nothing'}")
+        self._cluster.eventually(
+            is_settled, PATIENCE_S, f"all replicas run on {sorted(names)}; held: {held or 'nothing'}"
+        )
 
     def bring_back(self, host: Host) -> None:
         host.power_on()
         host.enable_firewall()
         host.agent.start(release=self._release)
 
-        def is_whole() -> bool:
-            said = [one.agent.ask("/v1/deployments/orders") for one in self.hosts]
-            return all((one["state"], one["resilience"]["have"]) == ("whole", len(self.hosts)) for one in said)
+        def is_converged() -> bool:
+            statuses = [each.agent.ask("/v1/deployments/orders") for each in self.hosts]
+            return all((each["state"], each["resilience"]["have"]) == ("whole", len(self.hosts)) for each in statuses)
 
-        self._cluster.eventually(is_whole, PATIENCE_S, f"{host} is back")
+        self._cluster.eventually(is_converged, PATIENCE_S, f"{host} is back")
         self.settle()

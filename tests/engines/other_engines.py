@@ -1,4 +1,4 @@
-"""Podman in a machine, and an image as newer builders make it."""
+"""Runs Podman on a test machine, and creates OCI images like those of newer builders."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from tests.engines.engines import Engine, configuration_of, digest_of, tar_of
 from tests.engines.namespaces import address
 
 _OCI = "application/vnd.oci.image"
-# Podman keeps locks and caches at fixed places, which are to be this process's own.
-_APART = 'for place in /run /dev/shm /var/lib; do mount -t tmpfs tmpfs $place; done; exec "$@"'
+# Podman keeps locks and caches at fixed paths, so give it private mounts there.
+_WITH_PRIVATE_MOUNTS = 'for place in /run /dev/shm /var/lib; do mount -t tmpfs tmpfs $place; done; exec "$@"'
 
 
 class Podman(Engine):
-    """Its service, which speaks Docker's API. It trusts registries in the first machine."""
+    """Podman's Docker-compatible API service. It allows insecure registries on the first machine."""
 
     def start(self) -> None:
         self._directory.mkdir(parents=True, exist_ok=True)
@@ -28,12 +28,17 @@ class Podman(Engine):
         command = ["podman", *options, "--events-backend=none", "system", "service", "--time=0", self.url]
         environment = {"CONTAINERS_REGISTRIES_CONF": str(registries), "HOME": str(self._directory), "TMPDIR": "/run"}
         with self.log.open("ab") as log:
-            self._process = self.machine.spawn(["unshare", "-m", "sh", "-ec", _APART, "-", *command], log, environment)
+            self._process = self.machine.spawn(
+                ["unshare", "-m", "sh", "-ec", _WITH_PRIVATE_MOUNTS, "-", *command], log, environment
+            )
         self.wait_until_it_answers()
 
 
 def oci_layout(name: str, images: Mapping[str, Sequence[bytes]], source: str = "") -> dict[str, bytes]:
-    """The files of a list of manifests with compressed layers and an attestation. ``images``: by architecture."""
+    """Return the files of an OCI index with compressed layers and an attestation.
+
+    ``images`` maps each architecture to its layers.
+    """
     files = {"oci-layout": b'{"imageLayoutVersion": "1.0.0"}'}
 
     def blob(kind: str, data: bytes) -> dict[str, Any]:
@@ -46,8 +51,8 @@ def oci_layout(name: str, images: Mapping[str, Sequence[bytes]], source: str = "
 
     def manifest(configuration: bytes, layers: Sequence[object]) -> dict[str, Any]:
         platform = {key: json.loads(configuration)[key] for key in ("os", "architecture")}
-        made = document("manifest", config=blob(f"{_OCI}.config.v1+json", configuration), layers=layers)
-        return {**made, "platform": platform}
+        descriptor = document("manifest", config=blob(f"{_OCI}.config.v1+json", configuration), layers=layers)
+        return {**descriptor, "platform": platform}
 
     manifests = [
         manifest(
@@ -68,5 +73,5 @@ def oci_layout(name: str, images: Mapping[str, Sequence[bytes]], source: str = "
 
 
 def layers_saying(*words: str) -> list[bytes]:
-    """A small layer for each word."""
+    """Return a small layer for each word."""
     return [tar_of({word: word.encode()}) for word in words]

@@ -51,7 +51,7 @@ def _serving(server: socketserver.BaseServer) -> Iterator[None]:
 def udp_server(
     namespace: Path, address: tuple[str, int], respond: Callable[[bytes], bytes]
 ) -> contextlib.AbstractContextManager[None]:
-    """Answer each datagram with what ``respond`` returns for it."""
+    """Reply to each datagram with the result of ``respond``."""
 
     class Handler(socketserver.BaseRequestHandler):
         def handle(self) -> None:
@@ -66,7 +66,7 @@ def dns_server(
 ) -> contextlib.AbstractContextManager[None]:
     """A DNS server for which ``intranet`` and every name in ``example`` have the address ``answer``.
 
-    The first label of a name can ask for a delay or a large answer, and from a faulty server for an error.
+    A name's first label can request a delay, a large response or, from a faulty server, an error.
     """
 
     def respond(datagram: bytes) -> bytes:

@@ -34,12 +34,12 @@ class Container:
         return self.host.engine.proc / str(self.pid) / "ns/net"
 
     def shell(self, line: str) -> str:
-        """The output of a shell command in the container, whether it succeeds or not."""
+        """Return the output of a shell command in the container, even if it fails."""
         command = ["nsenter", f"--target={self.pid}", "--all", "--", "sh", "-c", f"({line}) 2>/dev/null || true"]
         return self.host.machine.run(command).strip()
 
     def call(self, name: str) -> str:
-        """The first line from the server at ``name``, which the C library resolves. Empty if there is none."""
+        """Return the first line from the server at ``name``, resolved by the C library, or an empty string."""
         return self.shell(f"timeout {TIMEOUT_S} nc {name} {PORT} </dev/null | head -n 1")
 
     def queries(self, names: Sequence[str], kind: str = "A") -> list[DNSRecord]:
@@ -60,7 +60,7 @@ class Container:
         return responses
 
     def lookup(self, name: str, kind: str = "A") -> list[str] | str:
-        """The sorted records of a name, or the name of the error."""
+        """Return the sorted DNS records of a name, or the name of the error."""
         for response in self.queries([name], kind):
             code = response.header.rcode
             return RCODE[code] if code else sorted(str(record.rdata) for record in response.rr)
@@ -75,7 +75,7 @@ def _inspect(host: Host, id: str) -> Container:
 
 
 class Orchestrator(Protocol):
-    """``hosts``: where it runs containers."""
+    """Docker Compose or Gary. ``hosts`` are the hosts on which it runs containers."""
 
     hosts: Sequence[Host]
 
@@ -86,7 +86,7 @@ class Orchestrator(Protocol):
         """Remove the application."""
 
     def containers(self, application: str, service: str) -> list[Container]:
-        """The running replicas of a service, in order."""
+        """Return the running replicas of a service, in order."""
 
 
 class Compose:
@@ -109,7 +109,9 @@ class Compose:
 
     def containers(self, application: str, service: str) -> list[Container]:
         listed = self._host.engine.containers(f"com.docker.compose.project={application}")
-        return [_inspect(self._host, one.id) for one in listed if one.labels["com.docker.compose.service"] == service]
+        return [
+            _inspect(self._host, each.id) for each in listed if each.labels["com.docker.compose.service"] == service
+        ]
 
     def _compose(self, *arguments: str, stdin: str = "") -> None:
         command = self._host.machine.entering([docker_compose(), *arguments], self._host.agent.docker_environment)
@@ -129,5 +131,5 @@ class Gary:
         self.hosts[0].agent.gary("remove", application)
 
     def containers(self, application: str, service: str) -> list[Container]:
-        listed = {one.slot: (host, one.id) for host in self.hosts for one in host.running(self._ids[application])}
+        listed = {each.slot: (host, each.id) for host in self.hosts for each in host.running(self._ids[application])}
         return [_inspect(*listed[slot]) for slot in sorted(listed) if slot.startswith(f"{service}/")]

@@ -1,4 +1,4 @@
-"""An application with a canary in everything that goes along with it."""
+"""An application with a canary in every secret, config and bind mount that a deploy uploads."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ PLACES = (*SECRETS, "config", "inline", "file", "tree")
 EXTERNAL = "shared-key"
 _TARGETS = (*(f"/run/secrets/{name}" for name in SECRETS), "/config", "/inline", "/file", "/tree/large")
 _PADDING = "\n" * 200_000
-"""With it a value is too large for a document."""
+"""Makes a value too large to be stored inline in the deployment's document."""
 
 
 def plant(file: dict[str, Any], directory: Path, words: Mapping[str, str]) -> Path:
-    """Write ``file`` into ``directory``, so that its service ``web`` mounts the word of each of ``PLACES``."""
+    """Write ``file`` to ``directory``, with a canary from ``words`` mounted into ``web`` for each of ``PLACES``."""
     (directory / "tree").mkdir(exist_ok=True)
     for name, text in {
         "small": words["small"],
@@ -44,12 +44,12 @@ def plant(file: dict[str, Any], directory: Path, words: Mapping[str, str]) -> Pa
 
 
 def piped(host: Host, value: str, *command: str) -> bytes:
-    """All that ``gary command`` says with ``value`` as its input. It has to succeed."""
+    """Run ``gary command`` with ``value`` on stdin, assert that it succeeds, and return stdout and stderr."""
     done = host.agent.run(*command, stdin=value)
     assert done.exit_code == 0, done.talk
     return (done.output + done.talk).encode()
 
 
 def read_inside(host: Host) -> bytes:
-    """What a container on ``host`` finds at all those places."""
+    """Return the contents of all planted files, as read in a container on ``host``."""
     return host.docker("exec", host.running()[0].id, "cat", *_TARGETS).encode()

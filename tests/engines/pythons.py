@@ -1,6 +1,6 @@
-"""This checkout's code under other versions of Python, which micromamba fetches from conda-forge.
+"""Installs this checkout under other versions of Python, which micromamba downloads from conda-forge.
 
-Those builds lack several calls of ``os`` (see ``gary/syscalls.py``), so they also stand for other portable builds.
+Those builds lack several functions of ``os`` (see ``gary/syscalls.py``), like other portable builds.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ _LOCK = REPOSITORY / "requirements.lock"
 
 
 def with_python(version: str) -> Release:
-    """This checkout with that Python and the libraries of ``requirements-agent.lock``, without development tools.
+    """Return this checkout with Python ``version`` and only the libraries in ``requirements-agent.lock``.
 
-    It is installed when it is first wanted, and again when a lock file or ``pyproject.toml`` has changed. Needs
-    ``micromamba``. Raises ``ReleaseError``.
+    It is installed on first use, and again when a lock file or ``pyproject.toml`` changes. Needs ``micromamba``. Raises
+    ``ReleaseError``.
     """
     directory = _directory(version) / "agent"
     python = directory / "prefix" / "bin" / "python"

@@ -1,4 +1,4 @@
-"""A real registry (Debian's ``docker-registry``) in a machine: open to all, or with a password."""
+"""Runs a real image registry (Debian's ``docker-registry``) on a test machine, with or without a password."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ PASSWORD = "canary-of-the-registry"
 
 
 class Registry:
-    """``address``: ``HOST:PORT``, with which the names of its images begin. It keeps them while it is off."""
+    """A registry whose images persist across restarts. ``address`` is the ``HOST:PORT`` prefix of its image names."""
 
     def __init__(self, machine: Machine, directory: Path, host: str, port: int, password: str) -> None:
         self._machine = machine
@@ -44,12 +44,12 @@ class Registry:
 
     @property
     def login(self) -> dict[str, str]:
-        """As an engine takes it."""
+        """The credentials in the format of the Docker Engine API."""
         return {"username": USER, "password": self._password, "serveraddress": self.address}
 
     @property
     def docker_config(self) -> dict[str, object]:
-        """What ``docker login`` leaves in ``config.json``."""
+        """The ``config.json`` that ``docker login`` would write."""
         return {"auths": {self.address: {"auth": base64.b64encode(f"{USER}:{self._password}".encode()).decode()}}}
 
     def start(self) -> None:
@@ -72,14 +72,14 @@ class Registry:
             while not inside.submit(self._listens).result():
                 if self._process.exit_code is not None or time.monotonic() > deadline:
                     raise EngineError(f"the registry did not start: {self.log.read_text()[-2000:]}")
-                time.sleep(0.02)  # the interval between two looks
+                time.sleep(0.02)  # polling interval
 
     def _listens(self) -> bool:
         with socket.socket() as probe:
             return probe.connect_ex(self._endpoint) == 0
 
     def stop(self) -> None:
-        """Switch it off: connections are refused."""
+        """Stop the registry, so that connections are refused."""
         if self._process is not None:
             self._process.send(signal.SIGKILL)
             self._process.send(signal.SIGCONT)
@@ -87,14 +87,14 @@ class Registry:
             self._process = None
 
     def hang(self) -> None:
-        """Connections are taken, and never answered."""
-        assert self._process is not None, "the registry does not run"
+        """Freeze the registry, so that connections are accepted but get no response."""
+        assert self._process is not None, "the registry is not running"
         self._process.send(signal.SIGSTOP)
 
     def publish(self, images: Mapping[str, Sequence[bytes]], name: str) -> str:
-        """Put an image here as buildx does: a list of manifests, with an attestation and compressed layers.
+        """Upload an image as buildx does (an index, an attestation and compressed layers), and return its full name.
 
-        ``images``: the layers, by architecture. No engine takes part, so none is left with them. Gives the whole name.
+        ``images`` maps each architecture to its layers. No engine is involved, so no engine caches the layers.
         """
         repository, _, tag = name.partition(":")
         with ThreadPoolExecutor(1, initializer=self._machine.enter_network) as inside:
@@ -104,7 +104,7 @@ class Registry:
     def _upload(self, layout: dict[str, bytes], repository: str, tag: str) -> None:
         listed = json.loads(layout["index.json"])["manifests"][0]["digest"]
         blobs = {path[6:].replace("/", ":"): data for path, data in layout.items() if path.startswith("blobs/")}
-        for digest, data in blobs.items():  # Each comes after those that it names.
+        for digest, data in blobs.items():  # Each blob comes after the blobs that it references.
             if data.startswith(b'{"schemaVersion"'):
                 target = f"/v2/{repository}/manifests/{tag if digest == listed else digest}"
                 self._request("PUT", target, data, json.loads(data)["mediaType"])
@@ -113,7 +113,7 @@ class Registry:
                 self._request("PUT", f"{place}&digest={digest}", data)
 
     def _request(self, method: str, target: str, body: bytes = b"", kind: str = "application/octet-stream") -> str:
-        """Gives the answer's ``Location``."""
+        """Send a request and return the response's ``Location`` header."""
         login = base64.b64encode(f"{USER}:{self._password}".encode()).decode()
         with contextlib.closing(http.client.HTTPConnection(*self._endpoint, timeout=60)) as connection:
             connection.request(method, target, body, {"Content-Type": kind, "Authorization": f"Basic {login}"})
@@ -122,36 +122,36 @@ class Registry:
             return answer.getheader("Location", "")
 
     def push(self, engine: Engine, name: str, image: str = IMAGE) -> str:
-        """Put the engine's ``image`` here as ``name`` (``web:1``). Gives the whole name; the engine forgets that."""
-        whole = f"{self.address}/{name}"
-        engine.tag_image(whole, image)
-        repository, _, tag = whole.rpartition(":")
-        self._order(engine, f"/images/{repository}/push?tag={tag}")
-        engine.remove_tag(whole)
-        return whole
+        """Push the engine's ``image`` as ``name`` (``web:1``), and return the full name. The local tag is removed."""
+        full_name = f"{self.address}/{name}"
+        engine.tag_image(full_name, image)
+        repository, _, tag = full_name.rpartition(":")
+        self._post_with_credentials(engine, f"/images/{repository}/push?tag={tag}")
+        engine.remove_tag(full_name)
+        return full_name
 
     def pull(self, engine: Engine, name: str) -> None:
-        """As ``docker pull`` does. Takes the whole name."""
-        self._order(engine, f"/images/create?fromImage={name}")
+        """Pull an image by its full ``name``, like ``docker pull``."""
+        self._post_with_credentials(engine, f"/images/create?fromImage={name}")
 
-    def _order(self, engine: Engine, target: str) -> None:
+    def _post_with_credentials(self, engine: Engine, target: str) -> None:
         headers = {"X-Registry-Auth": base64.urlsafe_b64encode(json.dumps(self.login).encode())}
         with contextlib.closing(UnixConnection(engine.socket, 120.0)) as connection:
             connection.request("POST", target, headers=headers)
             answer = connection.getresponse()
-            said = answer.read().decode(errors="replace")
-        if answer.status >= 400 or '"error"' in said:
-            raise EngineError(f"POST {target}: {said[-2000:]}")
+            body = answer.read().decode(errors="replace")
+        if answer.status >= 400 or '"error"' in body:
+            raise EngineError(f"POST {target}: {body[-2000:]}")
 
 
 @contextlib.contextmanager
 def registry(machine: Machine, number: int, *, password: str = "", port: int = 5000) -> Iterator[Registry]:
-    """A running registry in the machine that has the address of ``number``."""
+    """Yield a running registry on ``machine``, which has the address of ``number``."""
     require_packages("docker-registry", "apache2-utils")
     with tempfile.TemporaryDirectory(prefix="gary-registry-") as directory:
-        made = Registry(machine, Path(directory), address(number), port, password)
+        server = Registry(machine, Path(directory), address(number), port, password)
         try:
-            made.start()
-            yield made
+            server.start()
+            yield server
         finally:
-            made.stop()
+            server.stop()

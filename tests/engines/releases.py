@@ -1,4 +1,4 @@
-"""Versions of Gary that an agent of the tests can be: the one in this checkout, and former ones out of its history."""
+"""The versions of Gary that a test agent can run: this checkout, and past releases from the Git history."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ REPOSITORY = Path(__file__).parents[2]
 INSTALLED = REPOSITORY / "build" / "releases"
 INSTALL_TIMEOUT_S = 600.0
 PYTHONS = (sys.executable, "python3.12", "python3.11", "/usr/bin/python3.12", "/usr/bin/python3.11")
-"""Where to look for a Python for former versions: 0.1 and 0.2 run only on 3.11 and 3.12."""
-_IS_FIT = "import ensurepip, sys, venv; sys.exit(sys.version_info[:2] not in ((3, 11), (3, 12)))"
+"""Candidate interpreters for past releases: 0.1 and 0.2 run only on Python 3.11 and 3.12."""
+_IS_SUPPORTED = "import ensurepip, sys, venv; sys.exit(sys.version_info[:2] not in ((3, 11), (3, 12)))"
 
 
 class ReleaseError(Exception):
-    """A former version cannot be had; the text has the command and what it said."""
+    """A past release cannot be installed. The message includes the command and its output."""
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """One version, as it is installed on a host: where its code is, and the Python with all that it needs."""
+    """An installed version of Gary: its source directory, and a Python that has its dependencies."""
 
     directory: Path
     python: Path
 
     def command(self, *words: str) -> list[str]:
-        """The command line of ``gary words``."""
+        """Return the command line that runs ``gary`` with the arguments ``words``."""
         return ["env", f"--chdir={self.directory}", str(self.python), "-m", "gary", *words]
 
 
@@ -44,10 +44,10 @@ PRESENT = Release(REPOSITORY, Path(sys.executable))
 
 
 def released(version: str) -> Release:
-    """A released version, with the libraries that its ``requirements.lock`` names and without development tools.
+    """Return a released version, with the libraries from its ``requirements.lock`` and no development tools.
 
-    It is installed from the history when it is first wanted, which takes half a minute, and stays until ``make clean``.
-    Raises ``ReleaseError``.
+    The first use installs it from the Git history, which takes half a minute. It is cached until ``make clean``. Raises
+    ``ReleaseError``.
     """
     commit, _ = read(version)
     directory = INSTALLED / commit
@@ -56,7 +56,7 @@ def released(version: str) -> Release:
 
 
 def once(directory: Path, fill: Callable[[], None]) -> None:
-    """Have ``directory`` filled unless that has been done, by one process at a time; what was left half done goes."""
+    """Call ``fill`` to populate ``directory`` unless that is already done. It locks, and discards partial results."""
     directory.parent.mkdir(parents=True, exist_ok=True)
     is_done = directory / ".done"
     with directory.with_name(f"{directory.name}.lock").open("w") as lock:
@@ -71,9 +71,9 @@ def once(directory: Path, fill: Callable[[], None]) -> None:
 
 
 def former_python(candidates: Sequence[str] = PYTHONS) -> str:
-    """The first of ``candidates`` that former versions can be installed with. Raises ``ReleaseError``."""
+    """Return the first of ``candidates`` that can install past releases. Raises ``ReleaseError``."""
     for python in filter(None, map(shutil.which, candidates)):
-        if subprocess.run([python, "-c", _IS_FIT], capture_output=True, check=False).returncode == 0:
+        if subprocess.run([python, "-c", _IS_SUPPORTED], capture_output=True, check=False).returncode == 0:
             return python
     raise ReleaseError("cannot install former versions of Gary: put python3.11 or python3.12, with venv, on PATH")
 
@@ -97,6 +97,6 @@ def _install(commit: str, directory: Path) -> None:
 def _run(command: Sequence[str]) -> bytes:
     done = subprocess.run(command, capture_output=True, timeout=INSTALL_TIMEOUT_S, check=False)
     if done.returncode:
-        said = done.stderr.decode(errors="replace").strip()
-        raise ReleaseError(f"{' '.join(command)}: exit code {done.returncode}: {said}")
+        errors = done.stderr.decode(errors="replace").strip()
+        raise ReleaseError(f"{' '.join(command)}: exit code {done.returncode}: {errors}")
     return done.stdout

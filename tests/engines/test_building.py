@@ -1,4 +1,4 @@
-"""``gary deploy`` of a file with ``build``, with each of Docker's two tools."""
+"""Tests ``gary deploy`` of a Compose file with ``build``, using buildx and the classic builder."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Project:
         (self.directory / "Dockerfile").write_text(DOCKERFILE)
         (self.directory / "page").write_text("page\n")
 
-    def deploy(self, word: str, *flags: str, ends_with: int = 0, **more: object) -> str:
+    def deploy(self, word: str, *flags: str, exit_code: int = 0, **more: object) -> str:
         build = {"args": {"WORD": word}, "network": "none", **more}
         deploy = {"mode": "global", "update_config": {"failure_action": "rollback", "monitor": "1s"}}
         web = {"command": ["sh", "-c", RUN], "network_mode": "none", "stop_signal": "KILL", "deploy": deploy}
@@ -49,7 +49,7 @@ class Project:
         services = {"web": {**web, "build": build}}
         file.write_text(json.dumps({"name": self.name, "secrets": secrets, "services": services}))
         done = self.host.agent.run("deploy", str(file), *flags)
-        assert done.exit_code == ends_with, done
+        assert done.exit_code == exit_code, done
         return done.talk + done.output
 
 
@@ -58,7 +58,7 @@ def page_at(host: Host) -> list[str]:
     return host.docker("exec", container.id, "cat", "/page").split()
 
 
-def test_each_build_runs_whatever_tags_there_are_and_a_rollback_finds_the_one_before(
+def test_each_build_is_deployed_regardless_of_tags_and_a_rollback_finds_the_previous_image(
     hosts: Cluster, tmp_path: Path
 ) -> None:
     (first,), second = hosts.start_agents(1), hosts.hosts[1]
@@ -73,20 +73,20 @@ def test_each_build_runs_whatever_tags_there_are_and_a_rollback_finds_the_one_be
     project.deploy("two", provenance=attested)
     assert page_at(first) == ["page", "two"]
 
-    project.deploy("broken", ends_with=1)  # This host has the only copy of the image whose tag that takes.
+    project.deploy("broken", exit_code=1)  # This build takes the tag from the only copy of the previous image.
     hosts.eventually(
-        lambda: first.agent.ask("/v1/deployments/app")["state"] == "whole", PATIENCE_S, "it is rolled back"
+        lambda: first.agent.ask("/v1/deployments/app")["state"] == "whole", PATIENCE_S, "the update is rolled back"
     )
     assert page_at(first) == ["page", "two"]
 
     second.engine.reinstall(CLASSIC)
     second.agent.start()
     second.agent.gary("join", "--token", first.agent.invite())
-    hosts.eventually(second.running, PATIENCE_S, "it runs on the newcomer")
+    hosts.eventually(second.running, PATIENCE_S, "the service runs on the new node")
     assert page_at(second) == ["page", "two"]
     placed = hosts.placed([first, second])
     project.deploy("two", provenance=attested)
-    assert "Dockerfile:6; nothing was deployed" in project.deploy("wrong", ends_with=1)
+    assert "Dockerfile:6; nothing was deployed" in project.deploy("wrong", exit_code=1)
     assert hosts.placed([first, second]) == placed
 
     rows = second.agent.run("status", "app").output.splitlines()
@@ -96,31 +96,31 @@ def test_each_build_runs_whatever_tags_there_are_and_a_rollback_finds_the_one_be
         assert any(id in row and host.name in row for row in rows), rows
 
     first.agent.gary("remove", "app")
-    hosts.eventually(lambda: not own_tags(first) + own_tags(second), PATIENCE_S, "Gary's tags go")
+    hosts.eventually(lambda: not own_tags(first) + own_tags(second), PATIENCE_S, "Gary's tags are removed")
     assert {"app-web:latest", "app-web:v1"} <= set(first.engine.image_names())
 
 
 @pytest.mark.old_docker
-def test_without_buildx_what_is_built_runs_on_all_hosts_and_what_cannot_be_changes_nothing(
+def test_without_buildx_a_built_image_runs_on_all_hosts_and_a_failed_build_changes_nothing(
     hosts: Cluster, tmp_path: Path
 ) -> None:
     first, second = both = hosts.start_agents(2)
-    # The user's own plug-in goes before the system's, so one that does not work means that there is none.
+    # The user's plugin takes precedence over the system's, so a broken one disables buildx.
     plugin = Path(first.agent.docker_environment["DOCKER_CONFIG"], "cli-plugins", "docker-buildx")
     plugin.unlink()
     plugin.symlink_to(shutil.which("false") or "false")
     project = Project("classic", first, tmp_path)
     assert "classic-web would be built" in project.deploy("one", "--dry-run")
-    assert "the image classic-web has not been built yet" in project.deploy("one", "--no-build", ends_with=2)
-    assert "targets linux/s390x, but the nodes run" in project.deploy("one", platforms=["linux/s390x"], ends_with=2)
+    assert "the image classic-web has not been built yet" in project.deploy("one", "--no-build", exit_code=2)
+    assert "targets linux/s390x, but the nodes run" in project.deploy("one", platforms=["linux/s390x"], exit_code=2)
 
     assert "Step 1/4" in project.deploy("one", "-d", dockerfile_inline=DOCKERFILE.replace("$", "$$"))
     (image,) = first.agent.gary("status", "classic")["images"]
     assert (image["name"], sorted(image["held_by"])) == ("classic-web", ["h1", "h2"])
-    hosts.eventually(lambda: hosts.count(both) == 2, PATIENCE_S, "it runs on both")
+    hosts.eventually(lambda: hosts.count(both) == 2, PATIENCE_S, "the service runs on both hosts")
     placed = hosts.placed(both)
     assert page_at(second) == ["page", "one"]
 
     assert "nothing to change" in project.deploy("two", "--no-build")
-    assert "Dockerfile:6; nothing was deployed" in project.deploy("wrong", ends_with=1)
+    assert "Dockerfile:6; nothing was deployed" in project.deploy("wrong", exit_code=1)
     assert hosts.placed(both) == placed

@@ -1,7 +1,7 @@
-"""The same network probes against Docker Compose on one engine and Gary on two.
+"""Runs the same network probes against Docker Compose on one engine and Gary on two.
 
-Each probe states what Compose answers, so a probe that is broken on both sides fails too. Where Gary answers something
-else on purpose, the probe names the row of ``docs/differences.md`` that says so.
+Each probe states the result under Compose, so a probe that is broken on both sides fails too. If Gary differs on
+purpose, the probe names the row of ``docs/differences.md`` that documents it.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ SHARED = {"traffic": {"external": True}}
 
 
 def server(host: Host, answer: str, **keys: Any) -> dict[str, Any]:
-    """It sends ``answer``, then the client's address."""
+    """Return a service that sends ``answer``, followed by the client's address."""
     peer = "netstat -tn | awk '/:80 .*(ESTABLISHED|CLOSE_WAIT)/ {print $$5}'"
     return service(host, *answering(f"echo {answer}; {peer}")) | keys
 
 
 def peer(host: Host, name: str, other: str) -> dict[str, Any]:
-    """It listens on its own service name, and is healthy once it reaches itself and ``other`` by name."""
+    """Return a service that listens on its own name, and is healthy once it reaches itself and ``other`` by name."""
     test = f"wget -qO- http://{name}/hostname && wget -qO- http://{other}/hostname"
     check = {"test": test, "interval": "2s", "timeout": "3s", "retries": 30}
     own_address = f"$$(nslookup -type=a {name}. | awk '/^Address: / {{print $$2}}')"
@@ -95,13 +95,13 @@ class Setup:
         self.blog, self.blog_db = (orchestrator.containers("blog", name)[0] for name in ("web", "db"))
 
     def replicas_of_worker(self, client: Container, name: str) -> list[int] | str:
-        """Which replicas a name resolves to, in the order of the answer; 0 is any other address."""
+        """Return the sorted numbers of the replicas that a name resolves to. 0 stands for any other address."""
         numbers = {ip: number for number, worker in enumerate(self.workers, 1) for ip in worker.addresses}
         found = client.lookup(name)
         return found if isinstance(found, str) else sorted(numbers.get(ip, 0) for ip in found)
 
     def published(self, client: Host, target: str, timeout_s: float = TIMEOUT_S) -> list[str]:
-        """The lines that the published TCP port sends, or the error."""
+        """Return the lines that the published TCP port sends, or the error."""
         try:
             connect = partial(socket.create_connection, (target, TCP_PORT), timeout_s)
             with in_namespace(client.machine.network, connect) as connection, connection.makefile() as lines:
@@ -111,7 +111,7 @@ class Setup:
 
 
 def echoed(namespace: Path, target: str, port: int, sizes: Sequence[int] = DATAGRAM_SIZES) -> list[int]:
-    """The sizes of the datagrams that come back whole. Each is sent once."""
+    """Send one datagram of each size, and return the sizes of the echoes."""
     family, found = socket.AF_INET6 if ":" in target else socket.AF_INET, []
     for size in sizes:
         with in_namespace(namespace, partial(socket.socket, family, socket.SOCK_DGRAM)) as client:
@@ -153,7 +153,10 @@ def receives_broadcast(client: Container, server: Container) -> bool:
 
 @dataclass(frozen=True)
 class Probe:
-    """``compose``: the result under Compose. ``difference``: the subject of a row in the docs, and Gary's result."""
+    """One network check and its expected result under ``compose``.
+
+    If Gary differs, ``difference`` is the subject of a row in the docs, and Gary's result.
+    """
 
     name: str
     run: Callable[[Setup], object]
@@ -180,7 +183,11 @@ NAMES = [
     Probe("default hostname", lambda s: s.web.call(s.db.shell("hostname")), "shop-db"),
     Probe("name with its network", lambda s: s.web.call("db.shop_default"), "shop-db"),
     Probe("container name of Compose", lambda s: s.replicas_of_worker(s.db, "shop-worker-2"), [2]),
-    Probe("namesakes", lambda s: [s.blog_db.call(f"{n}-web-1") for n in ("shop", "blog")], ["shop-web", "blog-web"]),
+    Probe(
+        "same service name",
+        lambda s: [s.blog_db.call(f"{n}-web-1") for n in ("shop", "blog")],
+        ["shop-web", "blog-web"],
+    ),
     Probe("service in no common network", lambda s: s.web.call("vault"), ""),
     Probe("other application's private service", lambda s: s.blog.call("postgres"), ""),
     Probe("own name", lambda s: s.right.lookup("right") == [*s.right.addresses], True),
@@ -243,7 +250,7 @@ def client_address_at_port(setup: Setup) -> bool:
 
 
 def port_behind(rule: str, setup: Setup) -> str:
-    """What the published port answers while ``DOCKER-USER`` drops the packets that match ``rule``."""
+    """Return the published port's response while ``DOCKER-USER`` drops the packets that match ``rule``."""
     setup.entry.machine.run(["iptables", "--insert", "DOCKER-USER", *rule.split(), "--jump", "DROP"])
     try:
         return setup.published(setup.outside, address(setup.entry.number), timeout_s=1)[0]
@@ -298,7 +305,9 @@ def test_services_reach_each_other_as_under_docker_compose(hosts: Cluster) -> No
         orchestrator.up(blog(near, far))
         orchestrator.up(shop(near, far, workers=2))
         setup = Setup(orchestrator, outside)
-        hosts.eventually(lambda: setup.web.call("db") and setup.blog.call("shop-web-1"), DEPLOY_TIMEOUT_S, "it is up")
+        hosts.eventually(
+            lambda: setup.web.call("db") and setup.blog.call("shop-web-1"), DEPLOY_TIMEOUT_S, "both applications are up"
+        )
         return setup
 
     def assert_last_writes_arrive(stop: Callable[[Orchestrator], None], why: str) -> None:
@@ -319,8 +328,8 @@ def test_services_reach_each_other_as_under_docker_compose(hosts: Cluster) -> No
         in_parallel(lambda host: host.agent.start(), gary.hosts)
         hosts.eventually(lambda: hosts.sees(near, gary.hosts), DEPLOY_TIMEOUT_S, "the agents are back")
 
-        assert_last_writes_arrive(lambda one: one.up(shop(near, far, workers=1)), "on scale-down")
-        assert_last_writes_arrive(lambda one: one.down("shop"), "on removal")
+        assert_last_writes_arrive(lambda each: each.up(shop(near, far, workers=1)), "on scale-down")
+        assert_last_writes_arrive(lambda each: each.down("shop"), "on removal")
     assert compose.containers("shop", "db") == []
 
 

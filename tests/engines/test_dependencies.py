@@ -18,7 +18,7 @@ def state_at(host: Host) -> dict:
     return host.engine.ask("GET", f"/containers/{container['Id']}/json")["State"]
 
 
-def test_a_migration_waits_for_its_database_and_ends_before_the_application_starts(hosts: Cluster) -> None:
+def test_a_migration_waits_for_its_database_and_finishes_before_the_application_starts(hosts: Cluster) -> None:
     first, second, third = hosts.start_agents(3)
     check = {"test": f"nc 127.0.0.1 {PORT} </dev/null", "interval": "0.5s", "retries": 100}
     migrate = service(second, "sh", "-c", f"until nc -w 2 db {PORT} </dev/null | grep here; do sleep 1; done; sleep 2")
@@ -30,6 +30,6 @@ def test_a_migration_waits_for_its_database_and_ends_before_the_application_star
     hosts.deploy(first, {"name": "shop", "services": services})
     migration, web = state_at(second), state_at(third)
     assert (migration["Status"], migration["ExitCode"], web["Status"]) == ("exited", 0, "running")
-    began = [datetime.fromisoformat(one["StartedAt"]) for one in (state_at(first), migration)]
+    began = [datetime.fromisoformat(state["StartedAt"]) for state in (state_at(first), migration)]
     assert began[1] - began[0] > timedelta(seconds=1.5)
     assert migration["FinishedAt"] < web["StartedAt"]

@@ -1,4 +1,4 @@
-"""Applications come to run, go again, and stay unknown to those who have nothing to do with them."""
+"""Tests that applications are deployed and removed, and that non-members learn nothing about them."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DEPLOY_TIMEOUT_S = 30.0
 
 @contextmanager
 def image_named(hosts: Cluster, name: str) -> Iterator[str]:
-    """The image under a name of its own on every engine."""
+    """Tag the test image as ``name`` on every engine."""
     tag = f"{name}:1"
     for host in hosts.hosts:
         host.engine.tag_image(tag)
@@ -36,7 +36,7 @@ def image_named(hosts: Cluster, name: str) -> Iterator[str]:
 
 
 def settled_members(hosts: Cluster, host: Host, name: str) -> set[str]:
-    """The names of a deployment's members, as ``host``, one of them, knows it once nobody is being invited any more."""
+    """Wait until a deployment has converged with no pending invitations, and return its members' names."""
 
     def settled() -> set[str]:
         status = host.agent.ask(f"/v1/deployments/{name}")
@@ -44,7 +44,7 @@ def settled_members(hosts: Cluster, host: Host, name: str) -> set[str]:
             return set()
         return {member["name"] for member in status["members"]}
 
-    return hosts.eventually(settled, TAKE_OVER_TIMEOUT_S, f"{host} knows its fellows, and all is whole")
+    return hosts.eventually(settled, TAKE_OVER_TIMEOUT_S, f"the deployment has converged on {host}")
 
 
 def test_01_twenty_replicas_run_on_five_hosts_and_nothing_of_them_comes_to_rest_on_a_sixth(hosts: Cluster) -> None:
@@ -74,11 +74,11 @@ def test_01_twenty_replicas_run_on_five_hosts_and_nothing_of_them_comes_to_rest_
         assert {len(running) for running in hosts.running(workers).values()} == {4}, hosts.report()
         assert hosts.count([outsider]) == 0
 
-        # what a member holds shows that the search finds what is there
+        # Positive control: the search finds the canaries on a member.
         assert found(words, read_inside(workers[1])) == sorted(PLACES)
         assert set(found(words, memory(workers[1].agent.pid))) >= words.keys() - {"large", "file", "tree"}
         assert found(words, files(workers[1].agent.directory)) != []
-        # what travels is sealed by TLS, so nobody sees anything on the way, not even to a member
+        # Traffic is encrypted with TLS, so even a member's link shows no canary.
         assert control.received()
         assert found(words, control.received()) == []
 
@@ -93,14 +93,14 @@ def test_01_twenty_replicas_run_on_five_hosts_and_nothing_of_them_comes_to_rest_
         assert sum(slot["state"] == "healthy" for slot in status["slots"]) == 20
         assert {slot["node_name"] for slot in status["slots"]} == {host.name for host in workers}
 
-        # it passed the answer on, and could read none of it
+        # The non-member relayed the response, but could not read it.
         assert found(words, memory(outsider.agent.pid)) == []
         assert found(words, files(outsider.agent.directory)) == []
         assert found(words, words_of(outsider.agent)) == []
         assert found(words, wire.received()) == []
 
 
-def test_05_volunteers_come_from_outside_and_knew_nothing_before(hosts: Cluster) -> None:
+def test_05_non_members_take_over_and_know_nothing_before_they_join(hosts: Cluster) -> None:
     everyone = hosts.start_agents(6)
     words = {where: canary(where) for where in ("name", "image", "value")}
     with image_named(hosts, words["image"]) as image:
@@ -128,10 +128,10 @@ def test_05_volunteers_come_from_outside_and_knew_nothing_before(hosts: Cluster)
                 f"{wanted} replicas run on {left} after {victim} was lost",
             )
             newcomers |= {host.name for host in left if host.running()} - ever_members
-        assert newcomers, "nobody from outside ever took over"
+        assert newcomers, "no non-member ever took over"
 
         def refused() -> bool:
-            """The slot that is left over is missing, and it is known why nobody takes it."""
+            """Whether one slot is missing and the status has the reasons why nodes declined it."""
             status = left[0].agent.ask(f"/v1/deployments/{words['name']}")
             return [bool(slot["declined"]) for slot in status["missing"]] == [True] and status["state"] == "degraded"
 
@@ -139,32 +139,32 @@ def test_05_volunteers_come_from_outside_and_knew_nothing_before(hosts: Cluster)
 
 
 def are_running(hosts: Cluster, left: list[Host], wanted: int) -> bool:
-    """Whether so many replicas run, two at most on any host."""
+    """Whether ``wanted`` replicas run, with at most two on any host."""
     counts = [len(running) for running in hosts.running(left).values()]
     return sum(counts) == wanted and max(counts) <= 2
 
 
-def test_09_a_removal_leaves_volumes_and_nothing_else_even_where_it_was_not_heard(hosts: Cluster) -> None:
+def test_09_a_removal_leaves_only_volumes_even_on_a_host_that_was_unreachable(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(10, volumes=("data:/data",)))
     assert hosts.each_once(slots(10)), hosts.report()
     volumes = {host.name: host.engine.volumes() for host in everyone}
     assert all(len(names) == 1 for names in volumes.values()), volumes
-    away, present = everyone[3], [host for host in everyone if host.number != 4]
-    away.cut()
-    hosts.eventually(lambda: hosts.sees(everyone[0], present), TAKE_OVER_TIMEOUT_S, f"{away} is held dead")
+    cut_off, present = everyone[3], [host for host in everyone if host.number != 4]
+    cut_off.cut()
+    hosts.eventually(lambda: hosts.sees(everyone[0], present), TAKE_OVER_TIMEOUT_S, f"{cut_off} is reported dead")
 
     present[1].agent.gary("remove", "shop")
 
     hosts.eventually(lambda: hosts.count(present) == 0, TAKE_OVER_TIMEOUT_S, "no container is left")
-    assert hosts.count([away]) == 2, "absence is no permission to stop anything"
+    assert hosts.count([cut_off]) == 2, "a disconnected host must not stop its containers"
     for host in present:
         assert host.agent.run("status", "shop", "--json").exit_code == 4
         assert host.agent.gary("ps")["deployments"] == []
-    away.restore()
-    hosts.eventually(lambda: hosts.count() == 0, 2 * TAKE_OVER_TIMEOUT_S, f"{away} removes its containers, too")
+    cut_off.restore()
+    hosts.eventually(lambda: hosts.count() == 0, 2 * TAKE_OVER_TIMEOUT_S, f"{cut_off} removes its containers, too")
     hosts.eventually(
-        lambda: all(host.agent.gary("ps")["deployments"] == [] for host in everyone), 10, "it is forgotten"
+        lambda: all(host.agent.gary("ps")["deployments"] == [] for host in everyone), 10, "no node lists the deployment"
     )
     assert {host.name: host.engine.volumes() for host in everyone} == volumes
     assert all(host.engine.containers(running=False) == [] for host in everyone)
@@ -178,7 +178,7 @@ def test_10_a_bad_container_backs_off_and_is_tried_on_two_nodes_at_most(hosts: C
     hosts.deploy(everyone[0], application(1, name="no-image", image=f"{registry}/nothing:1"), "--detach")
 
     def tried_on() -> tuple[int, int]:
-        """By the engines' own words: on how many hosts a container was created, and on how many a pull failed."""
+        """Count the engines that created a container, and those on which a pull failed."""
         created = sum(host.engine.has_created("gary.deployment", begin_s) for host in everyone)
         return created, sum(registry in host.engine.log.read_text() for host in everyone)
 
@@ -188,9 +188,9 @@ def test_10_a_bad_container_backs_off_and_is_tried_on_two_nodes_at_most(hosts: C
             for name, expected in (("exits", "7"), ("no-image", registry))
         )
 
-    hosts.eventually(reasons_are_shown, TAKE_OVER_TIMEOUT_S, "the slots say why they fail")
+    hosts.eventually(reasons_are_shown, TAKE_OVER_TIMEOUT_S, "the status shows why the slots fail")
     hosts.eventually(lambda: tried_on() == (2, 2), 60, "a second node tries each, too")
-    # with nothing new to say, no document changes, however often the container is tried
+    # Repeating the same failure does not change the document, however often the container is restarted.
     hosts.eventually_constant(
         lambda: [document_changes(host) for host in everyone], 12, 60, "the documents stop changing"
     )
@@ -199,7 +199,7 @@ def test_10_a_bad_container_backs_off_and_is_tried_on_two_nodes_at_most(hosts: C
 
 
 def document_changes(host: Host) -> tuple[int, int]:
-    """Number and bytes of the changes that the node has on its disk, its snapshots included."""
+    """Return the count and total bytes of the changes and snapshots on the node's disk."""
     with copied(host.agent.directory / FILE_NAME) as disk:
         tables = ("change", "snapshot")
         rows = [

@@ -1,4 +1,4 @@
-"""A firewall before the courier's port is found before an image has to travel."""
+"""Tests that ``gary doctor`` detects a firewall on the transfer port before an image has to be transferred."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ PATIENCE_S = 90.0
 RULE = ("INPUT", "-p", "tcp", "--dport", str(PORT + 2), "-j", "DROP")
 
 
-def test_the_doctor_tells_a_firewall_from_a_courier_that_is_idle(hosts: Cluster) -> None:
+def test_doctor_distinguishes_a_firewall_from_an_idle_transfer_worker(hosts: Cluster) -> None:
     first, second = hosts.start_agents(2)
 
-    def says(verdict: str, *words: str) -> bool:
+    def reports(verdict: str, *words: str) -> bool:
         return any(
             (found["check"], found["verdict"]) == ("transfers", verdict) and all(word in str(found) for word in words)
             for found in first.agent.ask("/v1/doctor")["findings"]
@@ -25,8 +25,8 @@ def test_the_doctor_tells_a_firewall_from_a_courier_that_is_idle(hosts: Cluster)
     second.machine.run(["iptables", "-w", "-I", *RULE])
     try:
         hosts.eventually(
-            lambda: says("warning", f":{PORT + 2}: connection timed out", "content_port"), PATIENCE_S, "it warns"
+            lambda: reports("warning", f":{PORT + 2}: connection timed out", "content_port"), PATIENCE_S, "doctor warns"
         )
     finally:
         second.machine.run(["iptables", "-w", "-D", *RULE])
-    hosts.eventually(lambda: says("ok"), PATIENCE_S, "it finds the way open")
+    hosts.eventually(lambda: reports("ok"), PATIENCE_S, "doctor reports the port as open")

@@ -21,16 +21,18 @@ def test_no_request_through_a_shared_network_or_ingress_is_lost_to_a_default_upd
         web["ports"] = [{"target": PORT, "published": 8080, "mode": "ingress"}]
         hosts.deploy(second, {"name": "shop", "services": {"web": web}, "networks": shared})
 
-    def heard(client: Inside) -> list[str]:
+    def responses(client: Inside) -> list[str]:
         return client.run("cat", "/tmp/answers").splitlines()
 
     deploy("one")
     proxy = service(first, *asking_patiently(f"web {PORT}")) | {"networks": ["edge"]}
     visitor = service(second, *asking_patiently(f"{address(first.number)} 8080")) | {"network_mode": "host"}
     hosts.deploy(first, {"name": "front", "services": {"proxy": proxy, "visitor": visitor}, "networks": shared})
-    hosts.eventually(lambda: all(heard(one)[-1:] == ["one"] for one in clients), DEPLOY_TIMEOUT_S, "both are answered")
-    before = [len(heard(client)) - 1 for client in clients]
+    hosts.eventually(
+        lambda: all(responses(each)[-1:] == ["one"] for each in clients), DEPLOY_TIMEOUT_S, "both get a response"
+    )
+    before = [len(responses(client)) - 1 for client in clients]
     deploy("two")
 
     for client, since in zip(clients, before, strict=True):
-        assert set(heard(client)[since:]) == {"one", "two"}
+        assert set(responses(client)[since:]) == {"one", "two"}

@@ -1,4 +1,4 @@
-"""Three members of etcd, from an ordinary Compose file. None is healthy until it reaches another one by name."""
+"""Runs a three-member etcd from an ordinary Compose file. A member is healthy only once it reaches another by name."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ volumes:
 """
 
 
-def test_etcd_forms_its_cluster_serves_without_the_leaders_host_and_takes_it_back(
+def test_etcd_forms_a_cluster_survives_the_loss_of_the_leaders_host_and_recovers(
     hosts: Cluster, tmp_path: Path
 ) -> None:
     members = deploy_etcd(hosts, tmp_path)
@@ -66,20 +66,20 @@ def test_etcd_forms_its_cluster_serves_without_the_leaders_host_and_takes_it_bac
 
     lost.host.power_off()
     hosts.eventually(lambda: etcdctl(writer, "put", "b", "2") == "OK", DEPLOY_TIMEOUT_S, "a new leader writes")
-    hosts.eventually(lambda: hosts.sees(writer.host, [writer.host, reader.host]), DEPLOY_TIMEOUT_S, "it is found dead")
+    hosts.eventually(lambda: hosts.sees(writer.host, [writer.host, reader.host]), DEPLOY_TIMEOUT_S, "the host is dead")
     assert etcdctl(writer, f"--endpoints={name(reader)}:2379", "put", "c", "3") == "OK"
     assert values(reader) == ["1", "2", "3"]
 
     lost.host.power_on()
     lost.host.agent.start()
     hosts.eventually(lambda: values(lost) == ["1", "2", "3"], DEPLOY_TIMEOUT_S, "the member has caught up")
-    hosts.eventually(lambda: is_whole(first.host), DEPLOY_TIMEOUT_S, "all three are healthy")
+    hosts.eventually(lambda: is_healthy(first.host), DEPLOY_TIMEOUT_S, "all three are healthy")
     assert etcdctl(writer, f"--endpoints={name(lost)}:2379", "put", "d", "4") == "OK"
-    assert hosts.running([member.host for member in members]) == {one.host.name: [one.slot] for one in members}
+    assert hosts.running([member.host for member in members]) == {each.host.name: [each.slot] for each in members}
 
 
 def deploy_etcd(hosts: Cluster, directory: Path) -> Sequence[Inside]:
-    """Returns the members when all are healthy, each on a host of its own."""
+    """Deploy etcd and return its members once all are healthy, each on a different host."""
     require_packages("etcd-server", "etcd-client")
     everyone = hosts.start_agents(3)
     archive = image_archive("etcd", "etcdctl")
@@ -92,7 +92,7 @@ def deploy_etcd(hosts: Cluster, directory: Path) -> Sequence[Inside]:
 
 
 def etcdctl(member: Inside, *words: str) -> str:
-    """What it prints in the member's container, or why it failed."""
+    """Run ``etcdctl`` in the member's container, and return its output or the error."""
     try:
         return member.run("etcdctl", "--command-timeout=3s", *words).strip()
     except CommandError as error:
@@ -100,7 +100,7 @@ def etcdctl(member: Inside, *words: str) -> str:
 
 
 def values(member: Inside) -> list[str]:
-    """All values in the order of their keys. Such a read needs a quorum."""
+    """Return all values, sorted by key. This read needs a quorum."""
     return etcdctl(member, "get", "--prefix", "", "--print-value-only").split()
 
 
@@ -109,7 +109,7 @@ def is_leader(member: Inside) -> bool:
     return bool(endpoint["Status"]["leader"] == endpoint["Status"]["header"]["member_id"])
 
 
-def is_whole(host: Host) -> bool:
+def is_healthy(host: Host) -> bool:
     status = host.agent.ask("/v1/deployments/store")
     return [slot["state"] for slot in status["slots"]] == ["healthy"] * 3
 

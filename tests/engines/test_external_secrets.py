@@ -1,4 +1,4 @@
-"""Two applications share a secret, and get its next value without a deploy."""
+"""Tests that two applications share an external secret, and receive its new value without a deploy."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_the_containers_of_two_applications_follow_an_external_secret(hosts: Clu
         return first.agent.run("secret", "set", "API.key", stdin=value).output
 
     def all_have(value: str) -> bool:
-        running = [(host, one.id) for host in (first, second) for one in host.running()]
+        running = [(host, each.id) for host in (first, second) for each in host.running()]
         return [host.docker("exec", id, "cat", "/run/secrets/key") for host, id in running] == [value] * 3
 
     assert "gary secret set API.key < FILE" in first.agent.run("deploy", str(hosts.write(shop))).talk
@@ -33,11 +33,11 @@ def test_the_containers_of_two_applications_follow_an_external_secret(hosts: Clu
     assert "already has this value" in put("hunter2")
     assert "in use by 2 applications" in first.agent.run("secret", "rm", "API.key").talk
 
-    before, largest = {one.id for one in hosts.placed()}, "x" * VALUE_BYTES_MAX
+    before, largest = {each.id for each in hosts.placed()}, "x" * VALUE_BYTES_MAX
     assert "updated secret API.key" in put(largest)
 
     def are_replaced() -> bool:
-        present = {one.id for one in hosts.placed()}
+        present = {each.id for each in hosts.placed()}
         return len(present) == 3 and not present & before
 
     hosts.eventually(are_replaced, 3 * TAKE_OVER_TIMEOUT_S, "all containers are replaced")

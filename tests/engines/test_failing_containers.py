@@ -1,4 +1,4 @@
-"""Containers that are paused, that a shutdown stops and that fail, as users of real engines see them."""
+"""Tests how paused, stopped and failing containers are handled and reported on real engines."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ def test_a_pause_replaces_nothing_and_a_restart_of_the_engine_leaves_no_server_d
     services = {
         "checked": service(healthcheck=CHECK),
         "plain": service(restart="on-failure"),
-        # It keeps an engine that is shutting down alive after the others have exited.
+        # This container keeps the engine alive during a shutdown, after the others have exited.
         "slow": service("exec sleep 1000000", stop_grace_period="2s"),
     }
     hosts.deploy(host, {"name": "shop", "services": services})
-    ids = {one.slot: one.id for one in host.running()}
+    ids = {each.slot: each.id for each in host.running()}
 
     def slots() -> dict[str, Any]:
         return {slot["slot"]: slot for slot in host.agent.ask("/v1/deployments/shop")["slots"]}
 
-    def is_whole() -> bool:
+    def is_converged() -> bool:
         (shop,) = host.agent.ask("/v1/deployments")["deployments"]
         return (shop["state"], shop["healthy"], len(host.running())) == ("whole", 3, 3)
 
@@ -44,26 +44,26 @@ def test_a_pause_replaces_nothing_and_a_restart_of_the_engine_leaves_no_server_d
         assert "checked/1, plain/1 paused on h1" in host.agent.run("status", "shop").output.replace(" and ", ", ")
     finally:
         host.docker("unpause", ids["checked/1"], ids["plain/1"])  # Frozen processes would outlive their host.
-    hosts.eventually(is_whole, TIMEOUT_S, "both are healthy again")
+    hosts.eventually(is_converged, TIMEOUT_S, "both are healthy again")
     assert {name: (slot["container"], slot["restarts"]) for name, slot in slots().items()} == {
         name: (id, 0) for name, id in ids.items()
     }
 
-    # No check passes after this pause, so the engine reports no change. The agent's own look comes after 30 s.
+    # No check passes after this pause, so the engine reports no change. The agent's periodic poll would take 30 s.
     host.docker("exec", ids["checked/1"], "touch", "/sick")
     host.docker("pause", ids["checked/1"])
     host.docker("unpause", ids["checked/1"])
     hosts.eventually(lambda: slots()["checked/1"]["restarts"] == 1, 20.0, "the unhealthy container is noticed")
-    hosts.eventually(lambda: slots()["checked/1"]["container"] != ids["checked/1"], TIMEOUT_S, "and replaced")
+    hosts.eventually(lambda: slots()["checked/1"]["container"] != ids["checked/1"], TIMEOUT_S, "it is replaced")
     previous = host.agent.run("logs", "shop/checked", "--previous")
     assert previous.output == "checked/1 | listening\nchecked/1 | health check: no water\n", previous.talk
 
     host.engine.stop()
     host.engine.start()
-    hosts.eventually(is_whole, TIMEOUT_S, "all servers run again")
+    hosts.eventually(is_converged, TIMEOUT_S, "all servers run again")
 
 
-def test_a_deploy_that_rolls_back_shows_the_output_of_the_container_that_is_gone(hosts: Cluster) -> None:
+def test_a_deploy_that_rolls_back_shows_the_logs_of_the_removed_container(hosts: Cluster) -> None:
     first, second = hosts.start_agents(2)
 
     def shop(script: str) -> dict[str, Any]:
@@ -81,5 +81,5 @@ def test_a_deploy_that_rolls_back_shows_the_output_of_the_container_that_is_gone
     other = second if runner is first else first
     hosts.eventually(lambda: other.agent.run("logs", "-p", "web").exit_code == 0, TIMEOUT_S, "the output is kept")
     lines = other.agent.gary_lines("logs", "shop/web/1", "--previous")
-    assert [one["line"] for one in lines] == [*map(str, range(402, 501)), "no \x1b[2Jwater"]
-    assert {(one["slot"], one["generation"], one["node_name"]) for one in lines} == {("web/1", 2, runner.name)}
+    assert [each["line"] for each in lines] == [*map(str, range(402, 501)), "no \x1b[2Jwater"]
+    assert {(each["slot"], each["generation"], each["node_name"]) for each in lines} == {("web/1", 2, runner.name)}

@@ -1,4 +1,4 @@
-"""Images get to where they are needed, without a registry and whatever goes wrong on the way."""
+"""Tests image transfers between hosts, without a registry and under failures."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def built(file: dict, context: Path, word: str) -> dict:
     return file
 
 
-def let_in(newcomer: Host, by: Host) -> None:
+def join_cluster(newcomer: Host, by: Host) -> None:
     newcomer.agent.start()
     newcomer.agent.gary("join", "--token", by.agent.invite())
 
@@ -53,7 +53,9 @@ def stored(host: Host) -> list[Path]:
 
 
 @pytest.mark.soak
-def test_what_is_built_in_any_store_runs_in_all_and_heals_from_the_last_that_has_it(hosts: Cluster, tmp_path) -> None:
+def test_an_image_built_in_any_store_runs_on_all_hosts_and_is_recovered_from_the_last_copy(
+    hosts: Cluster, tmp_path
+) -> None:
     hosts.hosts[1].engine.reinstall(CLASSIC)
     hosts.hosts[2].engine.reinstall(INSTALLED)
     first, second, third = everyone = hosts.start_agents(3)
@@ -63,18 +65,18 @@ def test_what_is_built_in_any_store_runs_in_all_and_heals_from_the_last_that_has
         hosts.deploy(builder, built(spread(3), tmp_path, word))
         assert [word_at(host) for host in everyone] == [word] * 3
 
-    let_in(newcomer, third)
+    join_cluster(newcomer, third)
     power_off([first, second])
-    hosts.eventually(newcomer.running, PATIENCE_S, "the volunteer runs it")
+    hosts.eventually(newcomer.running, PATIENCE_S, "the new node runs the service")
     assert word_at(newcomer) == word
 
 
 @pytest.mark.soak
-def test_images_travel_to_and_from_gary_0_2_0(hosts: Cluster, tmp_path) -> None:
+def test_images_are_transferred_to_and_from_gary_0_2_0(hosts: Cluster, tmp_path) -> None:
     both = hosts.start_agents(2, release=released("0.2.0"))
     both[0].agent.stop()
     both[0].agent.start()
-    hosts.eventually(lambda: all(hosts.sees(host, both) for host in both), PATIENCE_S, "both see both alive")
+    hosts.eventually(lambda: all(hosts.sees(host, both) for host in both), PATIENCE_S, "both nodes see each other")
     for builder in both:
         word = canary("built")
         hosts.deploy(builder, built(spread(2, resilience=2), tmp_path, word))
@@ -88,20 +90,22 @@ def test_a_registry_is_needed_for_the_first_pull_only(hosts: Cluster, password: 
     newcomer, publisher = hosts.hosts[2], hosts.hosts[-1]
     base = fresh_image(MB)
     older, image = fresh_image(1000, on=base.layers), fresh_image(1000, on=base.layers)
-    with registry(publisher.machine, publisher.number, password=password) as there:
-        names = [there.publish({ARCHITECTURE: one.layers}, f"web:{tag}") for tag, one in enumerate((older, image), 1)]
+    with registry(publisher.machine, publisher.number, password=password) as server:
+        names = [
+            server.publish({ARCHITECTURE: each.layers}, f"web:{tag}") for tag, each in enumerate((older, image), 1)
+        ]
         file = spread(2, names[0], resilience=2)
         if password:
             config = Path(first.agent.docker_environment["DOCKER_CONFIG"], "config.json")
             config.parent.mkdir(exist_ok=True)
             stale = base64.b64encode(f"{USER}:stale".encode()).decode()
-            config.write_text(json.dumps({"auths": {there.address: {"auth": stale}}}))
+            config.write_text(json.dumps({"auths": {server.address: {"auth": stale}}}))
             refused = first.agent.run("deploy", str(hosts.write(file)))
             assert refused.exit_code
             assert "docker login" in refused.talk
             assert first.agent.gary("ps")["deployments"] == []
             for host in both:
-                host.docker("login", "--username", USER, "--password-stdin", there.address, stdin=password)
+                host.docker("login", "--username", USER, "--password-stdin", server.address, stdin=password)
         hosts.deploy(first, file)
         assert images_running(both) == [older.top] * 2
         assert found(LOGIN, memory(second.agent.pid)) == []
@@ -116,12 +120,12 @@ def test_a_registry_is_needed_for_the_first_pull_only(hosts: Cluster, password: 
     assert "registry" in " ".join(hosts.deploy(first, file)["notes"])
     assert hosts.placed() == before
 
-    let_in(newcomer, second)
+    join_cluster(newcomer, second)
     first.power_off()
-    hosts.eventually(lambda: images_running([newcomer]) == [image.top], PATIENCE_S, "the volunteer runs it")
+    hosts.eventually(lambda: images_running([newcomer]) == [image.top], PATIENCE_S, "the new node runs the image")
 
 
-def test_a_tag_with_two_meanings_runs_as_one_despite_damage_and_only_what_gary_brought_is_removed(
+def test_a_conflicting_tag_runs_one_image_despite_corruption_and_only_garys_images_are_removed(
     hosts: Cluster,
 ) -> None:
     first, second = both = hosts.start_agents(2)
@@ -131,16 +135,18 @@ def test_a_tag_with_two_meanings_runs_as_one_despite_damage_and_only_what_gary_b
     hosts.deploy(first, spread(2, resilience=2))
     assert images_running(both) == [mine.top] * 2
 
-    for host in both:  # Whichever is asked first: only their engines have it whole.
+    for host in both:  # Corrupt both blob stores, so that only the engines have an intact copy.
         with max(stored(host), key=lambda path: path.stat().st_size).open("r+b") as layer:
             layer.seek(MB)
             layer.write(b"damage")
-    let_in(newcomer, first)
+    join_cluster(newcomer, first)
     first.agent.gary("scale", "shop", "web=3", "--detach")
-    hosts.eventually(lambda: images_running([newcomer]) == [mine.top], PATIENCE_S, "the newcomer runs it")
+    hosts.eventually(lambda: images_running([newcomer]) == [mine.top], PATIENCE_S, "the new node runs the image")
 
     first.agent.gary("remove", "shop")
-    hosts.eventually(lambda: not any(stored(host) or own_tags(host) for host in both), PATIENCE_S, "all of Gary's goes")
+    hosts.eventually(
+        lambda: not any(stored(host) or own_tags(host) for host in both), PATIENCE_S, "Gary's copies are removed"
+    )
     assert not mine.is_at(second)
     tagged = [host.engine.ask("GET", f"/images/{NAME}/json")["RootFS"]["Layers"][-1] for host in both]
     assert tagged == [mine.top, theirs.top]
@@ -159,19 +165,19 @@ def test_an_agent_that_is_no_member_passes_on_what_was_built_and_sees_nothing(ho
     assert found(words, memory(outsider.agent.pid) + files(outsider.agent.directory) + words_of(outsider.agent)) == []
 
 
-def test_a_transfer_goes_on_where_it_broke_off_and_no_layer_is_sent_twice(hosts: Cluster) -> None:
+def test_an_interrupted_transfer_resumes_and_no_layer_is_sent_twice(hosts: Cluster) -> None:
     first, second = both = hosts.start_agents(2)
     image = fresh_image(40 * MB)
     image.give_to(first, NAME)
     file, began = spread(2, resilience=1), second.bytes_carried()
     with first.sending_at("24mbit"):
         hosts.deploy(first, file, "--detach")
-        hosts.eventually(lambda: second.bytes_carried() - began > 20 * MB, PATIENCE_S, "half of it has come")
+        hosts.eventually(lambda: second.bytes_carried() - began > 20 * MB, PATIENCE_S, "half of the image has arrived")
         first.power_off()
     assert not image.is_at(second)
     first.power_on()
     first.agent.start()
-    hosts.eventually_each_once(slots(2), PATIENCE_S, "both run")
+    hosts.eventually_each_once(slots(2), PATIENCE_S, "both replicas run")
     assert second.bytes_carried() - began < 55 * MB
 
     changed, began = fresh_image(1000, on=image.layers), second.bytes_carried()
@@ -181,7 +187,7 @@ def test_a_transfer_goes_on_where_it_broke_off_and_no_layer_is_sent_twice(hosts:
     assert second.bytes_carried() - began < MB
 
 
-def test_a_full_disk_at_the_receiver_is_named_and_nothing_is_half_loaded(hosts: Cluster) -> None:
+def test_a_full_disk_at_the_receiver_is_reported_and_no_partial_image_is_loaded(hosts: Cluster) -> None:
     first, second = hosts.hosts[:2]
     image = fresh_image(30 * MB)
     image.give_to(first, NAME)
@@ -189,8 +195,10 @@ def test_a_full_disk_at_the_receiver_is_named_and_nothing_is_half_loaded(hosts: 
         hosts.start_agents(2)
         hosts.deploy(first, spread(2, resilience=1), "--detach")
         hosts.eventually(
-            lambda: "disk" in json.dumps(first.agent.ask("/v1/deployments/shop")), PATIENCE_S, "it says why"
+            lambda: "disk" in json.dumps(first.agent.ask("/v1/deployments/shop")),
+            PATIENCE_S,
+            "the status reports the full disk",
         )
         assert not image.is_at(second)
         second.machine.run(["mount", "-o", "remount,size=8g", str(second.agent.directory)])
-        hosts.eventually_each_once(slots(2), PATIENCE_S, "with room it goes on")
+        hosts.eventually_each_once(slots(2), PATIENCE_S, "the transfer resumes once there is space")

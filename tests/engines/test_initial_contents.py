@@ -1,4 +1,4 @@
-"""What services write beside their Compose file, on hosts that do not share those directories."""
+"""Tests writable relative bind mounts on hosts that do not share those directories."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ pytestmark = pytest.mark.engine
 WRITTEN_WITHIN_S = 60.0
 
 
-def test_data_on_a_host_win_and_a_file_follows_the_user_until_the_service_writes_it(hosts: Cluster) -> None:
+def test_existing_data_on_a_host_wins_and_a_file_is_updated_until_the_service_modifies_it(hosts: Cluster) -> None:
     line = "cat /word /seed/first >> /data/rows; trap exit TERM; sleep 1000000 & wait"
     file = application(1, name="shop", command=("sh", "-c", line))
     file["services"]["web"]["volumes"] = ["./data:/data", "./seed:/seed", "./word:/word"]
     with hosts.own_directories() as project:
-        desk, home = hosts.start_agents(2)
-        mine, theirs = desk.machine.outside(project), home.machine.outside(project)
+        deployer, home = hosts.start_agents(2)
+        mine, theirs = deployer.machine.outside(project), home.machine.outside(project)
         for path, text in (
             (mine / "compose.yaml", json.dumps(file)),
             (mine / "data" / "rows", "sample "),
@@ -33,7 +33,7 @@ def test_data_on_a_host_win_and_a_file_follows_the_user_until_the_service_writes
 
         def deploy(word: str, rows: str) -> Any:
             (mine / "word").write_text(word)
-            answer = desk.agent.gary("deploy", str(project / "compose.yaml"))
+            answer = deployer.agent.gary("deploy", str(project / "compose.yaml"))
             hosts.eventually(lambda: (theirs / "data" / "rows").read_text() == rows, WRITTEN_WITHIN_S, rows)
             return answer
 

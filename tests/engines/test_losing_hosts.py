@@ -1,4 +1,4 @@
-"""Hosts are cut off or die, in any number and order, and what they ran runs on those that are left."""
+"""Tests failover: hosts are disconnected or die, in any number and order, and the remaining hosts take over."""
 
 from __future__ import annotations
 
@@ -21,18 +21,16 @@ def test_02_a_cut_off_host_is_replaced_and_returns_and_then_three_of_five_die_at
     hosts.deploy(everyone[0], application(20))
     assert hosts.each_once(slots(20)), hosts.report()
     before = hosts.placed()
-    away, present = everyone[3], [host for host in everyone if host.number != 4]
+    cut_off, present = everyone[3], [host for host in everyone if host.number != 4]
 
-    away.cut()
-    hosts.eventually_each_once(
-        slots(20), TAKE_OVER_TIMEOUT_S, f"all 20 run without {away}, which is cut off", on=present
-    )
-    assert len(hosts.running([away])[away.name]) == 4, "a host that is cut off goes on with what it has"
+    cut_off.cut()
+    hosts.eventually_each_once(slots(20), TAKE_OVER_TIMEOUT_S, f"all 20 run without {cut_off}", on=present)
+    assert len(hosts.running([cut_off])[cut_off.name]) == 4, "a disconnected host keeps its containers running"
     meanwhile = hosts.placed()
-    assert set(before) <= set(meanwhile), "nothing was restarted or moved that did not have to"
+    assert set(before) <= set(meanwhile), "no container was restarted or moved unnecessarily"
 
-    away.restore()
-    hosts.eventually_each_once(slots(20), RETURN_TIMEOUT_S, "the surplus is withdrawn")
+    cut_off.restore()
+    hosts.eventually_each_once(slots(20), RETURN_TIMEOUT_S, "the duplicate replicas are stopped")
     hosts.stays_each_once(slots(20), STEADY_S)
     assert set(hosts.placed()) <= set(meanwhile), "nothing was restarted"
 
@@ -42,7 +40,7 @@ def test_02_a_cut_off_host_is_replaced_and_returns_and_then_three_of_five_die_at
     power_off(everyone[:3])
 
     hosts.eventually_each_once(slots(20), TAKE_OVER_TIMEOUT_S, "all 20 run on the two that are left", on=left)
-    assert set(before) <= set(hosts.placed(left)), "what ran there was not touched"
+    assert set(before) <= set(hosts.placed(left)), "their own containers were not restarted"
 
 
 @pytest.mark.soak
@@ -67,29 +65,33 @@ def test_04_four_of_five_die_one_by_one_and_return_with_their_disks(hosts: Clust
     hosts.eventually(lambda: all(hosts.sees(host, everyone) for host in everyone), RETURN_TIMEOUT_S, "all are back")
     hosts.eventually_each_once(slots(20), RETURN_TIMEOUT_S, "20 run, each once")
     hosts.eventually(
-        lambda: last.agent.ask("/v1/deployments/shop")["state"] == "whole", RETURN_TIMEOUT_S, "it is whole"
+        lambda: last.agent.ask("/v1/deployments/shop")["state"] == "whole",
+        RETURN_TIMEOUT_S,
+        "the deployment has converged",
     )
     hosts.stays_each_once(slots(20), STEADY_S)
     assert last.agent.gary("status", "shop")["id"] == deployed["id"]
 
 
 @pytest.mark.soak
-def test_08_one_replica_outlives_host_after_host(hosts: Cluster) -> None:
+def test_08_a_single_replica_survives_the_loss_of_one_host_after_another(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(1))
     left = list(everyone)
     while len(left) > 1:
-        keeper = only_runner(left)
+        runner = only_runner(left)
         hosts.eventually(
-            functools.partial(is_guarded, keeper, min(3, len(left))),
+            functools.partial(is_replicated, runner, min(3, len(left))),
             TAKE_OVER_TIMEOUT_S,
-            "enough nodes guard the document again",
+            "enough nodes store the document again",
         )
-        left.remove(keeper)
-        keeper.power_off()
-        hosts.eventually_each_once(slots(1), TAKE_OVER_TIMEOUT_S, f"it runs on, now that {keeper} is dead", on=left)
+        left.remove(runner)
+        runner.power_off()
+        hosts.eventually_each_once(slots(1), TAKE_OVER_TIMEOUT_S, f"the replica fails over from {runner}", on=left)
     hosts.eventually(
-        lambda: left[0].agent.gary("status", "shop")["state"] == "whole", TAKE_OVER_TIMEOUT_S, "it is whole on the last"
+        lambda: left[0].agent.gary("status", "shop")["state"] == "whole",
+        TAKE_OVER_TIMEOUT_S,
+        "the last host has converged",
     )
 
 
@@ -99,7 +101,7 @@ def only_runner(hosts: list[Host]) -> Host:
     return runners[0]
 
 
-def is_guarded(keeper: Host, members: int) -> bool:
-    """Whether at least so many live members hold the document, by the word of the one that runs it."""
-    have: int = keeper.agent.ask("/v1/deployments/shop")["resilience"]["have"]
+def is_replicated(runner: Host, members: int) -> bool:
+    """Whether ``runner`` reports that at least ``members`` live members store the document."""
+    have: int = runner.agent.ask("/v1/deployments/shop")["resilience"]["have"]
     return have >= members

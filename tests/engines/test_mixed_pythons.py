@@ -1,4 +1,4 @@
-"""Hosts with different versions of Python, and so of Automerge and OpenSSL, form one cluster."""
+"""Tests a cluster whose hosts run different versions of Python, and therefore of Automerge and OpenSSL."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.engines.requirement import require_programs
 pytestmark = pytest.mark.engine
 
 LARGE_BYTES = 2_000_000
-"""Too much for the document, so the couriers carry it over their own TLS."""
+"""Too large for the document, so the transfer workers send it over their own TLS connections."""
 
 
 def test_hosts_with_python_3_13_and_3_14_work_in_a_cluster_that_a_release_founded(
@@ -31,28 +31,30 @@ def test_hosts_with_python_3_13_and_3_14_work_in_a_cluster_that_a_release_founde
     old, middle, new = everyone = hosts.hosts[:3]
     versions = released(releases()[-1]), *in_parallel(with_python, ("3.13", "3.14"))
     in_parallel(lambda pair: pair[0].agent.start(release=pair[1]), zip(everyone, versions, strict=True))
-    # The root and the first two certificates are the release's. Python 3.13 issues the third.
+    # The released version issues the root and the first two certificates. Python 3.13 issues the third.
     middle.agent.gary("join", "--token", old.agent.invite())
     new.agent.gary("join", "--token", middle.agent.invite())
-    hosts.eventually(lambda: all(hosts.sees(host, everyone) for host in everyone), JOIN_TIMEOUT_S, "all see all alive")
+    hosts.eventually(
+        lambda: all(hosts.sees(host, everyone) for host in everyone), JOIN_TIMEOUT_S, "all nodes are alive"
+    )
 
     for deployer in (old, new):
         digest = deploy_large_file(deployer, tmp_path, server=middle)
-        hosts.eventually_each_once([*slots(3), "server/1"], DEPLOY_TIMEOUT_S, "all run", on=everyone)
+        hosts.eventually_each_once([*slots(3), "server/1"], DEPLOY_TIMEOUT_S, "all replicas run", on=everyone)
         assert [web_at(host).run("sha256sum", "/large").split()[0] for host in everyone] == [digest] * 3
     for host in (old, new):
         reaches(hosts, web_at(host), "server", "hello")
 
-    # The other Automerge reads what this host has stored.
+    # Check that the other Automerge version can read this host's stored state.
     before = hosts.placed(everyone)
     new.agent.stop()
     new.agent.start(release=PRESENT)
-    hosts.eventually(lambda: states(everyone) == ["whole"] * 3, DEPLOY_TIMEOUT_S, "all say that it is whole")
+    hosts.eventually(lambda: states(everyone) == ["whole"] * 3, DEPLOY_TIMEOUT_S, "all nodes report convergence")
     assert hosts.placed(everyone) == before
 
 
 def deploy_large_file(deployer: Host, directory: Path, *, server: Host) -> str:
-    """Mount new bytes into a container on each host. Returns their SHA-256."""
+    """Mount a new random file into a container on each host, and return its SHA-256."""
     web = anywhere(*SLEEP, replicas=3) | {"volumes": ["./large:/large:ro"]}
     web["deploy"]["placement"]["max_replicas_per_node"] = 1
     web["deploy"]["update_config"] = {"parallelism": 3}

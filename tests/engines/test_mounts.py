@@ -1,4 +1,4 @@
-"""Secrets, configs and files are on the hosts that run their service, whatever happens to these."""
+"""Tests that secrets, configs and bind mounts stay available through updates, agent restarts and reboots."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.engines.watch import most_down_at_once, watching
 pytestmark = pytest.mark.engine
 
 WITHIN_S = 120.0
-LOOK = (
+READ_MOUNTS = (
     "cat /run/secrets/key /motd /site/link; readlink /site/link; sha256sum </large | cut -c1-64; "
     "stat -c %u:%g:%a /run/secrets/key /site/run; stat -f -c %T /run/secrets/key"
 )
@@ -56,18 +56,18 @@ def write_project(directory: Path, absolute: Path) -> None:
 
 
 def inside(host: Host, service: str, line: str) -> list[str]:
-    (container,) = [one for one in host.running() if one.slot.startswith(service)]
+    (container,) = [each for each in host.running() if each.slot.startswith(service)]
     return host.docker("exec", container.id, "sh", "-ec", line).split()
 
 
-def places(host: Host) -> list[Path]:
-    """Where it has laid down secrets, and the rest."""
+def mount_directories(host: Host) -> list[Path]:
+    """Return the agent's directories for secrets and for other mounted files."""
     (memory,) = host.machine.outside(Path("/run")).glob("gary-secrets-*")
     return [memory, host.agent.socket.with_name("files")]
 
 
-def close_state_directory(host: Host) -> None:
-    """What ``gary doctor`` of version 0.2 advised."""
+def restrict_permissions(host: Host) -> None:
+    """Remove group and other permissions from the mounted files, as ``gary doctor`` 0.2 advised."""
     host.machine.run(["chmod", "-R", "go-rwx", str(host.agent.directory / "files")])
 
 
@@ -79,7 +79,7 @@ async def engine_sees(host: Host, path: Path) -> bool:
         await runtime.close()
 
 
-def test_what_a_service_mounts_is_there_after_an_update_without_the_agent_and_after_a_reboot(hosts: Cluster) -> None:
+def test_mounts_are_available_after_an_update_without_the_agent_and_after_a_reboot(hosts: Cluster) -> None:
     with hosts.own_directories() as path:
         policy = ("--bind-dir", str(path / "data"), "--bind-dir", str(path / "new"), "--bind-dir", str(path / "srv"))
         first, second, third = hosts.start_agents(3, arguments=policy)
@@ -92,39 +92,39 @@ def test_what_a_service_mounts_is_there_after_an_update_without_the_agent_and_af
         notes = first.agent.gary("deploy", str(path / "compose.yaml"))["notes"]
         assert f"{path}/srv/notes does not exist on any host: Gary will create" in str(notes)
         assert [host.machine.outside(path / "srv").exists() for host in (first, second, third)] == [False, False, True]
-        assert inside(second, "web", LOOK) == ["one", *rest]
+        assert inside(second, "web", READ_MOUNTS) == ["one", *rest]
         inside(third, "db", "echo row >>/data/rows; echo new >/new/rows; echo note >/notes/rows")
-        assert [place.stat().st_mode & 0o777 for place in places(second)] == [0o700, 0o700]
+        assert [place.stat().st_mode & 0o777 for place in mount_directories(second)] == [0o700, 0o700]
 
         (project / "key").write_text("two\n")
-        before = [(one.slot, one.id) for host in (second, third) for one in host.running()]
+        before = [(each.slot, each.id) for host in (second, third) for each in host.running()]
         with watching([second, third]) as watch:
             first.agent.gary("deploy", str(path / "compose.yaml"))
             assert most_down_at_once(watch.history(), before, slots(2)) <= 1
 
         third.agent.stop()
-        assert inside(third, "web", LOOK) == ["two", *rest]
+        assert inside(third, "web", READ_MOUNTS) == ["two", *rest]
 
         def is_readable() -> bool:
             return inside(second, "web", "cat /motd /large >/dev/null 2>&1 && echo yes || echo no") == ["yes"]
 
         second.agent.stop()
-        close_state_directory(second)
+        restrict_permissions(second)
         assert not is_readable()
         second.agent.start(arguments=policy)
         hosts.eventually(is_readable, WITHIN_S, "the agent restores the modes when it starts")
-        close_state_directory(second)
+        restrict_permissions(second)
         hosts.eventually(is_readable, WITHIN_S, "the agent restores the modes while it runs")
 
-        close_state_directory(third)
+        restrict_permissions(third)
         third.power_off()
         third.power_on()
         third.agent.start()
         hosts.eventually(lambda: len(third.running()) == 2, WITHIN_S, "both run again")
-        assert inside(third, "web", LOOK) == ["two", *rest]
+        assert inside(third, "web", READ_MOUNTS) == ["two", *rest]
 
         first.agent.gary("remove", "shop")
-        laid = [*places(second), *places(third)]
-        hosts.eventually(lambda: not any(map(os.listdir, laid)), WITHIN_S, "what was laid down is gone")
+        directories = [*mount_directories(second), *mount_directories(third)]
+        hosts.eventually(lambda: not any(map(os.listdir, directories)), WITHIN_S, "the mounted files are removed")
         written = [third.machine.outside(path / name / "rows").read_text() for name in ("data", "new", "srv/notes")]
         assert written == ["seed\nrow\n", "new\n", "note\n"]

@@ -1,4 +1,4 @@
-"""What a Compose file says of addresses, entries and the networks of other containers holds on real engines."""
+"""Tests fixed addresses, ingress entry nodes and ``network_mode: service:NAME`` on real engines."""
 
 from __future__ import annotations
 
@@ -46,5 +46,5 @@ def test_a_sidecar_answers_at_the_fixed_address_of_its_owner_and_at_the_entry(ho
     hosts.eventually(
         lambda: before["app/1"] not in [container.id for container in second.running()] and is_answered(),
         TAKE_OVER_TIMEOUT_S + DEPLOY_TIMEOUT_S,
-        "it answers in the new network of its owner",
+        "the sidecar answers in its owner's new network namespace",
     )

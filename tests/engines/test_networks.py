@@ -1,4 +1,4 @@
-"""Containers of one application reach each other by name, on whatever hosts they run."""
+"""Tests that an application's containers reach each other by name across hosts."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ BUILD_TIMEOUT_S = 300.0
 
 
 def built(directory: Path) -> list[str]:
-    """The paths of the programs ``glibc``, ``musl`` and ``go``, which do the same with their own resolvers."""
+    """Build the same test program with the glibc, musl and Go resolvers, and return the three paths."""
     require_compilers()
     glibc, musl, go = (str(directory / name) for name in ("glibc", "musl", "go"))
     commands = (
@@ -51,8 +51,8 @@ def built(directory: Path) -> list[str]:
     return [glibc, musl, go]
 
 
-def heard(host: Host, target: str, port: int) -> str:
-    """What a server answers to the host itself; empty: nothing."""
+def response_to(host: Host, target: str, port: int) -> str:
+    """Connect from the host itself to a server, and return the response or an empty string."""
     return host.machine.run(["sh", "-c", f"timeout 2 busybox nc {target} {port} </dev/null || true"]).strip()
 
 
@@ -65,18 +65,20 @@ def test_datagrams_reach_another_host_by_name_with_the_resolvers_of_glibc_musl_a
     services = {"web": service(first, *SLEEP, image=image), "db": service(second, "musl", image=image)}
     hosts.deploy(first, {"name": "shop", "services": services})
 
-    def says(program: str, name: str, answer: str) -> bool:
+    def prints(program: str, name: str, answer: str) -> bool:
         return Inside(first, "web/1").run("sh", "-c", f"timeout 3 {program} {name} || true").strip() == answer
 
     answers = {"db": "echo", "tasks.db": "echo", "db.1": "echo", "nobody": "unknown"}
     # As under Docker, an unknown short name goes to the host's DNS server. Without one, musl retries for 5 s.
     with dns_server(first.machine.network, "127.0.0.1", address(first.number)):
         for program, (name, answer) in product(("glibc", "musl", "go"), answers.items()):
-            hosts.eventually(partial(says, program, name, answer), DEPLOY_TIMEOUT_S, f"{program} {name} says {answer}")
+            hosts.eventually(
+                partial(prints, program, name, answer), DEPLOY_TIMEOUT_S, f"{program} {name} prints {answer}"
+            )
 
 
 @pytest.mark.old_docker
-def test_several_networks_and_the_names_in_them_mean_what_they_do_in_compose(hosts: Cluster) -> None:
+def test_multiple_networks_and_their_names_behave_as_in_compose(hosts: Cluster) -> None:
     first, second = hosts.start_agents(2)
     services = {
         "web": service(first, *SLEEP)
@@ -98,13 +100,13 @@ def test_several_networks_and_the_names_in_them_mean_what_they_do_in_compose(hos
     reaches(hosts, api, "the-db", "db")
     reaches(hosts, db, "caller", "api")
     pool = {Inside(second, slot).address for slot in ("pool/1", "pool/2")}
-    hosts.eventually(lambda: web.looked_up("pool") == pool, DEPLOY_TIMEOUT_S, "the name stands for the replicas")
+    hosts.eventually(lambda: web.looked_up("pool") == pool, DEPLOY_TIMEOUT_S, "the name resolves to the replicas")
 
-    assert not web.looked_up("db"), "it is in another network"
-    assert not web.asked(db.address), "it is in another network"
-    assert not web.looked_up("caller"), "an alias holds in one network"
-    assert not db.looked_up("backend"), "a link holds for one service"
-    assert not db.asked(address(second.number)), "an internal network has no way out"
+    assert not web.looked_up("db"), "db is in another network"
+    assert not web.asked(db.address), "db is in another network"
+    assert not web.looked_up("caller"), "an alias applies to one network"
+    assert not db.looked_up("backend"), "a link applies to one service"
+    assert not db.asked(address(second.number)), "an internal network has no external access"
 
 
 def test_a_proxy_reaches_the_applications_that_share_its_network_and_no_other(hosts: Cluster) -> None:
@@ -129,11 +131,13 @@ def test_a_proxy_reaches_the_applications_that_share_its_network_and_no_other(ho
     assert not proxy.asked(bank.address)
     assert not any(in_parallel(bank.asked, (proxy.address, Inside(second, "shop/1").address)))
 
-    assert first.agent.run("network", "rm", "edge").exit_code, "it is in use"
+    assert first.agent.run("network", "rm", "edge").exit_code, "the network is in use"
     assert listed() == ["edge"]
     in_parallel(lambda name: first.agent.gary("remove", name), sharing)
-    hosts.eventually(lambda: not first.agent.run("network", "rm", "edge").exit_code, DEPLOY_TIMEOUT_S, "it is removed")
-    hosts.eventually(lambda: not listed(), DEPLOY_TIMEOUT_S, "it is listed no more")
+    hosts.eventually(
+        lambda: not first.agent.run("network", "rm", "edge").exit_code, DEPLOY_TIMEOUT_S, "edge is removed"
+    )
+    hosts.eventually(lambda: not listed(), DEPLOY_TIMEOUT_S, "the network is no longer listed")
     hosts.eventually(lambda: "gary-" not in third.machine.run(["ip", "link"]), DEPLOY_TIMEOUT_S, "its bridge is gone")
 
 
@@ -144,34 +148,36 @@ def test_each_member_answers_at_an_ingress_port_also_after_the_host_of_the_repli
     hosts.deploy(members[0], {"name": "shop", "services": {"web": web}})
 
     def answer_of_all() -> str:
-        answers = set(in_parallel(lambda member: heard(visitor, address(member.number), 8080), members))
+        answers = set(in_parallel(lambda member: response_to(visitor, address(member.number), 8080), members))
         return answers.pop() if len(answers) == 1 else ""
 
-    before = hosts.eventually(answer_of_all, DEPLOY_TIMEOUT_S, "each member leads to the replica")
+    before = hosts.eventually(answer_of_all, DEPLOY_TIMEOUT_S, "each member forwards to the replica")
     home = next(member for member in members if member.running())
     home.power_off()
     members.remove(home)
-    assert hosts.eventually(answer_of_all, DEPLOY_TIMEOUT_S, "each that is left leads to the new one") != before
+    assert hosts.eventually(answer_of_all, DEPLOY_TIMEOUT_S, "the others forward to the new replica") != before
 
 
 def test_a_host_with_a_route_to_the_range_declines_and_another_takes_the_slot(
     hosts: Cluster, request: pytest.FixtureRequest
 ) -> None:
     first, routed, third = hosts.start_agents(3)
-    request.addfinalizer(routed.power_off)  # and the route goes
+    request.addfinalizer(routed.power_off)  # which removes the route
     services = {"web": service(first, *SLEEP)}
     hosts.deploy(first, {"name": "shop", "services": services})
     web = Inside(first, "web/1")
-    routed.agent.stop()  # it looks at the routes when it starts, and then only once a minute
+    routed.agent.stop()  # the agent reads the routes at startup, and then only once a minute
     routed.machine.run(["ip", "route", "add", str(web.range), "dev", "eth0"])
     routed.agent.start()
-    hosts.eventually(lambda: hosts.sees(routed, [first, routed, third]), DEPLOY_TIMEOUT_S, "it is back")
+    hosts.eventually(lambda: hosts.sees(routed, [first, routed, third]), DEPLOY_TIMEOUT_S, "the agent is back")
 
     services["db"] = anywhere(*answering("echo db"), constraints=(f"node.hostname != {first.name}",), replicas=2)
     services["db"]["deploy"]["placement"]["max_replicas_per_node"] = 1
     hosts.deploy(first, {"name": "shop", "services": services}, "--detach")
     reason = f"address range {web.range} is already in use on this host".encode()
-    hosts.eventually(lambda: reason in routed.agent.read("/v1/deployments/shop"), DEPLOY_TIMEOUT_S, "it says why not")
+    hosts.eventually(
+        lambda: reason in routed.agent.read("/v1/deployments/shop"), DEPLOY_TIMEOUT_S, "the reason is shown"
+    )
 
     services["db"]["deploy"]["placement"]["max_replicas_per_node"] = 2
     hosts.deploy(first, {"name": "shop", "services": services}, "--detach")
@@ -211,7 +217,7 @@ def test_names_follow_a_service_to_another_host_and_outlive_the_agents(hosts: Cl
         host.agent.kill()
     hosts.always(lambda: web.asked(remembered, PATIENCE_S) == first, 3.0, "containers reach each other without agents")
     in_parallel(lambda host: host.agent.start(), everyone)
-    hosts.always(lambda: web.asked(remembered, PATIENCE_S) == first, 8.0, "they go on while the agents come back")
+    hosts.always(lambda: web.asked(remembered, PATIENCE_S) == first, 8.0, "traffic continues while the agents restart")
     reaches(hosts, web, "db", first)
 
     next(host for host in others if host.running()).power_off()
@@ -220,25 +226,25 @@ def test_names_follow_a_service_to_another_host_and_outlive_the_agents(hosts: Cl
     reaches(hosts, web, remembered, second)
 
 
-def test_an_update_keeps_the_name_and_hosts_without_the_network_run_what_they_are_given(hosts: Cluster) -> None:
+def test_an_update_keeps_the_name_and_hosts_without_private_networks_still_run_services(hosts: Cluster) -> None:
     first, second, third = everyone = hosts.start_agents(3)
     third.agent.kill()
     third.agent.start(arguments=["--network-port", "0"])
-    hosts.eventually(lambda: hosts.sees(third, everyone), DEPLOY_TIMEOUT_S, "it is back")
+    hosts.eventually(lambda: hosts.sees(third, everyone), DEPLOY_TIMEOUT_S, "the agent is back")
     for version in ("one", "two"):
         database = service(second, *answering("echo $$VERSION")) | {"environment": {"VERSION": version}}
         services = {"web": service(first, *SLEEP), "db": database, "plain": service(third, *SLEEP)}
         hosts.deploy(third, {"name": "shop", "services": services})
-        hosts.eventually_each_once(["db/1", "plain/1", "web/1"], DEPLOY_TIMEOUT_S, "all run")
+        hosts.eventually_each_once(["db/1", "plain/1", "web/1"], DEPLOY_TIMEOUT_S, "all replicas run")
         reaches(hosts, Inside(first, "web/1"), "db", version)
     assert Inside(third, "plain/1").range != Inside(first, "web/1").range
 
 
-def test_who_is_no_member_reads_nothing_between_hosts_and_gets_in_by_no_route_and_no_key_of_its_own(
+def test_a_non_member_cannot_read_traffic_or_enter_the_network_with_its_own_route_or_key(
     hosts: Cluster, request: pytest.FixtureRequest
 ) -> None:
     (first, second), outsider = hosts.start_agents(2), hosts.hosts[2]
-    request.addfinalizer(outsider.power_off)  # and its routes and its tunnel go
+    request.addfinalizer(outsider.power_off)  # which removes its routes and its tunnel
     words = {"answer": canary("answer")}
     services = {"web": service(first, *SLEEP), "db": service(second, *answering(f"echo {words['answer']}"))}
     hosts.deploy(first, {"name": "shop", "services": services})
@@ -246,8 +252,8 @@ def test_who_is_no_member_reads_nothing_between_hosts_and_gets_in_by_no_route_an
 
     with tapped(first.machine.network) as between, tapped(web.network) as within:
         reaches(hosts, web, "db", words["answer"])
-        hosts.eventually(lambda: found(words, within.received()), DEPLOY_TIMEOUT_S, "a tap finds what is in clear")
-        hosts.eventually(lambda: address(second.number) in between.senders(), DEPLOY_TIMEOUT_S, "the other one hears")
+        hosts.eventually(lambda: found(words, within.received()), DEPLOY_TIMEOUT_S, "the tap finds plain text")
+        hosts.eventually(lambda: address(second.number) in between.senders(), DEPLOY_TIMEOUT_S, "the host's tap works")
         assert found(words, between.received()) == []
 
     def in_router(*command: str) -> str:
@@ -259,27 +265,27 @@ def test_who_is_no_member_reads_nothing_between_hosts_and_gets_in_by_no_route_an
     with tapped(db.network) as wire:
         for member in (first, second):
             request.addfinalizer(partial(member.machine.run, ["iptables", "--policy", "FORWARD", "DROP"]))
-            member.machine.run(["iptables", "--policy", "FORWARD", "ACCEPT"])  # as where forwarding was on already
+            member.machine.run(["iptables", "--policy", "FORWARD", "ACCEPT"])  # as if forwarding was already on
             outsider.machine.run(["ip", "route", "add", db.address, "via", address(member.number)])
-            assert not heard(outsider, db.address, PORT), f"by way of {member}"
+            assert not response_to(outsider, db.address, PORT), f"routed through {member}"
             outsider.machine.run(["ip", "route", "delete", db.address])
 
         (key, public), theirs = key_pair(outsider), in_router("wg", "show", f"{ROUTER}0", "public-key")
         endpoint = f"{address(second.number)}:{TUNNEL_PORT}"
         bare_tunnel(outsider, f"{web.address}/{web.range.prefixlen}", key, TUNNEL_PORT, theirs, endpoint)
-        assert not heard(outsider, db.address, PORT)
+        assert not response_to(outsider, db.address, PORT)
         assert not has_session()
         assert address(outsider.number) not in wire.senders()
 
-    second.agent.kill()  # it would take this back
+    second.agent.kill()  # a running agent would undo this change
     in_router("wg", "set", f"{ROUTER}0", "peer", public, "allowed-ips", web.address)
-    hosts.eventually(lambda: heard(outsider, db.address, PORT), DEPLOY_TIMEOUT_S, "only the key has kept it out")
+    hosts.eventually(lambda: response_to(outsider, db.address, PORT), DEPLOY_TIMEOUT_S, "the key grants access")
 
 
-def test_applications_do_not_reach_each_other_and_who_is_no_member_learns_no_name_and_no_address(
+def test_applications_are_isolated_and_a_non_member_learns_no_name_or_address(
     hosts: Cluster,
 ) -> None:
-    first, second, third, outsider = hosts.start_agents(4)  # each document is held by three
+    first, second, third, outsider = hosts.start_agents(4)  # three nodes store each document
     names = {"service": canary("service")}
     inside: dict[tuple[str, str], Inside] = {}
     with tapped(outsider.machine.network) as wire, ExitStack() as taps:
@@ -306,12 +312,12 @@ def test_applications_do_not_reach_each_other_and_who_is_no_member_learns_no_nam
                 else:
                     assert not inside[asker].asked(addresses[place]), (asker, place)
 
-        def has_heard_its_own_only(place: tuple[str, str]) -> bool:
+        def is_isolated(place: tuple[str, str]) -> bool:
             senders = {asker for asker in inside if asker != place and addresses[asker] in wires[place].senders()}
             return {name for name, _ in senders} == {place[0]}
 
         in_parallel(try_all, inside)
-        hosts.eventually(lambda: all(map(has_heard_its_own_only, inside)), DEPLOY_TIMEOUT_S, "no packet has strayed")
+        hosts.eventually(lambda: all(map(is_isolated, inside)), DEPLOY_TIMEOUT_S, "no packet has leaked")
 
         words = names | {"".join(place): address for place, address in addresses.items()}
         assert found(words, memory(second.agent.pid)) == sorted(words)
@@ -319,4 +325,4 @@ def test_applications_do_not_reach_each_other_and_who_is_no_member_learns_no_nam
         assert found(words, files(outsider.agent.directory)) == []
         assert found(words, words_of(outsider.agent)) == []
         assert found(words, wire.received()) == []
-        assert outsider.machine.run(["ip", "netns", "list"]) == "", "it has no part in any network"
+        assert outsider.machine.run(["ip", "netns", "list"]) == "", "the non-member has no router namespace"

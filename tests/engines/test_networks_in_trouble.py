@@ -1,4 +1,4 @@
-"""Private networks while hosts, engines and agents come and go: who is left goes on reaching who is left."""
+"""Tests that private networks keep connecting the remaining containers while hosts, engines and agents fail."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ exec postgres -D /tmp/db -c listen_addresses='*' -c unix_socket_directories=/tmp
 """
 
 
-def test_a_chain_of_services_holds_while_the_middle_one_loses_its_host_and_is_cut_off(hosts: Cluster) -> None:
-    """It prints how many requests failed, which ``pytest -rP`` shows. That depends on how busy the machine is."""
+def test_a_chain_of_services_recovers_when_the_middle_one_loses_its_host_or_is_cut_off(hosts: Cluster) -> None:
+    """Prints the number of failed requests, which depends on the machine's load. ``pytest -rP`` shows it."""
     everyone = hosts.start_agents(5)
     web, db, *others = everyone
     elsewhere = tuple(f"node.hostname != {host.name}" for host in (web, db))
@@ -54,20 +54,20 @@ def test_a_chain_of_services_holds_while_the_middle_one_loses_its_host_and_is_cu
 
     asker = Inside(web, "web/1")
 
-    def goes_on(since: int) -> bool:
+    def is_served(since: int) -> bool:
         return asker.answers(EXPECTED, since).good >= 10
 
-    hosts.eventually(lambda: goes_on(0), DEPLOY_TIMEOUT_S, "web reaches db through api")
+    hosts.eventually(lambda: is_served(0), DEPLOY_TIMEOUT_S, "web reaches db through api")
 
     def recovers(what: str, happen: Callable[[], None], left: Sequence[Host]) -> None:
         begin = asker.asked_so_far()
-        hosts.eventually(lambda: goes_on(begin), DEPLOY_TIMEOUT_S, "requests flow")
+        hosts.eventually(lambda: is_served(begin), DEPLOY_TIMEOUT_S, "requests flow")
         happen()
         hosts.eventually_each_once(["api/1"], DEPLOY_TIMEOUT_S, f"{what}: api runs once", on=left)
         since = asker.asked_so_far()
-        hosts.eventually(lambda: goes_on(since), DEPLOY_TIMEOUT_S, f"{what}: web reaches db through it")
-        noted = asker.answers(EXPECTED, begin)
-        print(f"{what}: {noted.failed} of {noted.failed + noted.good} failed, no answer for {noted.outage_s:.1f} s")
+        hosts.eventually(lambda: is_served(since), DEPLOY_TIMEOUT_S, f"{what}: web reaches db through it")
+        log = asker.answers(EXPECTED, begin)
+        print(f"{what}: {log.failed} of {log.failed + log.good} failed, no answer for {log.outage_s:.1f} s")
 
     killed = home(others)
     others.remove(killed)
@@ -77,10 +77,10 @@ def test_a_chain_of_services_holds_while_the_middle_one_loses_its_host_and_is_cu
     recovers("partition healed", hosts.unite, others)
 
 
-def test_connections_outlive_agents_and_names_come_back_with_engines_and_after_a_flushed_firewall(
+def test_connections_outlive_agents_and_dns_recovers_from_engine_restarts_and_a_flushed_firewall(
     hosts: Cluster,
 ) -> None:
-    """With PostgreSQL, and a program that opens its connections by name and ends when one of them breaks."""
+    """Uses PostgreSQL and pgbench, which connects by name and exits if one of its connections breaks."""
     client, database, third = everyone = hosts.start_agents(3)
     archive = image_archive(*postgresql())
     in_parallel(lambda host: host.engine.import_image(archive, POSTGRESQL), everyone)
@@ -91,57 +91,57 @@ def test_connections_outlive_agents_and_names_come_back_with_engines_and_after_a
     }
     hosts.deploy(client, {"name": "shop", "services": services})
 
-    def told(container: Inside, question: str, server: str = "db") -> str:
-        line = f'timeout 10 psql -h {server} -U nobody -Atc "{question}" postgres 2>/dev/null || true'
+    def query(container: Inside, sql: str, server: str = "db") -> str:
+        line = f'timeout 10 psql -h {server} -U nobody -Atc "{sql}" postgres 2>/dev/null || true'
         return container.run("sh", "-c", line).strip()
 
     def is_answered(container: Inside) -> bool:
-        return told(container, "select 6 * 7") == "42"
+        return query(container, "select 6 * 7") == "42"
 
     asker, other = Inside(client, "client/1"), Inside(third, "third/1")
 
     hosts.eventually(lambda: is_answered(asker), DEPLOY_TIMEOUT_S, "the client reaches db")
-    hosts.eventually(lambda: is_answered(other), DEPLOY_TIMEOUT_S, "the third one, too")
+    hosts.eventually(lambda: is_answered(other), DEPLOY_TIMEOUT_S, "the third container reaches db")
     third.machine.run(["ip", "netns", "exec", ROUTER, "nft", "flush", "ruleset"])
     for host in (client, database):
         host.machine.run(["iptables", "-F"])
         host.machine.run(["nft", "flush", "ruleset"])
-    hosts.eventually(lambda: is_answered(asker), DEPLOY_TIMEOUT_S, "the hosts' own firewalls have no part in it")
+    hosts.eventually(lambda: is_answered(asker), DEPLOY_TIMEOUT_S, "db is reachable without host firewall rules")
 
-    def noted(question: str) -> str:
+    def query_locally(sql: str) -> str:
         server = Inside(database, "db/1")
-        return hosts.eventually(lambda: told(server, question, "/tmp"), DEPLOY_TIMEOUT_S, "db answers at home")
+        return hosts.eventually(lambda: query(server, sql, "/tmp"), DEPLOY_TIMEOUT_S, "db responds locally")
 
     def works(why: str) -> None:
-        before = int(noted(DONE))
-        hosts.eventually(lambda: int(noted(DONE)) > before + 100, DEPLOY_TIMEOUT_S, why)
+        before = int(query_locally(DONE))
+        hosts.eventually(lambda: int(query_locally(DONE)) > before + 100, DEPLOY_TIMEOUT_S, why)
 
     pgbench = "pgbench --host=db --username=nobody postgres"
     asker.run("sh", "-c", f"{pgbench} --initialize --init-steps=tGp")
     asker.run("sh", "-c", f"{pgbench} --client=4 --rate=100 --time=900 >/dev/null 2>&1 &")
     works("connections are open")
-    connections = noted(OPEN).split()
+    connections = query_locally(OPEN).split()
     assert len(connections) == 4
     for host in everyone:
         host.agent.kill()
-    works("they are used while nobody looks after the network")
+    works("the connections work while the agents are down")
     in_parallel(lambda host: host.agent.start(), everyone)
     for container in (asker, Inside(database, "db/1")):
         hosts.eventually(partial(is_answered, container), DEPLOY_TIMEOUT_S, "the new agent has taken the network over")
-    works("they are used afterwards")
-    assert noted(OPEN).split() == connections
+    works("the connections work after the agents restart")
+    assert query_locally(OPEN).split() == connections
 
     def restart(host: Host) -> None:
         host.engine.stop()
         host.engine.start()
 
     in_parallel(restart, (client, database))
-    hosts.eventually(lambda: is_answered(asker), DEPLOY_TIMEOUT_S, "names are known after the engines' start")
+    hosts.eventually(lambda: is_answered(asker), DEPLOY_TIMEOUT_S, "DNS works after the engines restart")
     hosts.eventually(lambda: is_answered(other), REPAIR_TIMEOUT_S, "the router's firewall is repaired")
 
 
 @pytest.mark.soak
-def test_twenty_replicas_that_end_on_one_host_are_all_reached_by_name(hosts: Cluster) -> None:
+def test_twenty_replicas_that_fail_over_to_one_host_are_all_reached_by_name(hosts: Cluster) -> None:
     last, *others = hosts.start_agents(3)
     services = {"client": service(last, *SLEEP), "web": anywhere(*answering("hostname"), replicas=20)}
     hosts.deploy(last, {"name": "shop", "services": services})
@@ -157,6 +157,6 @@ def test_twenty_replicas_that_end_on_one_host_are_all_reached_by_name(hosts: Clu
     hosts.eventually(
         lambda: len(client.looked_up("tasks.web")) == 20,
         DEPLOY_TIMEOUT_S,
-        "they have a name together",
+        "tasks.web resolves to all replicas",
     )
     hosts.eventually(lambda: client.asked("web"), DEPLOY_TIMEOUT_S, "the service answers")

@@ -1,4 +1,4 @@
-"""No value of a secret, config or file is seen anywhere but in its containers and on the hosts of members."""
+"""Tests that the value of a secret, config or file appears only in its containers and on the members' hosts."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.engines.engines import IMAGE, request
 from tests.engines.hosts import TAKE_OVER_TIMEOUT_S, Cluster, Host, in_parallel
 from tests.engines.planted import EXTERNAL, PLACES, SECRETS, piped, plant, read_inside
 
-LOOKING = {
+READ_ONLY = {
     "deploy {file} --dry-run": 0,
     "status shop": 0,
     "ps": 0,
@@ -37,7 +37,7 @@ LOOKING = {
     "secret ls": 0,
     f"secret rm {EXTERNAL}": 5,
 }
-"""With their exit codes. These are given with ``--json``, too."""
+"""Commands that change nothing, with their exit codes. Each also runs with ``--json``."""
 OTHERS = {
     f"status {PREFIX}{EXTERNAL}": 0,
     "complete -- secret rm s": 0,
@@ -53,12 +53,13 @@ OTHERS = {
     "join --token none": 2,
     "release shop/web/9": 4,
 }
-IN_TURN = ("deploy {file} --json", "grant shop {key}", "restart shop", "scale shop web=1")
-AT_LAST = ("remove shop", "rotate --yes")
-APART = ("agent", "doctor", "leave", "secret set")
-"""The test gives these by itself."""
+SEQUENTIAL = ("deploy {file} --json", "grant shop {key}", "restart shop", "scale shop web=1")
+FINAL = ("remove shop", "rotate --yes")
+SEPARATE = ("agent", "doctor", "leave", "secret set")
+"""The test runs each of these in a separate step."""
 WITHOUT_CLUSTER = ("completion", "demo", "simulate")
-"""These ask no agent of a user's cluster. ``tests/simulations/test_projects.py`` searches traces and pages."""
+"""These contact no agent of a user's cluster. ``tests/simulations/test_projects.py`` searches their traces and pages.
+"""
 
 
 def names_in(group: Any) -> Iterator[str]:
@@ -67,12 +68,14 @@ def names_in(group: Any) -> Iterator[str]:
 
 
 def test_every_command_is_searched_for_values() -> None:
-    given = (*LOOKING, *OTHERS, *IN_TURN, *AT_LAST, *APART, *WITHOUT_CLUSTER)
-    assert [name for name in names_in(get_command(app)) if not any(f"{x} ".startswith(f"{name} ") for x in given)] == []
+    covered = (*READ_ONLY, *OTHERS, *SEQUENTIAL, *FINAL, *SEPARATE, *WITHOUT_CLUSTER)
+    assert [
+        name for name in names_in(get_command(app)) if not any(f"{x} ".startswith(f"{name} ") for x in covered)
+    ] == []
 
 
-def of_routes(host: Host, word: str) -> Iterator[tuple[str, bytes]]:
-    """Every route is asked. The commands have changed things through them, so here they only plan, or refuse."""
+def route_responses(host: Host, word: str) -> Iterator[tuple[str, bytes]]:
+    """Call every API route. The CLI commands cover real changes, so these requests are dry runs or are rejected."""
     secret = File(FileKind.SECRET, "small", "/small", payload=Payload.of(word.encode()))
     spec = to_json(Spec("shop", (Service("web", image=IMAGE, command=SLEEP, files=(secret,)),)))
     plan = json.dumps({"spec": spec, "dry_run": True, "replace": True})
@@ -87,15 +90,15 @@ def of_routes(host: Host, word: str) -> Iterator[tuple[str, bytes]]:
             yield f"{route.method} {path} {how}", answer
 
 
-def of_host(host: Host, since_s: float) -> Iterator[tuple[str, bytes]]:
+def host_data(host: Host, since_s: float) -> Iterator[tuple[str, bytes]]:
     engine = host.engine
-    inspected = [engine.ask("GET", f"/containers/{one.id}/json") for one in engine.containers(running=False)]
+    inspected = [engine.ask("GET", f"/containers/{each.id}/json") for each in engine.containers(running=False)]
     yield "inspection", json.dumps(inspected).encode()
     yield "engine's events", request(engine.socket, "GET", f"/events?since={since_s:.0f}&until={int(time.time())}")[1]
     yield "events", host.agent.read("/v1/events")
     yield "metrics", host.agent.read("/metrics")
-    for process in (one for one in engine.proc.iterdir() if one.name.isdigit()):
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # It has ended.
+    for process in (each for each in engine.proc.iterdir() if each.name.isdigit()):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The process has exited.
             yield f"process {process.name}", (process / "cmdline").read_bytes() + (process / "environ").read_bytes()
     yield "engine's disk", b"\n".join(written_since(engine.log.parent, since_s))
 
@@ -103,13 +106,13 @@ def of_host(host: Host, since_s: float) -> Iterator[tuple[str, bytes]]:
 def written_since(directory: Path, since_s: float) -> Iterator[bytes]:
     for parent, _, names in os.walk(directory):
         for path in (Path(parent, name) for name in names):
-            with contextlib.suppress(FileNotFoundError):  # It has gone with its container.
+            with contextlib.suppress(FileNotFoundError):  # The file was removed with its container.
                 if not path.is_symlink() and path.is_file() and path.stat().st_ctime >= since_s:
                     yield path.read_bytes()
 
 
 def with_digests(words: Mapping[str, str]) -> dict[str, str]:
-    """A short secret can be guessed from its hash."""
+    """Add the secrets' hashes to the canaries, because a short secret can be guessed from its hash."""
     secret = {where: word for where, word in words.items() if where.endswith(SECRETS)}
     return {**words, **{f"hash of {where}": hashlib.sha256(w.encode()).hexdigest()[:12] for where, w in secret.items()}}
 
@@ -120,43 +123,45 @@ def test_no_value_is_seen_in_any_command_route_log_event_metric_process_or_engin
     old, new = ({where: canary(where) for where in PLACES} for _ in range(2))
     shown = {"environment": canary("environment")}
     file = application(2, environment={"SHOWN": shown["environment"]}, per_node_max=1)
-    said: dict[str, bytes] = {}
+    outputs: dict[str, bytes] = {}
     with hosts.own_directories() as project:
-        desk, other = hosts.start_agents(2)
+        deployer, other = hosts.start_agents(2)
 
-        def give(line: str, *exit_codes: int, **names: str | Path) -> str:
-            done = desk.agent.run(*line.format(file=project / "compose.yaml", **names).split())
+        def run_cli(line: str, *exit_codes: int, **names: str | Path) -> str:
+            done = deployer.agent.run(*line.format(file=project / "compose.yaml", **names).split())
             assert done.exit_code in (exit_codes or (0,)), (line, done)
-            said[line] = (done.output + done.talk).encode()
+            outputs[line] = (done.output + done.talk).encode()
             return done.output
 
-        said["secret set"] = piped(desk, old["external"], "secret", "set", EXTERNAL)
-        plant(file, desk.machine.outside(project), old)
-        give("deploy {file}")
+        outputs["secret set"] = piped(deployer, old["external"], "secret", "set", EXTERNAL)
+        plant(file, deployer.machine.outside(project), old)
+        run_cli("deploy {file}")
         assert found(old, read_inside(other)) == sorted(PLACES)
 
-        plant(file, desk.machine.outside(project), new)
-        lines = LOOKING | {f"{line} --json": code for line, code in LOOKING.items()} | OTHERS
+        plant(file, deployer.machine.outside(project), new)
+        lines = READ_ONLY | {f"{line} --json": code for line, code in READ_ONLY.items()} | OTHERS
         for part in range(0, len(lines), 3):
-            in_parallel(lambda line: give(line, lines[line]), list(lines)[part : part + 3])
-        give("doctor", 0, 1)
-        said.update(of_routes(other, new["small"]))
-        said["secret set --json"] = piped(desk, new["external"], "secret", "set", EXTERNAL, "--json")
-        for line in IN_TURN:
-            give(line, key=f"{'0' * 64}:{'0' * 32}")
+            in_parallel(lambda line: run_cli(line, lines[line]), list(lines)[part : part + 3])
+        run_cli("doctor", 0, 1)
+        outputs.update(route_responses(other, new["small"]))
+        outputs["secret set --json"] = piped(deployer, new["external"], "secret", "set", EXTERNAL, "--json")
+        for line in SEQUENTIAL:
+            run_cli(line, key=f"{'0' * 64}:{'0' * 32}")
         hosts.eventually(
-            lambda: sum(len(host.engine.containers(running=False)) for host in (desk, other)) == 1,
+            lambda: sum(len(host.engine.containers(running=False)) for host in (deployer, other)) == 1,
             TAKE_OVER_TIMEOUT_S,
             "one replica is left",
         )
-        (runner,) = (host for host in (desk, other) if host.running())
+        (runner,) = (host for host in (deployer, other) if host.running())
         assert found(new, read_inside(runner)) == sorted(PLACES)
-        said.update({f"{where} of {host}": data for host in (desk, other) for where, data in of_host(host, since_s)})
-        for line in (*AT_LAST, "leave"):
-            give(line)
-        said.update({f"log of {host}": host.agent.log.read_bytes() for host in (desk, other)})
+        outputs.update(
+            {f"{where} of {host}": data for host in (deployer, other) for where, data in host_data(host, since_s)}
+        )
+        for line in (*FINAL, "leave"):
+            run_cli(line)
+        outputs.update({f"log of {host}": host.agent.log.read_bytes() for host in (deployer, other)})
 
-    control = " ".join(where for where, data in said.items() if found(shown, data))
+    control = " ".join(where for where, data in outputs.items() if found(shown, data))
     assert all(where in control for where in ("inspection", "engine's disk", "process")), "the search finds a variable"
     words = with_digests(new | {f"old {where}": word for where, word in old.items()})
-    assert {where: seen for where, data in said.items() if (seen := found(words, data))} == {}
+    assert {where: seen for where, data in outputs.items() if (seen := found(words, data))} == {}

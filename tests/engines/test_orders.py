@@ -72,13 +72,13 @@ def test_the_application_is_built_updated_and_rolled_back_and_survives_each_host
         return first.agent.run("deploy", "-f", str(orders.file), "-f", str(directory / "more.yaml"))
 
     def assert_doctor_passes() -> None:
-        def complaints(host: Host) -> list[object]:
+        def problems(host: Host) -> list[object]:
             findings = host.agent.run("doctor", "--json").json()["findings"]
             return [finding for finding in findings if finding["verdict"] != "ok"]
 
-        # A tunnel to a host that has just come back takes some seconds.
+        # The tunnel to a host that has just returned takes a few seconds to come up.
         deadline = time.monotonic() + PATIENCE_S / 4
-        while any(found := in_parallel(complaints, orders.hosts)):
+        while any(found := in_parallel(problems, orders.hosts)):
             assert time.monotonic() < deadline, found
 
     built = deploy(program)

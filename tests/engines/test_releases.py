@@ -1,4 +1,4 @@
-"""A former version is installed once, however many tests want it, and never half."""
+"""Tests that a past release is installed only once, and never partially."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ import pytest
 from tests.engines.releases import ReleaseError, former_python, once
 
 
-def test_a_directory_that_several_want_at_once_is_filled_once(tmp_path: Path) -> None:
+def test_a_directory_that_is_requested_concurrently_is_filled_once(tmp_path: Path) -> None:
     filled = []
     second = threading.Barrier(2)
 
     def fill() -> None:
         filled.append("")
         with pytest.raises(threading.BrokenBarrierError):
-            second.wait(timeout=0.2)  # for another one who fills it, too
+            second.wait(timeout=0.2)  # a concurrent fill would pass the barrier
 
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(lambda _: once(tmp_path / "release", fill), range(2)))
@@ -26,7 +26,7 @@ def test_a_directory_that_several_want_at_once_is_filled_once(tmp_path: Path) ->
     assert len(filled) == 1
 
 
-def test_a_directory_that_was_left_half_filled_is_filled_anew(tmp_path: Path) -> None:
+def test_a_partially_filled_directory_is_filled_again(tmp_path: Path) -> None:
     directory = tmp_path / "release"
 
     def fail() -> None:
@@ -41,7 +41,7 @@ def test_a_directory_that_was_left_half_filled_is_filled_anew(tmp_path: Path) ->
     assert (directory / "whole").exists()
 
 
-def test_a_python_that_former_versions_do_not_run_on_is_passed_over(tmp_path: Path) -> None:
+def test_a_python_that_past_releases_do_not_support_is_skipped(tmp_path: Path) -> None:
     missing, unfit, fit = (tmp_path / name for name in ("missing", "unfit", "fit"))
     unfit.symlink_to("/bin/false")
     fit.symlink_to("/bin/true")

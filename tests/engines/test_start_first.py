@@ -1,4 +1,4 @@
-"""A single replica is updated under load, and then gets a version that is never healthy."""
+"""Updates a single replica under load with ``order: start-first``, then deploys a version that never gets healthy."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ pytestmark = pytest.mark.engine
 
 
 def asking_patiently(target: str) -> tuple[str, ...]:
-    """A client that notes a line for each request. An answer that is slow is not lost."""
+    """Return the command of a client that logs one line per request, with a timeout long enough for slow responses."""
     ask = f"echo $$(nc -w {PATIENCE_S} {target} </dev/null 2>&1); usleep 10000"
     return "sh", "-c", f"while :; do {ask}; done >/tmp/answers"
 
 
-def test_no_request_by_name_or_ingress_is_lost_to_an_update_nor_to_one_that_goes_back(hosts: Cluster) -> None:
+def test_no_request_by_name_or_ingress_is_lost_during_an_update_or_a_rollback(hosts: Cluster) -> None:
     first, second = hosts.start_agents(2)
     clients = Inside(first, "caller/1"), Inside(second, "visitor/1")
 
@@ -35,18 +35,20 @@ def test_no_request_by_name_or_ingress_is_lost_to_an_update_nor_to_one_that_goes
         visitor = service(second, *asking_patiently(f"{address(first.number)} 8080")) | {"network_mode": "host"}
         hosts.deploy(first, {"name": "shop", "services": {"web": web, "caller": caller, "visitor": visitor}})
 
-    def heard(client: Inside) -> list[str]:
+    def responses(client: Inside) -> list[str]:
         return client.run("cat", "/tmp/answers").splitlines()
 
     deploy(*answering("echo one"))
-    hosts.eventually(lambda: all(heard(one)[-1:] == ["one"] for one in clients), DEPLOY_TIMEOUT_S, "both are answered")
-    before = [len(heard(client)) - 1 for client in clients]
+    hosts.eventually(
+        lambda: all(responses(each)[-1:] == ["one"] for each in clients), DEPLOY_TIMEOUT_S, "both get a response"
+    )
+    before = [len(responses(client)) - 1 for client in clients]
     deploy(*answering("echo two"))
     with pytest.raises(GaryCommandError, match="web rolled back: web/1: the health check failed"):
         deploy(*SLEEP, retries=1)
 
     assert sorted(container.slot for container in second.running()) == ["visitor/1", "web/1"]
     for client, since in zip(clients, before, strict=True):
-        answers = [(answer, len(list(run))) for answer, run in itertools.groupby(heard(client)[since:])]
+        answers = [(answer, len(list(run))) for answer, run in itertools.groupby(responses(client)[since:])]
         print(f"{client.slot}: {answers}")
         assert [answer for answer, _ in answers] == ["one", "two"]

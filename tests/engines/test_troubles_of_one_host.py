@@ -1,4 +1,4 @@
-"""One host's agent, engine, disk or clock fails, and nothing is lost, doubled or left to guess."""
+"""Tests that a failure of one host's agent, engine, disk or clock is reported, and loses or duplicates no replica."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ pytestmark = pytest.mark.engine
 TAKE_OVER_TIMEOUT_S = 20.0
 RECOVERY_TIMEOUT_S = 60.0
 STEADY_S = 3.0
-AWAY_S = 8.0
-"""Twice as long as it takes to replace what a dead host kept."""
+AGENT_DOWN_S = 8.0
+"""Twice as long as a dead host's failover takes."""
 HANG_SEEN_TIMEOUT_S = 75.0
-"""An engine is looked at every 30 s, and may take as long to answer."""
+"""The agent polls the engine every 30 s, and waits as long for a response."""
 SMALL_DISK = "4m"
 
 
@@ -33,33 +33,33 @@ def test_06_agents_and_engines_that_stop_and_start_leave_all_other_containers_as
     everyone[0].agent.kill()
     everyone[0].agent.start()
     hosts.eventually(lambda: hosts.sees(everyone[0], everyone), TAKE_OVER_TIMEOUT_S, "the first host is back")
-    # what others took on meanwhile, if anything, they give back: the one who promised first still keeps it
+    # If other nodes took over any slots meanwhile, they withdraw, because the earliest promise wins.
     hosts.eventually(lambda: hosts.placed() == before, TAKE_OVER_TIMEOUT_S, "the same containers run, never restarted")
 
     host.agent.kill()
-    hosts.eventually(lambda: hosts.sees(everyone[0], others), TAKE_OVER_TIMEOUT_S, "the others hold it dead")
-    hosts.always(lambda: hosts.placed() == before, AWAY_S, "nothing is replaced, since its host is up")
+    hosts.eventually(lambda: hosts.sees(everyone[0], others), TAKE_OVER_TIMEOUT_S, "the others report the node as dead")
+    hosts.always(lambda: hosts.placed() == before, AGENT_DOWN_S, "nothing is replaced, since its host is up")
     host.agent.start()
-    hosts.eventually(lambda: whole(host), TAKE_OVER_TIMEOUT_S, "it is whole")
+    hosts.eventually(lambda: is_converged(host), TAKE_OVER_TIMEOUT_S, "the deployment has converged")
     hosts.always(lambda: hosts.placed() == before, STEADY_S, "the same containers run, never restarted")
 
     untouched = set(hosts.placed(others))
     host.engine.stop()
-    hosts.eventually(lambda: "engine" in kinds(host), TAKE_OVER_TIMEOUT_S, "an event says that the engine is away")
+    hosts.eventually(lambda: "engine" in kinds(host), TAKE_OVER_TIMEOUT_S, "an event reports the engine outage")
     hosts.eventually(
         lambda: hosts.each_once(slots(10), others) or is_explained(everyone[0]),
         TAKE_OVER_TIMEOUT_S,
-        "its slots run elsewhere, or status says why they do not run",
+        "the host's slots run elsewhere, or the status shows why they do not",
     )
     host.engine.start()
     hosts.eventually_each_once(slots(10), RECOVERY_TIMEOUT_S, "10 run, each once")
-    hosts.eventually(lambda: whole(everyone[0]), RECOVERY_TIMEOUT_S, "it is whole")
+    hosts.eventually(lambda: is_converged(everyone[0]), RECOVERY_TIMEOUT_S, "the deployment has converged")
     hosts.stays_each_once(slots(10), STEADY_S)
     assert host.agent.runs
-    assert untouched <= set(hosts.placed(others)), "nobody else's containers were touched"
+    assert untouched <= set(hosts.placed(others)), "the other hosts' containers were not restarted"
 
 
-def test_06_an_agent_that_lost_its_disk_leaves_no_container_doubled_or_orphaned(hosts: Cluster) -> None:
+def test_06_an_agent_that_lost_its_state_leaves_no_duplicate_or_orphaned_container(hosts: Cluster) -> None:
     everyone = hosts.start_agents(5)
     hosts.deploy(everyone[0], application(10))
     host = everyone[2]
@@ -69,38 +69,38 @@ def test_06_an_agent_that_lost_its_disk_leaves_no_container_doubled_or_orphaned(
     host.agent.start()
     host.agent.gary("join", "--token", everyone[0].agent.invite())
 
-    # Each runs once at first, too: the former node's containers run on until others have taken over.
-    hosts.eventually(lambda: whole(everyone[0]), RECOVERY_TIMEOUT_S, "it is whole")
+    # Wait for convergence first: the old node's containers keep running until other nodes have taken over.
+    hosts.eventually(lambda: is_converged(everyone[0]), RECOVERY_TIMEOUT_S, "the deployment has converged")
     hosts.eventually_each_once(slots(10), RECOVERY_TIMEOUT_S, "10 run, each once")
     hosts.stays_each_once(slots(10), STEADY_S)
-    said = {slot["slot"]: slot["node_name"] for slot in everyone[0].agent.ask("/v1/deployments/shop")["slots"]}
-    assert said == {slot: name for name, kept in hosts.running().items() for slot in kept}
+    reported = {slot["slot"]: slot["node_name"] for slot in everyone[0].agent.ask("/v1/deployments/shop")["slots"]}
+    assert reported == {slot: name for name, running in hosts.running().items() for slot in running}
     everyone[1].agent.gary("remove", "shop")
-    hosts.eventually(lambda: hosts.count() == 0, TAKE_OVER_TIMEOUT_S, "somebody feels responsible for every container")
+    hosts.eventually(lambda: hosts.count() == 0, TAKE_OVER_TIMEOUT_S, "every container is removed")
 
 
-def test_an_engine_that_hangs_costs_no_second_copy_until_its_program_ends(hosts: Cluster) -> None:
+def test_a_replica_on_a_hanging_engine_fails_over_only_when_its_process_exits(hosts: Cluster) -> None:
     everyone = hosts.start_agents(3)
     hosts.deploy(everyone[0], application(1))
-    ((keeper, running),) = [(host, container) for host in everyone for container in host.running()]
-    others = [host for host in everyone if host is not keeper]
-    pid = keeper.engine.ask("GET", f"/containers/{running.id}/json")["State"]["Pid"]
+    ((runner, running),) = [(host, container) for host in everyone for container in host.running()]
+    others = [host for host in everyone if host is not runner]
+    pid = runner.engine.ask("GET", f"/containers/{running.id}/json")["State"]["Pid"]
 
-    keeper.engine.hang()
+    runner.engine.hang()
     hosts.eventually(
-        lambda: "is still running" in slot(others[0])["reason"], HANG_SEEN_TIMEOUT_S, "status says what is wrong"
+        lambda: "is still running" in slot(others[0])["reason"], HANG_SEEN_TIMEOUT_S, "the status shows the cause"
     )
     assert slot(others[0])["state"] == "healthy"
-    hosts.always(lambda: hosts.count(others) == 0, ENGINE_FAILOVER_S + STEADY_S, "nobody else starts it")
-    keeper.machine.run(["kill", "-KILL", str(pid)])
-    hosts.eventually_each_once(slots(1), TAKE_OVER_TIMEOUT_S, "another host replaces it", on=others)
+    hosts.always(lambda: hosts.count(others) == 0, ENGINE_FAILOVER_S + STEADY_S, "no other host starts the replica")
+    runner.machine.run(["kill", "-KILL", str(pid)])
+    hosts.eventually_each_once(slots(1), TAKE_OVER_TIMEOUT_S, "another host takes over", on=others)
 
-    keeper.engine.go_on()
-    hosts.eventually(lambda: whole(keeper), RECOVERY_TIMEOUT_S, "it is whole")
+    runner.engine.go_on()
+    hosts.eventually(lambda: is_converged(runner), RECOVERY_TIMEOUT_S, "the deployment has converged")
     hosts.stays_each_once(slots(1), STEADY_S)
 
 
-def test_an_agent_that_starts_on_a_full_disk_runs_what_it_promised_and_rejoins_with_room(hosts: Cluster) -> None:
+def test_an_agent_that_starts_on_a_full_disk_runs_its_replicas_and_rejoins_once_there_is_space(hosts: Cluster) -> None:
     host = hosts.hosts[1]
     with host.small_disk(SMALL_DISK):
         other, _ = everyone = hosts.start_agents(2)
@@ -112,19 +112,19 @@ def test_an_agent_that_starts_on_a_full_disk_runs_what_it_promised_and_rejoins_w
         fill(ballast)
 
         host.agent.start()
-        hosts.eventually_each_once(promised, RECOVERY_TIMEOUT_S, "it starts what is missing", on=[host])
-        hosts.eventually(lambda: hosts.sees(other, [other]), RECOVERY_TIMEOUT_S, "its peer hears nothing of it")
+        hosts.eventually_each_once(promised, RECOVERY_TIMEOUT_S, "the missing container is started", on=[host])
+        hosts.eventually(lambda: hosts.sees(other, [other]), RECOVERY_TIMEOUT_S, "the agent does not contact its peer")
         assert "no space left" in str(host.agent.run("scale", "shop", "web=9"))
         assert "no space left" in str(host.agent.run("status", "shop"))
         assert "no space left" in str(host.agent.ask("/v1/doctor"))
 
         ballast.unlink()
-        hosts.eventually(lambda: hosts.sees(other, everyone), RECOVERY_TIMEOUT_S, "it is back")
-        hosts.eventually(lambda: whole(host), RECOVERY_TIMEOUT_S, "it is whole")
+        hosts.eventually(lambda: hosts.sees(other, everyone), RECOVERY_TIMEOUT_S, "the node has rejoined")
+        hosts.eventually(lambda: is_converged(host), RECOVERY_TIMEOUT_S, "the deployment has converged")
         hosts.eventually_each_once(slots(4), RECOVERY_TIMEOUT_S, "4 run, each once")
 
 
-def test_13_a_full_disk_stops_what_needs_writing_and_nothing_else(hosts: Cluster) -> None:
+def test_13_a_full_disk_blocks_only_operations_that_need_to_write(hosts: Cluster) -> None:
     host = hosts.hosts[2]
     with host.small_disk(SMALL_DISK):
         everyone = hosts.start_agents(3)
@@ -134,19 +134,19 @@ def test_13_a_full_disk_stops_what_needs_writing_and_nothing_else(hosts: Cluster
         fill(ballast)
 
         everyone[0].agent.run("scale", "shop", "web=9", timeout_s=90)
-        hosts.eventually(lambda: "storage" in kinds(host), TAKE_OVER_TIMEOUT_S, "an event says that the disk is full")
+        hosts.eventually(lambda: "storage" in kinds(host), TAKE_OVER_TIMEOUT_S, "an event reports the full disk")
         assert host.agent.runs
-        assert hosts.sees(everyone[0], everyone), "a full disk is no death"
-        assert before <= set(hosts.placed()), "what ran goes on"
+        assert hosts.sees(everyone[0], everyone), "a node with a full disk stays alive"
+        assert before <= set(hosts.placed()), "the existing containers keep running"
 
         ballast.unlink()
         hosts.eventually_each_once(slots(9), RECOVERY_TIMEOUT_S, "9 run, each once")
-        hosts.eventually(lambda: whole(host), RECOVERY_TIMEOUT_S, "it is whole")
-        assert before <= set(hosts.placed()), "what ran was not touched"
+        hosts.eventually(lambda: is_converged(host), RECOVERY_TIMEOUT_S, "the deployment has converged")
+        assert before <= set(hosts.placed()), "the existing containers were not restarted"
 
 
 @pytest.mark.soak
-def test_13_a_clock_that_is_an_hour_ahead_wins_no_argument_for_ever(hosts: Cluster) -> None:
+def test_13_a_clock_that_is_an_hour_ahead_does_not_override_later_changes(hosts: Cluster) -> None:
     require_other_clocks()
     everyone = hosts.start_agents(5, clocks_ahead_s={3: 3600.0})
     ahead = everyone[2]
@@ -155,9 +155,9 @@ def test_13_a_clock_that_is_an_hour_ahead_wins_no_argument_for_ever(hosts: Clust
 
     ahead.agent.gary("scale", "shop", "web=15")
     assert hosts.each_once(slots(15)), hosts.report()
-    assert "clock" in kinds(everyone[0]), "the others say that a clock is wrong"
+    assert "clock" in kinds(everyone[0]), "the other nodes report the clock skew"
     everyone[0].agent.gary("scale", "shop", "web=12")
-    assert hosts.each_once(slots(12)), "what was said last holds, though it was said by the slower clock"
+    assert hosts.each_once(slots(12)), "the latest change wins, although it came from the slower clock"
     assert before <= set(hosts.placed())
 
     left = [host for host in everyone if host.number != 4]
@@ -165,7 +165,7 @@ def test_13_a_clock_that_is_an_hour_ahead_wins_no_argument_for_ever(hosts: Clust
     hosts.eventually_each_once(slots(12), TAKE_OVER_TIMEOUT_S, "all 12 run without the dead host", on=left)
     events = ahead.agent.gary_lines("events")
     offset_s = {event["node_name"]: event["at"] for event in events}[ahead.name] - newest(events, everyone[0].name)
-    assert offset_s > 3000, "its clock is an hour ahead indeed"
+    assert offset_s > 3000, "the node's clock is really an hour ahead"
 
 
 def newest(events: list[dict[str, object]], name: str) -> float:
@@ -173,28 +173,28 @@ def newest(events: list[dict[str, object]], name: str) -> float:
 
 
 def slot(host: Host) -> dict[str, str]:
-    """What a host says of the only slot."""
-    (said,) = host.agent.ask("/v1/deployments/shop")["slots"]
-    return dict(said)
+    """Return the status that ``host`` reports for the only slot."""
+    (status,) = host.agent.ask("/v1/deployments/shop")["slots"]
+    return dict(status)
 
 
-def whole(host: Host) -> bool:
+def is_converged(host: Host) -> bool:
     return bool(host.agent.ask("/v1/deployments/shop")["state"] == "whole")
 
 
 def kinds(host: Host) -> set[str]:
-    """The kinds of events that happened on a host."""
+    """Return the kinds of the events that occurred on ``host``."""
     return {event["kind"] for event in host.agent.events() if event["node_name"] == host.name}
 
 
 def is_explained(host: Host) -> bool:
-    """Whether status names a reason for every slot that is not healthy, and there is one."""
-    troubled = [slot for slot in host.agent.ask("/v1/deployments/shop")["slots"] if slot["state"] != "healthy"]
-    return bool(troubled) and all("engine" in json.dumps(slot) for slot in troubled)
+    """Whether some slot is not healthy, and the status blames the engine for every such slot."""
+    unhealthy = [slot for slot in host.agent.ask("/v1/deployments/shop")["slots"] if slot["state"] != "healthy"]
+    return bool(unhealthy) and all("engine" in json.dumps(slot) for slot in unhealthy)
 
 
 def fill(path: Path) -> None:
-    """Write to a file until there is no room left for a byte."""
+    """Write to a file until the disk is full."""
     with path.open("wb", buffering=0) as file:
         try:
             while True:

@@ -1,4 +1,4 @@
-"""Updates go on in order, and their limit holds, while hosts are lost."""
+"""Tests that a rolling update finishes, and respects its parallelism, when a host is lost."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ RETURN_TIMEOUT_S = 60.0
 
 
 @pytest.mark.parametrize("loss", [pytest.param("dies", marks=pytest.mark.soak), "is cut off"])
-def test_11_an_update_takes_down_two_at_most_and_ends_although_a_host_is_lost(hosts: Cluster, loss: str) -> None:
+def test_11_an_update_stops_at_most_two_replicas_and_finishes_although_a_host_is_lost(
+    hosts: Cluster, loss: str
+) -> None:
     everyone = hosts.start_agents(5)
     version = {number: _version(number) for number in (1, 2)}
     hosts.deploy(everyone[0], version[1])
@@ -52,7 +54,7 @@ def test_11_an_update_takes_down_two_at_most_and_ends_although_a_host_is_lost(ho
         hosts.eventually(
             lambda: hosts.each_once(slots(REPLICAS)) and _versions(everyone) == {"VERSION=2"},
             RETURN_TIMEOUT_S,
-            "the host that missed the update follows",
+            "the host that missed the update catches up",
         )
 
 
@@ -65,7 +67,7 @@ def _version(number: int) -> dict[str, object]:
 
 
 def _versions(hosts: list[Host]) -> set[str]:
-    """The versions that really run."""
+    """Return the ``VERSION`` variables of the running containers."""
     return {
         variable
         for host in hosts

@@ -1,4 +1,4 @@
-"""What a service has written stays with its slot, whatever becomes of the slot's containers."""
+"""Tests that a slot keeps its volumes when its containers are replaced."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.engine
 REPLACED_WITHIN_S = 30.0
 
 
-def test_a_slot_has_its_anonymous_volume_after_an_update_a_failed_check_and_a_loss_of_power(hosts: Cluster) -> None:
+def test_a_slot_keeps_its_anonymous_volume_after_an_update_a_failed_check_and_a_power_loss(hosts: Cluster) -> None:
     [host] = hosts.start_agents(1)
     hosts.deploy(host, diary(version=1))
     book = directory(host, "/diary")
@@ -26,19 +26,19 @@ def test_a_slot_has_its_anonymous_volume_after_an_update_a_failed_check_and_a_lo
     assert written(book) == "1 2"
 
     (book / "sick").touch()
-    hosts.eventually(lambda: written(book) == "1 2 2", REPLACED_WITHIN_S, "the check failed, and another one writes")
+    hosts.eventually(lambda: written(book) == "1 2 2", REPLACED_WITHIN_S, "the unhealthy container is replaced")
 
     host.power_off()
     host.power_on()
     host.agent.start()
-    hosts.eventually(lambda: written(book) == "1 2 2 2", REPLACED_WITHIN_S, "it writes again where it wrote before")
+    hosts.eventually(lambda: written(book) == "1 2 2 2", REPLACED_WITHIN_S, "the volume is reused after a reboot")
 
     host.agent.gary("remove", "shop")
-    hosts.eventually(lambda: hosts.count([host]) == 0, REPLACED_WITHIN_S, "it is removed")
+    hosts.eventually(lambda: hosts.count([host]) == 0, REPLACED_WITHIN_S, "the application is removed")
     assert written(book) == "1 2 2 2"
 
 
-def test_what_gary_0_1_has_run_keeps_its_volumes_when_this_version_updates_it(hosts: Cluster) -> None:
+def test_a_service_deployed_by_gary_0_1_keeps_its_volumes_when_this_version_updates_it(hosts: Cluster) -> None:
     [host] = hosts.start_agents(1, release=released("0.1.0"))
     hosts.deploy(host, diary(version=1))
     volumes, book = host.engine.volumes(), directory(host, "/diary")
@@ -53,7 +53,7 @@ def test_what_gary_0_1_has_run_keeps_its_volumes_when_this_version_updates_it(ho
     assert written(book) == "1 2"
 
 
-def test_a_service_waits_for_its_external_volume_and_says_so(hosts: Cluster) -> None:
+def test_a_service_waits_for_its_external_volume_and_reports_it(hosts: Cluster) -> None:
     [host] = hosts.start_agents(1)
     file = diary(version=1)
     file["volumes"]["letters"] = {"external": True, "name": "ledger"}
@@ -64,15 +64,15 @@ def test_a_service_waits_for_its_external_volume_and_says_so(hosts: Cluster) -> 
         return str(slot["reason"])
 
     why = "the external volume 'ledger' is not on this host; create it with its data"
-    hosts.eventually(lambda: why in reason(), REPLACED_WITHIN_S, "status says what is missing")
+    hosts.eventually(lambda: why in reason(), REPLACED_WITHIN_S, "the status names the missing volume")
     assert host.engine.volumes() == []
     host.engine.ask("POST", "/volumes/create", {"Name": "ledger"})
-    hosts.eventually_each_once(["web/1"], REPLACED_WITHIN_S, "it runs", on=[host])
+    hosts.eventually_each_once(["web/1"], REPLACED_WITHIN_S, "the service runs", on=[host])
     assert directory(host, "/letters").parent.name == "ledger"
 
 
 def diary(*, version: int) -> dict[str, Any]:
-    """A service that writes its version to an anonymous volume when it starts, and is sick if a file there says so."""
+    """Return a service that logs its version to an anonymous volume at each start. A file there makes it unhealthy."""
     line = "rm -f /diary/sick; echo $$VERSION >> /diary/days; exec sleep 1000000"
     file = application(1, command=("sh", "-c", line), environment={"VERSION": str(version)})
     file["volumes"] = {"letters": {}}
@@ -84,7 +84,7 @@ def diary(*, version: int) -> dict[str, Any]:
 
 
 def directory(host: Host, target: str) -> Path:
-    """Where the files are, on the host's disk, that its one container has at ``target``."""
+    """Return the host directory that the host's only container mounts at ``target``."""
     [container] = host.running()
     mounts = host.engine.ask("GET", f"/containers/{container.id}/json")["Mounts"]
     return Path(next(mount["Source"] for mount in mounts if mount["Destination"] == target))

@@ -1,4 +1,4 @@
-"""Watches engines by their event streams: what ran where and when, to the nanosecond and at next to no cost."""
+"""Follows Docker event streams to record, cheaply and with exact times, which containers ran on which host."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from tests.engines.engines import UnixConnection
 from tests.engines.hosts import Host
 
 Running = Mapping[str, frozenset[str]]
-"""The ids of the running containers, by name of the host."""
+"""The IDs of the running containers, by host name."""
 
 
 @dataclass(frozen=True, slots=True)
-class Happening:
-    """A container of a slot started (``runs``) or ended on a host. ``at_ns``: the engine's clock, the same for all."""
+class ContainerEvent:
+    """A container's start (``runs``) or exit on a host. ``at_ns`` is from the clock that all engines share."""
 
     at_ns: int
     host: str
@@ -31,12 +31,12 @@ class Happening:
 
 
 class Watch:
-    """Follows the containers of some hosts that were not there when it began."""
+    """Tracks the containers that start on some hosts after the watch has begun."""
 
     def __init__(self, hosts: Sequence[Host]) -> None:
         self._changed = threading.Condition()
         self._running: dict[str, set[str]] = {host.name: set() for host in hosts}
-        self._history: list[Happening] = []
+        self._history: list[ContainerEvent] = []
         self._sockets: list[socket.socket] = []
         self._threads = [self._follow(host) for host in hosts]
 
@@ -48,7 +48,7 @@ class Watch:
             thread.join()
 
     def wait_until(self, reached: Callable[[Running], bool], timeout_s: float) -> float | None:
-        """The monotonic time at which what the engines had reported satisfied ``reached``; None: not in time."""
+        """Wait until the running containers satisfy ``reached``. Return the monotonic time, or None on a timeout."""
         deadline = time.monotonic() + timeout_s
         with self._changed:
             while not reached(self._snapshot()):
@@ -56,10 +56,10 @@ class Watch:
                     return None
             return time.monotonic()
 
-    def history(self) -> list[Happening]:
-        """What happened so far, in the order in which it did."""
+    def history(self) -> list[ContainerEvent]:
+        """Return the events so far, in chronological order."""
         with self._changed:
-            return sorted(self._history, key=lambda happening: happening.at_ns)
+            return sorted(self._history, key=lambda change: change.at_ns)
 
     def _snapshot(self) -> Running:
         return {name: frozenset(containers) for name, containers in self._running.items()}
@@ -78,19 +78,19 @@ class Watch:
     def _read(self, name: str, connection: UnixConnection, answer: http.client.HTTPResponse) -> None:
         with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
             for line in answer:
-                self._note(name, json.loads(line))
-        with self._changed:  # the stream ended with the engine, and the containers of a killed host with it
+                self._record(name, json.loads(line))
+        with self._changed:  # the stream closes when the host is killed, which also kills its containers
             self._running[name].clear()
             self._changed.notify_all()
 
-    def _note(self, name: str, event: Mapping[str, object]) -> None:
+    def _record(self, name: str, event: Mapping[str, object]) -> None:
         actor, at_ns, container = event["Actor"], event["timeNano"], event["id"]
         assert isinstance(actor, dict)
         assert isinstance(at_ns, int)
         assert isinstance(container, str)
         runs = event["Action"] == "start"
         with self._changed:
-            self._history.append(Happening(at_ns, name, actor["Attributes"].get("gary.slot", ""), container, runs))
+            self._history.append(ContainerEvent(at_ns, name, actor["Attributes"].get("gary.slot", ""), container, runs))
             if runs:
                 self._running[name].add(container)
             else:
@@ -100,7 +100,7 @@ class Watch:
 
 @contextlib.contextmanager
 def watching(hosts: Sequence[Host]) -> Iterator[Watch]:
-    """Watch these hosts meanwhile."""
+    """Watch these hosts for the duration of the ``with`` block."""
     watch = Watch(hosts)
     try:
         yield watch
@@ -109,26 +109,28 @@ def watching(hosts: Sequence[Host]) -> Iterator[Watch]:
 
 
 def at_least(count: int, hosts: Sequence[Host]) -> Callable[[Running], bool]:
-    """Whether at least ``count`` containers run on these hosts together."""
+    """Return a condition that is true when at least ``count`` containers run on these hosts in total."""
     names = [host.name for host in hosts]
     return lambda running: sum(len(running[name]) for name in names) >= count
 
 
-def most_down_at_once(history: Sequence[Happening], running: Sequence[tuple[str, str]], slots: Sequence[str]) -> int:
-    """How many of ``slots`` had no running container, at the worst instant of ``history``.
+def most_down_at_once(
+    history: Sequence[ContainerEvent], running: Sequence[tuple[str, str]], slots: Sequence[str]
+) -> int:
+    """Return the highest number of ``slots`` that had no running container at the same time during ``history``.
 
-    ``running``: (slot, container id) of all that ran when the history began.
+    ``running`` has the (slot, container ID) pairs at the start of the history.
     """
     now: dict[str, set[str]] = {slot: set() for slot in slots}
     for slot, container in running:
         now.get(slot, set()).add(container)
     worst = sum(not containers for containers in now.values())
-    for happening in history:
-        containers = now.get(happening.slot)
+    for change in history:
+        containers = now.get(change.slot)
         if containers is not None:
-            if happening.runs:
-                containers.add(happening.id)
+            if change.runs:
+                containers.add(change.id)
             else:
-                containers.discard(happening.id)
+                containers.discard(change.id)
             worst = max(worst, sum(not each for each in now.values()))
     return worst

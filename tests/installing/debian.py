@@ -1,6 +1,6 @@
-"""A bare Debian in a folder, booted with its own systemd and without a network.
+"""Creates a minimal Debian in a directory, and boots it with its own systemd and no network.
 
-Whatever is mounted for it is mounted in namespaces that end with their processes, and those end with the test's.
+All its mounts are in namespaces that disappear when the test's process exits.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ HOST_SUITE = "bookworm"
 COMMAND_TIMEOUT_S = 900.0
 WAIT_S = 120.0
 CLEAN = ("env", "-i", "PATH=/usr/sbin:/usr/bin", "LANG=C.UTF-8", "DEBIAN_FRONTEND=noninteractive")
-APART = ("setpriv", "--pdeathsig=KILL", "unshare", "--mount", "--pid", "--mount-proc", "--kill-child")
+ISOLATED = ("setpriv", "--pdeathsig=KILL", "unshare", "--mount", "--pid", "--mount-proc", "--kill-child")
 
 
 def run(*command: str | Path) -> str:
-    """All that ``command`` prints. It has to succeed."""
-    ended = _attempt(*command)
-    assert ended.returncode == 0, f"{command}: {ended.stdout}"
-    return ended.stdout.strip()
+    """Run ``command``, assert that it succeeds, and return stdout and stderr combined."""
+    result = _attempt(*command)
+    assert result.returncode == 0, f"{command}: {result.stdout}"
+    return result.stdout.strip()
 
 
 def _attempt(*command: str | Path) -> subprocess.CompletedProcess[str]:
@@ -43,10 +43,10 @@ def _attempt(*command: str | Path) -> subprocess.CompletedProcess[str]:
 
 
 def bootstrap(root: Path, suite: str) -> None:
-    """Install what Debian requires, and systemd, from the mirror that this host's apt uses."""
+    """Install Debian's required packages and systemd from this host's apt mirror."""
     conditions = ("Origin: Debian", f"Codename: {HOST_SUITE}")
     mirrors = run("apt-get", "indextargets", "--format", "$(REPO_URI)", *conditions).split()
-    assert mirrors, "apt knows no mirror of Debian; run apt-get update"
+    assert mirrors, "apt has no Debian mirror; run apt-get update"
     settings = {
         "etc/dpkg/dpkg.cfg.d/quick": "force-unsafe-io\n",
         "etc/apt/apt.conf.d/host": run("apt-config", "dump", "Acquire::http") + '\nAcquire::Languages "none";\n',
@@ -55,13 +55,13 @@ def bootstrap(root: Path, suite: str) -> None:
     for name, content in settings.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(content)
-    # With usr-is-merged, no Perl is installed for the sake of usrmerge.
-    run(*APART, "debootstrap", "--variant=minbase", "--include=systemd,usr-is-merged", suite, root, mirrors[0])
+    # usr-is-merged avoids usrmerge, which would pull in Perl.
+    run(*ISOLATED, "debootstrap", "--variant=minbase", "--include=systemd,usr-is-merged", suite, root, mirrors[0])
     (root / "etc/hostname").write_text("bare\n")
 
 
 def make_package_in(root: Path, checkout: Path) -> Path:
-    """Follow docs/start.md in that system, with the index and the CAs that pip uses here. Returns the package."""
+    """Build and return the package in ``root`` as docs/start.md describes, with this host's pip index and CAs."""
     for name in run("git", "-C", checkout, "ls-files").splitlines():
         (root / "checkout" / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(checkout / name, root / "checkout" / name)
@@ -69,34 +69,34 @@ def make_package_in(root: Path, checkout: Path) -> Path:
     index = [f"PIP_INDEX_URL={url}"] if (url := os.environ.get("PIP_INDEX_URL")) else []
     script = "apt-get update --error-on=any && apt-get install -y --no-install-recommends make python3 python3-venv"
     script += " && make -C /checkout package"
-    run(*APART, "chroot", root, *CLEAN, "PIP_CERT=/host-ca.pem", *index, "sh", "-c", script)
+    run(*ISOLATED, "chroot", root, *CLEAN, "PIP_CERT=/host-ca.pem", *index, "sh", "-c", script)
     (package,) = root.glob("checkout/dist/*.deb")
     return package
 
 
 def fetch_for(root: Path, package: Path) -> None:
-    """Bring ``package`` there as /gary.deb, and what it depends on into apt's cache."""
+    """Copy ``package`` to /gary.deb in ``root``, and download its dependencies into apt's cache."""
     shutil.copy(package, root / "gary.deb")
     script = "apt-get update --error-on=any && apt-get install -y --download-only --no-install-recommends /gary.deb"
-    run(*APART, "chroot", root, *CLEAN, "sh", "-c", script)
+    run(*ISOLATED, "chroot", root, *CLEAN, "sh", "-c", script)
 
 
 @dataclass(frozen=True, slots=True)
 class Debian:
-    """A system that runs: its files, and its systemd as this host numbers it."""
+    """A running system: its root directory, and the PID of its systemd as seen from this host."""
 
     root: Path
     pid: int
 
     def run(self, script: str) -> str:
-        """All that ``script`` prints in root's shell. It has to succeed."""
+        """Run ``script`` as root, assert that it succeeds, and return its output."""
         return run(*self._shell(script))
 
     def until(self, script: str) -> None:
         """Repeat ``script`` until it succeeds."""
         deadline = time.monotonic() + WAIT_S
-        while (ended := _attempt(*self._shell(script))).returncode:
-            assert time.monotonic() < deadline, f"{script}: {ended.stdout}\n{self.run('journalctl -n 40')}"
+        while (result := _attempt(*self._shell(script))).returncode:
+            assert time.monotonic() < deadline, f"{script}: {result.stdout}\n{self.run('journalctl -n 40')}"
             time.sleep(0.3)
 
     def _shell(self, script: str) -> list[str]:
@@ -105,14 +105,14 @@ class Debian:
 
 @contextlib.contextmanager
 def booted(root: Path) -> Iterator[Debian]:
-    """The system in ``root``, up."""
+    """Boot the system in ``root``, and kill it afterwards."""
     log = root.with_suffix(".log")
     with _cgroups() as groups, log.open("w") as output:
-        # Its own /run, in which systemd-nspawn leaves locks and mounts.
+        # Use a private /run, because systemd-nspawn leaves locks and mounts there.
         script = "".join(f"echo 0 > {group}/cgroup.procs; " for group in groups) + 'mount -t tmpfs run /run; exec "$@"'
         boot = ["systemd-nspawn", f"--directory={root}", "--boot", "--private-network", "--console=pipe"]
         boot += ["--register=no", "--keep-unit", "--link-journal=no", "--resolv-conf=off", "--", "--unit=basic.target"]
-        command = [*APART, "sh", "-ec", script, "sh", *boot]
+        command = [*ISOLATED, "sh", "-ec", script, "sh", *boot]
         with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as process:
             try:
                 deadline = time.monotonic() + WAIT_S
@@ -124,7 +124,7 @@ def booted(root: Path) -> Iterator[Debian]:
                 system.until("systemctl is-active basic.target")
                 yield system
             finally:
-                # The first process of a namespace ends last, and unshare waits for it.
+                # A namespace's init process exits last, and unshare waits for it.
                 for child in _children(process.pid):
                     os.kill(child, signal.SIGKILL)
 
@@ -139,10 +139,10 @@ def _systemd_below(pid: int) -> int | None:
 
 @contextlib.contextmanager
 def _cgroups() -> Iterator[list[Path]]:
-    """A new group below this process's own, in each hierarchy that systemd arranges."""
+    """Create a child of this process's cgroup in each hierarchy that systemd manages."""
     own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
     top = Path("/sys/fs/cgroup")
-    leaf = f"gary-test-{os.urandom(4).hex()}"  # One name for all: systemd-nspawn copies it from one to the other.
+    leaf = f"gary-test-{os.urandom(4).hex()}"  # The same name in all, as systemd-nspawn copies it between them.
     groups = [
         Path(f"{mount}{own[name]}", leaf)
         for mount, name in ((top, ""), (top / "unified", ""), (top / "systemd", "name=systemd"))

@@ -1,4 +1,4 @@
-"""What is built of a checkout has what an agent needs, and a Python that does not fit is refused with the cure."""
+"""Tests that builds include the agent's dependencies, and that an unsupported Python is refused with a hint."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def _name(requirement: str) -> str:
     return re.split(r"[^\w.-]", requirement)[0]
 
 
-def test_the_package_has_the_versions_that_are_tested_and_no_tools() -> None:
+def test_the_package_has_the_tested_versions_and_no_development_tools() -> None:
     lines = _lines("requirements-agent.lock")
     assert lines <= _lines("requirements.lock")
     names = set(map(_name, lines))
@@ -38,17 +38,17 @@ def test_the_package_has_the_versions_that_are_tested_and_no_tools() -> None:
 
 @pytest.mark.parametrize("target", ["env", "wheel", "package"])
 @pytest.mark.parametrize("python", ["", "false"])
-def test_make_names_uv_where_no_python_fits(tmp_path: Path, target: str, python: str) -> None:
-    ended = _run("make", target, f"PYTHON={python}", f"VENV={tmp_path}/venv", f"DIST={tmp_path}")
-    assert ended.returncode != 0
-    assert FIX in ended.stderr
-    assert f"make {target} PYTHON=" in ended.stderr
+def test_make_suggests_uv_if_no_python_is_supported(tmp_path: Path, target: str, python: str) -> None:
+    result = _run("make", target, f"PYTHON={python}", f"VENV={tmp_path}/venv", f"DIST={tmp_path}")
+    assert result.returncode != 0
+    assert FIX in result.stderr
+    assert f"make {target} PYTHON=" in result.stderr
     assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.parametrize(("minor", "is_refused"), [(10, True), (11, False), (14, False), (15, True)])
-def test_what_pip_builds_with_names_uv_where_python_does_not_fit(minor: int, is_refused: bool) -> None:
+def test_the_build_backend_suggests_uv_if_python_is_unsupported(minor: int, is_refused: bool) -> None:
     code = f"import sys, setuptools.build_meta; sys.version_info = (3, {minor}, 0)\n"
     code += f"from {PROJECT['build-system']['build-backend']} import build_editable, build_sdist, build_wheel"
-    ended = _run(sys.executable, "-c", code)
-    assert (ended.returncode != 0, FIX in ended.stderr) == (is_refused, is_refused), ended.stderr
+    result = _run(sys.executable, "-c", code)
+    assert (result.returncode != 0, FIX in result.stderr) == (is_refused, is_refused), result.stderr

@@ -1,4 +1,4 @@
-"""The life of the Debian package on a bare Debian. It is one test, because making that system takes a minute."""
+"""Tests the Debian package from installation to removal, in one test because creating the system takes a minute."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ def debian(request: pytest.FixtureRequest) -> Iterator[Debian]:
 
 def _built_on_this_host(root: Path) -> Path:
     with ThreadPoolExecutor() as pool:
-        made = pool.submit(bootstrap, root, HOST_SUITE)
+        bootstrapping = pool.submit(bootstrap, root, HOST_SUITE)
         run("make", "-C", REPOSITORY, "package", "PYTHON=/usr/bin/python3", f"DIST={root.parent}")
-        made.result()
+        bootstrapping.result()
     (package,) = root.parent.glob("*.deb")
     return package
 
@@ -58,11 +58,11 @@ def _built_in_a_copy(root: Path, suite: str) -> Path:
 def test_the_package_is_installed_upgraded_and_removed_on_a_bare_debian(debian: Debian) -> None:
     _refuses_without_its_python(debian)
     _installs(debian)
-    _tries_again_until_it_can_start(debian)
+    _retries_until_it_can_start(debian)
     _serves_its_group_only(debian)
-    _is_upgraded_while_containers_run_on(debian)
-    _goes_back_and_stays_disabled(debian)
-    _leaves_only_what_is_the_operator_s(debian)
+    _upgrades_without_restarting_containers(debian)
+    _downgrades_and_stays_disabled(debian)
+    _purges_all_but_settings_and_state(debian)
 
 
 def _refuses_without_its_python(debian: Debian) -> None:
@@ -81,8 +81,8 @@ def _installs(debian: Debian) -> None:
     debian.run("gary simulate --help")
 
 
-def _tries_again_until_it_can_start(debian: Debian) -> None:
-    """Without a route, the agent has no address to tell others."""
+def _retries_until_it_can_start(debian: Debian) -> None:
+    """Without a default route, the agent has no address to advertise."""
     debian.until("test $(systemctl show --value -p NRestarts gary) -gt 0")
     (debian.root / "etc/gary/gary.toml").write_text(SETTINGS)
     debian.until("gary nodes")
@@ -97,7 +97,7 @@ def _serves_its_group_only(debian: Debian) -> None:
     debian.until("test -s /tmp/started")
 
 
-def _is_upgraded_while_containers_run_on(debian: Debian) -> None:
+def _upgrades_without_restarting_containers(debian: Debian) -> None:
     started = debian.run("cat /tmp/started")
     debian.run(f"""
         dpkg-deb --raw-extract /gary.deb /later
@@ -108,12 +108,12 @@ def _is_upgraded_while_containers_run_on(debian: Debian) -> None:
     """)
     debian.until("gary ps | grep -w whole")
     versions = debian.run("gary version")
-    assert versions.count(LATER) == versions.count(__version__) == 2, "those of the command and of the agent"
+    assert versions.count(LATER) == versions.count(__version__) == 2, "the CLI and the agent are both upgraded"
     assert debian.run("cat /tmp/started") == started
     debian.run(f"kill -0 {started}")
 
 
-def _goes_back_and_stays_disabled(debian: Debian) -> None:
+def _downgrades_and_stays_disabled(debian: Debian) -> None:
     debian.run("systemctl disable --now gary; touch /usr/local/bin/gary")
     assert "/usr/local/bin/gary hides the file from this package" in debian.run(f"{INSTALL} /gary.deb")
     assert debian.run("! systemctl is-enabled gary") == "disabled"
@@ -123,7 +123,7 @@ def _goes_back_and_stays_disabled(debian: Debian) -> None:
     assert debian.run("dpkg --verify gary") == ""
 
 
-def _leaves_only_what_is_the_operator_s(debian: Debian) -> None:
+def _purges_all_but_settings_and_state(debian: Debian) -> None:
     assert "/var/lib/gary is kept" in debian.run("rm /usr/local/bin/gary; apt-get purge -y gary")
     debian.run("! systemctl is-active gary")
     assert debian.run("find /usr /etc/systemd -name '*gary*'") == ""

@@ -23,10 +23,10 @@ SENSITIVE = (
     "tests/gary/test_syscalls.py",
     "tests/gossip/test_nng_tls.py",
 )
-"""What depends most on the version or the build of Python: Automerge, tarfile, TLS, pathlib, system calls."""
+"""The tests that depend most on Python's version or build: Automerge, tarfile, TLS, pathlib and system calls."""
 QUICK = ("-m", "not engine and not long and not soak", "--hypothesis-profile", "fast")
 GLIBC_MINOR_MAX = 36
-"""That of Debian 12."""
+"""The glibc of Debian 12 is 2.36."""
 
 
 @pytest.fixture(autouse=True)
@@ -41,7 +41,7 @@ def _succeeds(python: Path, *arguments: str, timeout_s: float) -> None:
 
 
 @pytest.mark.parametrize("version", [pytest.param("3.13", marks=pytest.mark.soak), "3.14"])
-def test_what_depends_on_python_works_with(version: str) -> None:
+def test_the_version_sensitive_tests_pass_with(version: str) -> None:
     _succeeds(with_test_tools(version).python, "pytest", "--quiet", *QUICK, *SENSITIVE, timeout_s=600)
 
 

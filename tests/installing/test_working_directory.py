@@ -1,4 +1,4 @@
-"""What lies in the directory where ``gary`` is typed hides nothing from the processes that it starts."""
+"""Tests that files in the working directory do not shadow the modules of the processes that ``gary`` starts."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ pytestmark = pytest.mark.long
 
 REPOSITORY = Path(__file__).parents[2]
 GARY = Path(sys.executable).with_name("gary")
-# The process that has become the agent is the one that looks for runtimes.
+# Runtimes are looked up only after the exec into the agent process, so the error shows that it started.
 AGENT = ("agent", "--config", os.devnull, "--state-dir", "state", "--bind", "127.0.0.1:7946", "--runtime", "nomad")
 
 
 @pytest.fixture
 def checkout() -> Iterator[Path]:
-    """A copy of Gary in a folder named gary, which fails if it is taken for the package."""
+    """A copy of Gary in a directory named gary, which fails if it is imported as the package."""
     with tempfile.TemporaryDirectory(prefix="g-") as directory:
         folder = Path(directory) / "gary"
         for package in ("gary", "gossip", "crdt"):
@@ -31,7 +31,7 @@ def checkout() -> Iterator[Path]:
         yield folder
 
 
-def _said(command: list[str | Path], directory: Path, search_path: str) -> str:
+def _stderr(command: list[str | Path], directory: Path, search_path: str) -> str:
     environment = os.environ | {"PYTHONPATH": search_path}
     return subprocess.run(
         command, cwd=directory, env=environment, capture_output=True, text=True, timeout=180, check=False
@@ -39,14 +39,14 @@ def _said(command: list[str | Path], directory: Path, search_path: str) -> str:
 
 
 def test_the_agent_starts_in_the_directory_above_its_checkout(checkout: Path) -> None:
-    assert "nomad" in _said([GARY, *AGENT], checkout.parent, str(checkout))
+    assert "nomad" in _stderr([GARY, *AGENT], checkout.parent, str(checkout))
 
 
 def test_the_demo_runs_beside_a_folder_named_gary(checkout: Path) -> None:
     command: list[str | Path] = [GARY, "demo", "--runtime", "process", "--json"]
-    assert "8 replicas are healthy again" in _said(command, checkout.parent, str(REPOSITORY))
+    assert "8 replicas are healthy again" in _stderr(command, checkout.parent, str(REPOSITORY))
 
 
 def test_a_checkout_that_is_not_installed_starts_its_own_agent(checkout: Path) -> None:
     (checkout / "gary/daemon/launch.py").write_text("raise SystemExit('its own')")
-    assert _said([sys.executable, "-m", "gary", *AGENT], checkout, "") == "its own\n"
+    assert _stderr([sys.executable, "-m", "gary", *AGENT], checkout, "") == "its own\n"
