@@ -1,4 +1,4 @@
-"""Asking simulated couriers, as an agent would."""
+"""Helpers that send IO requests to simulated transfer workers, as an agent does."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from simulations.cluster import Cluster
 from simulations.host import Host
 
 
-def answer(cluster: Cluster, host: Host, question: IoRequest[Any]) -> Any:
-    told: list[object] = []
-    cluster.transfer_service.ask(host, question, told.append)
-    assert cluster.run_until(lambda: bool(told), 60.0)
-    return told[0]
+def answer(cluster: Cluster, host: Host, request: IoRequest[Any]) -> Any:
+    results: list[object] = []
+    cluster.transfer_service.ask(host, request, results.append)
+    assert cluster.run_until(lambda: bool(results), 60.0)
+    return results[0]
 
 
 def source_of(cluster: Cluster, host: Host, deployment: str, content: Content) -> Source:

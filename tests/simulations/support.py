@@ -1,4 +1,4 @@
-"""Clusters and applications for whole-agent tests in virtual time."""
+"""Helpers that build clusters and applications for tests of complete agents in virtual time."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SEEDS = (1, pytest.param(2, marks=pytest.mark.soak))
 
 
 class Safely:
-    """All that watches at all times, as one. ``canaries``: bytes of documents."""
+    """Runs all safety checkers as one watcher. ``canaries`` are byte strings that must not leak out of documents."""
 
     def __init__(self, *canaries: bytes) -> None:
         disk_log = DiskRecords()
@@ -47,18 +47,18 @@ class Safely:
 
     @property
     def violations(self) -> list[str]:
-        """Everything that was found."""
+        """The messages of all checkers' findings."""
         return [finding.said for checker in self._checkers for finding in checker.findings]
 
     def pop(self) -> str:
-        """What was found last by whoever found anything; it is forgotten."""
+        """Remove and return the latest finding of the first checker that has any."""
         checker = next(checker for checker in self._checkers if checker.findings)
         return checker.findings.pop().said
 
 
 @dataclass
 class Tap:
-    """Everything that the cluster's nodes send each other, as it was sent."""
+    """Records every frame that the cluster's nodes send to each other."""
 
     watches = (Send,)
     sent: list[tuple[Host, Peer, bytes]] = field(default_factory=list)
@@ -71,14 +71,14 @@ class Tap:
         pass
 
     def to(self, host: Host) -> Iterator[Message]:
-        """What was said to a host."""
+        """Yield the messages that were sent to ``host``."""
         for _, peer, data in self.sent:
             if peer.node == host.node:
                 yield from messages(data)
 
 
 def asked(cluster: Cluster, host: Host, operation: str, arguments: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """The items that the agent on ``host`` answers to who asks it as an operator's command does."""
+    """Send a command to the agent on ``host`` as the CLI does, and yield the items of its replies."""
     number = cluster.post(host, operation, arguments)
     if not cluster.run_until(lambda: any(reply.last for reply in host.replies[number]), 30.0, 0.01):
         raise TimeoutError(f"{operation} on {host.name} was not answered")
@@ -86,7 +86,7 @@ def asked(cluster: Cluster, host: Host, operation: str, arguments: Mapping[str, 
 
 
 def growth(cluster: Cluster, seconds: float) -> list[str]:
-    """What is wrong with a cluster in which nothing happens for so long."""
+    """Run an idle cluster for ``seconds``, and return any findings of growing documents, disk writes or traffic."""
     idle_activity = IdleActivity()
     idle_activity.begin(cluster)
     cluster.run(seconds)
@@ -95,27 +95,27 @@ def growth(cluster: Cluster, seconds: float) -> list[str]:
 
 
 def app(replicas: int, *, name: str = "shop", resilience: int = 3, **service: Any) -> Spec:
-    """One service, ``web``, of an image that runs for ever."""
+    """Return an application with one service, ``web``, whose containers never exit."""
     return Spec(name, (Service("web", **{"image": "img", "replicas": replicas, **service}),), resilience)
 
 
 def planted(spec: Spec) -> Spec:
-    """With stand-ins in secrets (small, large and external), a config and a file; their canaries are ``FORMS``."""
+    """Add placeholder secrets (small, large and external), a config and a file. ``FORMS`` lists their canaries."""
     return replace(spec, services=tuple(map(with_files, spec.services)))
 
 
 def deployed(cluster: Cluster, host: Host, spec: Spec) -> Mapping[str, Any]:
-    """Set its external secrets, upload its blobs, and deploy it, all through ``host``. Raises ``CommandError``."""
+    """Set the external secrets, upload the blobs and deploy ``spec`` through ``host``. Raises ``CommandError``."""
     for file in external_files(spec):
         cluster.answer(host, "deploy", {"spec": to_json(external(file.external))})
-    cargo = LocalArtifacts(
+    artifacts = LocalArtifacts(
         lambda node, ticket, blob: cluster.upload(host, ticket, blob), lambda line: None, blobs=blobs_of(spec)
     )
-    return cluster.operator(host).deploy({"spec": to_json(spec)}, cargo)
+    return cluster.operator(host).deploy({"spec": to_json(spec)}, artifacts)
 
 
 def cluster_of(count: int, seed: int, **options: Any) -> Cluster:
-    """``count`` joined agents that have seen their containers' engines and each other."""
+    """Return a cluster of ``count`` joined agents that have seen their container engines and each other."""
     cluster = Cluster(count, seed, **options)
     cluster.join_all()
     assert cluster.run_until(cluster.sees_all, 30.0)
@@ -128,7 +128,7 @@ def wanted(replicas: int, service: str = "web") -> list[str]:
 
 
 def runs(cluster: Cluster, replicas: int, hosts: list[Host] | None = None) -> bool:
-    """Each wanted slot runs exactly once on hosts that have power; ``hosts`` limits the look to those."""
+    """Whether exactly the wanted slots run, each once, on ``hosts`` (default: all hosts that are powered on)."""
     names = {host.name for host in hosts or cluster.hosts}
     found = {slot: [name for name in where if name in names] for slot, where in cluster.running().items()}
     return sorted(slot for slot, where in found.items() if where) == wanted(replicas) and all(
@@ -137,7 +137,7 @@ def runs(cluster: Cluster, replicas: int, hosts: list[Host] | None = None) -> bo
 
 
 def has_all(cluster: Cluster, replicas: int, hosts: list[Host]) -> bool:
-    """Each wanted slot runs at least once on ``hosts``."""
+    """Whether each wanted slot runs at least once on ``hosts``."""
     names = {host.name for host in hosts}
     found = cluster.running()
     return all(names & set(found.get(slot, ())) for slot in wanted(replicas))
@@ -148,12 +148,12 @@ def per_host(cluster: Cluster) -> Counter[str]:
 
 
 def is_whole(cluster: Cluster, host: Host, app: str = "shop") -> bool:
-    """``host``'s own view of the deployment says that nothing is missing."""
+    """Whether ``host`` reports the deployment as converged (the state ``whole``)."""
     return bool(cluster.answer(host, "status", {"app": app})["state"] == "whole")
 
 
 def settled(cluster: Cluster, spec: Spec, host: Host | None = None) -> Cluster:
-    """Deploy ``spec`` and wait until it is whole."""
+    """Deploy ``spec`` and wait until it has converged."""
     host = host or cluster.hosts[0]
     if blobs_of(spec):
         deployed(cluster, host, spec)

@@ -1,4 +1,7 @@
-"""Whatever an agent is asked, by whomever: no exception, one last answer or an open stream, no change if refused."""
+"""Fuzz the agent's commands, as an operator and as another node.
+
+No command may raise an exception. Each gets one final reply or an open stream, and a refused one changes nothing.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ from tests.simulations.support import app, asked, cluster_of, settled
 
 ANSWER_WAIT_S = 45.0
 STREAMS = ("logs", "events", "local_logs", "local_events")
-OF_NODES = (
+NODE_OPERATIONS = (
     "version",
     "clock",
     "dial_back",
@@ -38,7 +41,7 @@ OF_NODES = (
     "hello",
     "ask_engine",
 )
-KEYS_OF_NODES = {
+NODE_OPERATION_KEYS = {
     "report": ("deployment",),
     "local_logs": ("deployment", "service", "index", "follow", "tail"),
     "local_events": ("app", "follow"),
@@ -49,22 +52,24 @@ PATH_KEYS = ("app", "node", "invitation")
 
 
 def _keys(operation: str) -> tuple[str, ...]:
-    """The arguments that the operation knows."""
+    """Return the names of the arguments that the operation accepts."""
     fields = [field.name for route in ROUTES if route.op == operation for field in (*route.query, *route.body)]
-    return (*fields, *KEYS_OF_NODES.get(operation, ()), *PATH_KEYS, "watchword")
+    return (*fields, *NODE_OPERATION_KEYS.get(operation, ()), *PATH_KEYS, "watchword")
 
 
-OPERATIONS = {operation: _keys(operation) for operation in sorted({*(route.op for route in ROUTES), *OF_NODES, "none"})}
+OPERATIONS = {
+    operation: _keys(operation) for operation in sorted({*(route.op for route in ROUTES), *NODE_OPERATIONS, "none"})
+}
 
 _cluster: list[Cluster] = []
 _entropy = Random(1).randbytes
 
 
-def _at_rest() -> Cluster:
-    """Two nodes that keep a deployment between them; the same ones again as long as nothing has changed."""
+def _idle_cluster() -> Cluster:
+    """Return two nodes that run one deployment. The cluster is reused until a command changes it."""
     if not _cluster:
         _cluster.append(settled(cluster_of(2, seed=1), app(2)))
-        _cluster[0].run(PEERS_S)  # Until the peers are written down.
+        _cluster[0].run(PEERS_S)  # Wait until the peer list is on disk.
     return _cluster[0]
 
 
@@ -74,15 +79,15 @@ def _disks(cluster: Cluster) -> list[Stored]:
 
 @cache
 def _plausible() -> tuple[object, ...]:
-    """What would make sense somewhere."""
-    cluster = _at_rest()
+    """Return values that are valid for some argument of some operation."""
+    cluster = _idle_cluster()
     agents = [host.agent for host in cluster.hosts if host.agent is not None]
     nodes, addresses = [agent.node for agent in agents], [host.address for host in cluster.hosts]
     deployments = [id for agent in agents for id in agent.deployments]
     return (*nodes, *addresses, *deployments, "shop", "web", "web/1", "1", ["web/1"], {"web": 2}, 1, 60.0, 3600, True)
 
 
-_WILD = st.recursive(
+_ARBITRARY = st.recursive(
     st.none()
     | st.booleans()
     | st.integers(-(2**63), 2**64 - 1)
@@ -93,28 +98,30 @@ _WILD = st.recursive(
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=4) | st.integers(0, 3), inner),
     max_leaves=6,
 )
-_VALUES = st.deferred(lambda: st.sampled_from(_plausible())) | _WILD
-_QUESTIONS = st.sampled_from(sorted(OPERATIONS)).flatmap(
+_VALUES = st.deferred(lambda: st.sampled_from(_plausible())) | _ARBITRARY
+_COMMANDS = st.sampled_from(sorted(OPERATIONS)).flatmap(
     lambda operation: st.tuples(
         st.just(operation), st.dictionaries(st.sampled_from(OPERATIONS[operation]), _VALUES, max_size=5)
     )
 )
-"""Operations with arguments that they know, of values that they may not."""
+"""Operations with argument names that they accept, and values that may be invalid."""
 
 
 def _check(cluster: Cluster, operation: str, before: list[Stored], finals: list[CommandError | None]) -> None:
-    """``finals``: the final answers that came; None for one that is no error."""
+    """Check a command's outcome. ``finals`` has the error of each final reply, or None for a success."""
     is_open = operation in STREAMS and not finals
     assert is_open or len(finals) == 1
     failed = finals[0] if finals else None
     if _disks(cluster) != before:
-        assert failed is None or failed.code is ErrorCode.TIMEOUT, f"it was refused, and something changed: {failed}"
+        assert failed is None or failed.code is ErrorCode.TIMEOUT, (
+            f"a refused command changed the stored state: {failed}"
+        )
         _cluster.clear()
 
 
 def _ask_as_operator(operation: str, arguments: Mapping[str, Any]) -> None:
-    """At the node's own socket."""
-    cluster = _at_rest()
+    """Send the command to the node's local API socket."""
+    cluster = _idle_cluster()
     host, before = cluster.hosts[0], _disks(cluster)
     number = cluster.post(host, operation, arguments)
     cluster.run_until(lambda: any(reply.last for reply in host.replies[number]), ANSWER_WAIT_S)
@@ -125,7 +132,7 @@ def _ask_as_operator(operation: str, arguments: Mapping[str, Any]) -> None:
 
 
 def _ask_as_node(operation: str, arguments: Mapping[str, Any]) -> None:
-    cluster = _at_rest()
+    cluster = _idle_cluster()
     (host, asker), before = cluster.hosts, _disks(cluster)
     finals: list[CommandError | None] = []
 
@@ -141,16 +148,18 @@ def _ask_as_node(operation: str, arguments: Mapping[str, Any]) -> None:
     cluster.act(asker, ask)
     cluster.run_until(lambda: bool(finals), ANSWER_WAIT_S)
     _check(cluster, operation, before, finals)
-    assert operation in OF_NODES or None not in finals, "it was answered what is not for other nodes"
+    assert operation in NODE_OPERATIONS or None not in finals, (
+        "another node got a reply to a command that is only for operators"
+    )
 
 
-def _order(operation: str, arguments: Mapping[str, Any]) -> None:
-    """By way of another node, sealed, of a member of a deployment that lists the operator."""
-    cluster = _at_rest()
+def _ask_through_relay(operation: str, arguments: Mapping[str, Any]) -> None:
+    """Relay a signed, encrypted command to a member of a deployment that authorizes the operator."""
+    cluster = _idle_cluster()
     (host, relaying), before = cluster.hosts, _disks(cluster)
     assert host.agent is not None
     [deployment] = host.agent.deployments
-    order = sign_command(
+    command = sign_command(
         cluster.operator_key,
         host.agent.here.key.public,
         deployment=deployment,
@@ -161,11 +170,11 @@ def _order(operation: str, arguments: Mapping[str, Any]) -> None:
         arguments=arguments,
         entropy=_entropy,
     )
-    relayed = {"node": host.node, "envelope": b64encode(order.envelope).decode(), "timeout_s": ANSWER_WAIT_S}
+    relayed = {"node": host.node, "envelope": b64encode(command.envelope).decode(), "timeout_s": ANSWER_WAIT_S}
     finals: list[CommandError | None] = []
     try:
         for answer in asked(cluster, relaying, "relay", relayed):
-            item = order.open(b64decode(answer["sealed"]))
+            item = command.open(b64decode(answer["sealed"]))
             if item.last:
                 finals.append(error_in(item.content))
     except CommandError as error:
@@ -175,29 +184,29 @@ def _order(operation: str, arguments: Mapping[str, Any]) -> None:
     cluster.run(0.5)
     _check(cluster, operation, before, finals)
     if not finals:
-        _cluster.clear()  # Nobody ends this stream.
+        _cluster.clear()  # The stream stays open, so the cluster cannot be reused.
 
 
 @settings(max_examples=examples(150))
-@given(_QUESTIONS)
-def test_whatever_an_operator_asks(question: tuple[str, Mapping[str, Any]]) -> None:
-    _ask_as_operator(*question)
+@given(_COMMANDS)
+def test_any_command_from_an_operator_is_handled(command: tuple[str, Mapping[str, Any]]) -> None:
+    _ask_as_operator(*command)
 
 
 @settings(max_examples=examples(150))
-@given(_QUESTIONS.filter(lambda question: _can_be_said(question[1])))
-def test_whatever_another_node_asks(question: tuple[str, Mapping[str, Any]]) -> None:
-    _ask_as_node(*question)
+@given(_COMMANDS.filter(lambda command: _can_be_encoded(command[1])))
+def test_any_request_from_another_node_is_handled(command: tuple[str, Mapping[str, Any]]) -> None:
+    _ask_as_node(*command)
 
 
 @settings(max_examples=examples(100))
-@given(_QUESTIONS.filter(lambda question: _can_be_said(question[1])))
-def test_whatever_an_operator_orders_of_a_member(question: tuple[str, Mapping[str, Any]]) -> None:
-    _order(*question)
+@given(_COMMANDS.filter(lambda command: _can_be_encoded(command[1])))
+def test_any_relayed_signed_command_is_handled(command: tuple[str, Mapping[str, Any]]) -> None:
+    _ask_through_relay(*command)
 
 
-def _can_be_said(arguments: Mapping[str, Any]) -> bool:
-    """Whether it can be sent to another node at all."""
+def _can_be_encoded(arguments: Mapping[str, Any]) -> bool:
+    """Whether the arguments can be encoded for sending to another node."""
     try:
         msgpack.packb(arguments)
     except (ValueError, OverflowError):
@@ -211,12 +220,12 @@ def _can_be_said(arguments: Mapping[str, Any]) -> bool:
         (_ask_as_operator, "release", {"app": "\ud800", "slot": "web/1"}),
         (_ask_as_node, "local_logs", {"service": 1, "follow": True}),
         (_ask_as_node, "local_logs", {"service": [1, None, {}], "index": {}}),
-        (_order, "scale", {"services": {"web": 1, 0: 1}}),
-        (_order, "logs", {"tail": -1, "service": {}, "index": [0]}),
+        (_ask_through_relay, "scale", {"services": {"web": 1, 0: 1}}),
+        (_ask_through_relay, "logs", {"tail": -1, "service": {}, "index": [0]}),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_what_has_gone_wrong_before(ask: Any, operation: str, arguments: Mapping[str, Any]) -> None:
-    agent = _at_rest().hosts[0].agent
+def test_inputs_that_once_caused_failures_are_handled(ask: Any, operation: str, arguments: Mapping[str, Any]) -> None:
+    agent = _idle_cluster().hosts[0].agent
     assert agent is not None
     ask(operation, {"app": "shop", "deployment": next(iter(agent.deployments)), **arguments})

@@ -1,4 +1,4 @@
-"""Checkers can fail: each is shown something that it has to find."""
+"""Prove that the simulator's checkers can fail, by giving each one a violation that it must detect."""
 
 from dataclasses import replace
 from typing import Any
@@ -49,8 +49,8 @@ pytestmark = pytest.mark.long
 CANARY = "canary-d4b2f7"
 
 
-def witnessed() -> tuple[Cluster, CommandLog, DurableCopies]:
-    """Four hosts, orders for them, and who sees on which disks these are."""
+def tracked_cluster() -> tuple[Cluster, CommandLog, DurableCopies]:
+    """Return a cluster of four hosts, its command log, and a tracker of the disks that store each command's change."""
     cluster = cluster_of(4, 1)
     disk_log = DiskRecords()
     copy_tracker = DurableCopies(cluster, disk_log)
@@ -58,7 +58,7 @@ def witnessed() -> tuple[Cluster, CommandLog, DurableCopies]:
     return cluster, CommandLog(cluster, copy_tracker), copy_tracker
 
 
-def test_liveness_sees_a_container_that_is_missing_and_one_too_many() -> None:
+def test_liveness_detects_a_missing_container() -> None:
     cluster = settled(cluster_of(4, 1), app(4))
     assert liveness(cluster) == []
     host = cluster.hosts[1]
@@ -67,7 +67,7 @@ def test_liveness_sees_a_container_that_is_missing_and_one_too_many() -> None:
     assert any("web/" in problem for problem in liveness(cluster))
 
 
-def test_liveness_sees_a_container_that_nobody_wants_and_a_removed_deployment_that_is_still_held() -> None:
+def test_liveness_detects_an_unwanted_container_and_a_removed_deployment_that_is_still_stored() -> None:
     cluster = settled(cluster_of(4, 1), app(4))
     host = cluster.hosts[1]
     (container,) = host.engine.present(cluster.clock.now)
@@ -78,7 +78,7 @@ def test_liveness_sees_a_container_that_nobody_wants_and_a_removed_deployment_th
     assert any("the removed deployment" in problem for problem in liveness(cluster))
 
 
-def test_liveness_sees_nodes_that_do_not_see_each_other_and_documents_that_differ() -> None:
+def test_liveness_detects_disconnected_nodes_and_differing_documents() -> None:
     cluster = settled(cluster_of(4, 1), app(4))
     cluster.cut(cluster.hosts[2])
     cluster.run(8.0)
@@ -87,7 +87,7 @@ def test_liveness_sees_nodes_that_do_not_see_each_other_and_documents_that_diffe
     assert any("different versions of its document" in problem for problem in problems)
 
 
-def test_liveness_expects_who_is_expelled_to_be_out_and_all_others_to_be_of_the_present_root() -> None:
+def test_liveness_excludes_expelled_nodes_and_expects_all_others_to_use_the_current_ca() -> None:
     cluster = settled(cluster_of(5, 1), app(5))
     cluster.answer(cluster.hosts[0], "expel", {"node": "n2"})
     cluster.hosts[3].timing.write_s = (2.0, 2.0)
@@ -97,10 +97,10 @@ def test_liveness_expects_who_is_expelled_to_be_out_and_all_others_to_be_of_the_
     assert any(container.labels.slot for container in cluster.hosts[2].engine.present(cluster.clock.now))
     lagging = cluster.hosts[3]
     assert lagging.agent is not None
-    held = lagging.credentials
-    lagging.credentials = replace(held, certificate="<n3 by <another root>>")
+    credentials = lagging.credentials
+    lagging.credentials = replace(credentials, certificate="<n3 by <another root>>")
     assert liveness(cluster) == ["n3 presents a certificate that the current CA did not sign"]
-    lagging.credentials = held
+    lagging.credentials = credentials
     assert liveness(cluster) == []
     here, records = lagging.agent.here, lagging.storage.load().records[Table.TRUST]
     without_secrets = {name: raw for name, raw in records.items() if not name.startswith("secret/")}
@@ -108,7 +108,7 @@ def test_liveness_expects_who_is_expelled_to_be_out_and_all_others_to_be_of_the_
     assert liveness(cluster) == ["n3 should hold the current CA key but does not"]
 
 
-def test_liveness_waits_for_what_has_to_be_said_still() -> None:
+def test_liveness_waits_for_a_delayed_promise_update() -> None:
     cluster = settled(cluster_of(4, 1), app(4))
     host = cluster.hosts[1]
     (container,) = host.engine.present(cluster.clock.now)
@@ -122,8 +122,8 @@ def test_liveness_waits_for_what_has_to_be_said_still() -> None:
     assert cluster.run_until(lambda: not liveness(cluster), 60.0, 1.0)
 
 
-def test_liveness_waits_for_an_update_to_end() -> None:
-    """While a host pulls the new image all slots are healthy, some as they were before the update."""
+def test_liveness_waits_for_an_update_to_finish() -> None:
+    """While a host pulls the new image, all slots are healthy, but some still run the old version."""
     cluster = settled(cluster_of(4, 1), app(4))
     for host in cluster.hosts:
         host.timing.pull_s = (3.0, 3.0)
@@ -139,7 +139,7 @@ def test_growth_sees_a_document_that_grows() -> None:
     assert growth(cluster, 10.0) != []
 
 
-def test_growth_sees_an_agent_that_writes_the_same_again_and_again() -> None:
+def test_growth_detects_an_agent_that_repeats_the_same_write() -> None:
     cluster = settled(cluster_of(4, 1), app(4))
     assert growth(cluster, 20.0) == []
     host = cluster.hosts[2]
@@ -148,7 +148,7 @@ def test_growth_sees_an_agent_that_writes_the_same_again_and_again() -> None:
     assert growth(cluster, 20.0) == ["n2 wrote to disk 4 times while the cluster was idle"]
 
 
-def test_growth_sees_an_agent_that_publishes_something_new_again_and_again() -> None:
+def test_growth_detects_an_agent_that_keeps_publishing_new_data() -> None:
     cluster = settled(cluster_of(4, 1), app(4))
 
     def publish(number: int) -> None:
@@ -158,10 +158,10 @@ def test_growth_sees_an_agent_that_publishes_something_new_again_and_again() -> 
 
     for number in range(40):
         cluster.clock.after(0.5 * number, publish, number)
-    assert ["bytes per second each" in said for said in growth(cluster, 20.0)] == [True]
+    assert ["bytes per second each" in message for message in growth(cluster, 20.0)] == [True]
 
 
-def test_safety_sees_bytes_outside_of_documents_and_what_is_told_too_early() -> None:
+def test_safety_detects_document_data_stored_outside_a_document() -> None:
     cluster = cluster_of(4, 1)
     safety = Safely(CANARY.encode())
     cluster.watch(safety)
@@ -171,7 +171,7 @@ def test_safety_sees_bytes_outside_of_documents_and_what_is_told_too_early() -> 
     assert safety.violations == []
 
 
-def test_safety_sees_what_a_member_of_another_deployment_is_told() -> None:
+def test_safety_detects_a_leak_to_a_member_of_another_deployment() -> None:
     cluster = cluster_of(6, 1)
     safety = Safely(CANARY.encode())
     cluster.watch(safety)
@@ -188,7 +188,7 @@ def test_safety_sees_what_a_member_of_another_deployment_is_told() -> None:
     assert safety.violations == []
 
 
-def test_safety_sees_a_document_that_is_sent_to_or_kept_by_whom_no_member_has_named() -> None:
+def test_safety_detects_a_document_that_is_sent_to_or_stored_by_an_unlisted_node() -> None:
     cluster = cluster_of(6, 1)
     safety = Safely(CANARY.encode())
     cluster.watch(safety)
@@ -200,8 +200,8 @@ def test_safety_sees_a_document_that_is_sent_to_or_kept_by_whom_no_member_has_na
     ((id, deployment),) = member.agent.deployments.items()
     snapshot = Snapshot(id, 1, deployment.document.replica.save())
     frame = messages.frame(messages.frame_head(b"", member.node), [messages.encode(Payload(encode(snapshot)))])
-    fellow = next(node for node in deployment.state.members if node != member.node)
-    safety.performs(cluster, member, Send(Peer(fellow, "a"), Lane.BULK, frame))
+    peer = next(node for node in deployment.state.members if node != member.node)
+    safety.performs(cluster, member, Send(Peer(peer, "a"), Lane.BULK, frame))
     assert safety.violations == []
     safety.performs(cluster, member, Send(Peer(other.node, other.address), Lane.BULK, frame))
     assert "which is not listed as a member" in safety.pop()
@@ -215,13 +215,13 @@ def test_safety_sees_a_document_that_is_sent_to_or_kept_by_whom_no_member_has_na
 def test_safety_sees_what_is_told_before_it_is_on_disk() -> None:
     cluster = settled(cluster_of(5, 1), app(1))
     late = Safely()
-    cluster.watch(late)  # it has seen none of the writes so far, so to it they did not happen
+    cluster.watch(late)  # This checker missed all earlier writes, so it treats them as not on disk.
     cluster.kill(next(host for host in cluster.hosts[1:] if host.storage.load().documents))
     cluster.run(15.0)
     assert any("before writing them to disk" in violation for violation in late.violations)
 
 
-def test_safety_sees_statements_that_are_told_before_they_are_on_disk() -> None:
+def test_safety_detects_ledger_statements_that_are_sent_before_they_are_on_disk() -> None:
     cluster = cluster_of(4, 1)
     safety = Safely()
     cluster.watch(safety)
@@ -238,7 +238,7 @@ def test_safety_sees_statements_that_are_told_before_they_are_on_disk() -> None:
     assert any("trust ledger entries before writing them" in violation for violation in safety.violations)
 
 
-def test_safety_sees_a_start_without_a_promise_and_a_stop_of_what_nobody_else_promised() -> None:
+def test_safety_detects_a_start_without_a_promise_and_a_stop_without_another_promiser() -> None:
     cluster = settled(cluster_of(4, 1), app(4))
     safety = Safely()
     here, there = cluster.hosts[1], cluster.hosts[2]
@@ -255,12 +255,12 @@ def test_safety_sees_a_start_without_a_promise_and_a_stop_of_what_nobody_else_pr
 
 
 def withdraw(cluster: Cluster, host: Host, slot: Slot) -> None:
-    """Put on every disk that ``host`` withdrew its promise, behind the agents' backs."""
+    """Write to every disk, bypassing the agents, that ``host`` withdrew its promise."""
     rewrite(cluster, host, slot, PromiseState.WITHDRAWN)
 
 
 def rewrite(cluster: Cluster, host: Host, slot: Slot, state: PromiseState) -> None:
-    """Put on every disk that ``host`` says so of ``slot``, behind the agents' backs."""
+    """Write to every disk, bypassing the agents, that the promise of ``host`` for ``slot`` has ``state``."""
     ((id, stored),) = host.storage.load().documents.items()
     actor = bytes.fromhex(host.node) + b"\0" * 8
     document = Document(Replica.load(actor, MAPS, stored.snapshot, stored.changes), host.node)
@@ -272,11 +272,11 @@ def rewrite(cluster: Cluster, host: Host, slot: Slot, state: PromiseState) -> No
         other.storage.write([PutSnapshot(id, document.replica.save())])
 
 
-def test_a_promise_that_another_node_wrote_is_seen() -> None:
+def test_a_promise_written_by_another_node_is_detected() -> None:
     cluster = cluster_of(3, 1)
-    one, other = cluster.hosts[0].node, cluster.hosts[1].node
+    first, second = cluster.hosts[0].node, cluster.hosts[1].node
     checker = Writers()
-    for author, promiser, count in ((one, one, 0), (one, other, 1)):
+    for author, promiser, count in ((first, first, 0), (first, second, 1)):
         replica = Replica(bytes.fromhex(author) + bytes(8), MAPS)
         replica.put({("promises", f"{promiser}/web/1"): b"x"})
         checker.wrote(cluster, cluster.hosts[2], [AppendChanges(author + promiser, tuple(replica.changes_since(())))])
@@ -284,10 +284,12 @@ def test_a_promise_that_another_node_wrote_is_seen() -> None:
         assert len(checker.findings) == 2 * count
 
 
-@pytest.mark.parametrize("has_order", [True, False])
-def test_a_rollout_without_an_order_is_seen(has_order: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    if not has_order:
-        # A slot counts as done as soon as it has moved, whether it became healthy or not.
+@pytest.mark.parametrize("is_sequential", [True, False])
+def test_a_rollout_that_ignores_its_parallelism_is_detected(
+    is_sequential: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not is_sequential:
+        # Count a slot as done as soon as it is updated, even if it is not healthy yet.
         monkeypatch.setattr(
             "gary.core.deployments.updates.rollout.is_done",
             lambda state, slot: any(map(state.is_current, state.by_slot.get(slot, ()))),
@@ -297,19 +299,21 @@ def test_a_rollout_without_an_order_is_seen(has_order: bool, monkeypatch: pytest
     settled(cluster, app(5, update_parallelism=1))
     cluster.deploy(cluster.hosts[0], app(5, image="other", update_parallelism=1))
     cluster.run(30.0)
-    assert any("exceeding its parallelism" in said for said in safety.violations) is not has_order
+    assert any("exceeding its parallelism" in message for message in safety.violations) is not is_sequential
 
 
-@pytest.mark.parametrize("happened", ["started anew", "became ill", "nothing"])
-def test_no_update_takes_down_what_was_not_up(happened: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    class Seeing(Rollout):
+@pytest.mark.parametrize("happened", ["restarted", "became unhealthy", "nothing"])
+def test_stopping_a_container_that_was_not_healthy_does_not_count_as_update_downtime(
+    happened: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class InterferingRollout(Rollout):
         def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
             assert isinstance(effect, StopContainer)
             now = cluster.clock.now
             (container,) = [each for each in host.engine.present(now) if each.id == effect.container_id]
-            if happened == "became ill":
+            if happened == "became unhealthy":
                 host.engine.set_health(container.id, Health.UNHEALTHY)
-            if happened == "started anew":
+            if happened == "restarted":
                 host.engine.crash(container.id, now)
                 request = StartRequest(container.name, "shop", container.labels, Service("web"), "1")
                 assert host.engine.start(request, now).id == container.id
@@ -320,7 +324,7 @@ def test_no_update_takes_down_what_was_not_up(happened: str, monkeypatch: pytest
         lambda state, slot: any(map(state.is_current, state.by_slot.get(slot, ()))),
     )
     cluster, disk_log = cluster_of(5, 1), DiskRecords()
-    checker = Seeing(disk_log)
+    checker = InterferingRollout(disk_log)
     cluster.watch(disk_log, checker)
     settled(cluster, app(5, update_parallelism=1))
     cluster.deploy(cluster.hosts[0], app(5, image="other", update_parallelism=1))
@@ -329,17 +333,17 @@ def test_no_update_takes_down_what_was_not_up(happened: str, monkeypatch: pytest
 
 
 @pytest.mark.parametrize("size", [0, 1, 255, 256, 65_535, 65_536])
-def test_what_agents_say_is_found_in_a_frame_whatever_its_size(size: int) -> None:
-    said = Snapshot("5a" * 16, 1, bytes(size))
+def test_agent_messages_are_extracted_from_a_frame_of_any_size(size: int) -> None:
+    snapshot = Snapshot("5a" * 16, 1, bytes(size))
     claim = Claim(Member("0b" * 16, "10.0.0.1:7946", Incarnation(1, 0), Status.ALIVE))
     frame = messages.frame(
-        messages.frame_head(b"", "0a" * 16), [messages.encode(claim), messages.encode(Payload(encode(said)))]
+        messages.frame_head(b"", "0a" * 16), [messages.encode(claim), messages.encode(Payload(encode(snapshot)))]
     )
-    assert list(messages_in(frame)) == [said]
+    assert list(messages_in(frame)) == [snapshot]
     assert not list(messages_in(messages.frame(messages.frame_head(b"", "0a" * 16), [messages.encode(claim)])))
 
 
-def test_frames_and_documents_without_bounds_are_seen(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_frames_and_documents_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = settled(cluster_of(4, 1), app(4))
     checker = Bounds()
     checker.look(cluster)
@@ -349,48 +353,48 @@ def test_frames_and_documents_without_bounds_are_seen(monkeypatch: pytest.Monkey
     monkeypatch.setattr("simulations.checkers.bounds.DOCUMENT_SIZE_BYTES_MAX", 10)
     monkeypatch.setattr("simulations.checkers.bounds.UNWRITTEN_MAX", -1)
     checker.look(cluster)
-    said = " ".join(finding.said for finding in checker.findings)
-    assert "sent an oversized frame of" in said
-    assert "holds oversized documents" in said
-    assert "too many pending disk writes" in said
+    findings = " ".join(finding.said for finding in checker.findings)
+    assert "sent an oversized frame of" in findings
+    assert "holds oversized documents" in findings
+    assert "too many pending disk writes" in findings
 
 
-def test_an_acknowledged_order_that_came_to_nothing_is_seen_unless_another_one_came_after_it() -> None:
+def test_an_acknowledged_command_without_effect_is_detected_unless_it_was_superseded() -> None:
     cluster = settled(cluster_of(4, 1), app(2))
-    orders = CommandLog(cluster)
-    checker = Acknowledged(orders)
+    commands = CommandLog(cluster)
+    checker = Acknowledged(commands)
     now = cluster.clock.now
-    orders.given += [
+    commands.given += [
         IssuedCommand("deploy", "shop", {}, "n0", now - 5.0, now - 4.0),
         IssuedCommand("scale", "shop", {"services": {"web": 7}}, "n0", now - 3.0, now - 2.0),
     ]
-    assert ["scale " in said for said in checker.judge(cluster)] == [True]
-    orders.given.append(IssuedCommand("scale", "shop", {"services": {"web": 2}}, "n1", now - 1.0, now - 0.9))
+    assert ["scale " in message for message in checker.judge(cluster)] == [True]
+    commands.given.append(IssuedCommand("scale", "shop", {"services": {"web": 2}}, "n1", now - 1.0, now - 0.9))
     assert list(checker.judge(cluster)) == []
-    orders.given.append(IssuedCommand("remove", "shop", {}, "n1", now - 0.5, now))
-    assert ["remove " in said for said in checker.judge(cluster)] == [True]
+    commands.given.append(IssuedCommand("remove", "shop", {}, "n1", now - 0.5, now))
+    assert ["remove " in message for message in checker.judge(cluster)] == [True]
 
 
 @pytest.mark.parametrize("operation", ["deploy", "scale", "remove"])
-def test_an_order_is_borne_as_long_as_one_disk_has_it_that_had_it_when_it_was_acknowledged(operation: str) -> None:
-    cluster, orders, copy_tracker = witnessed()
-    order = orders.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(4))})
+def test_a_command_counts_as_stored_while_one_disk_that_had_it_at_acknowledgement_has_it(operation: str) -> None:
+    cluster, commands, copy_tracker = tracked_cluster()
+    command = commands.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(4))})
     cluster.run(5.0)
     if operation != "deploy":
-        assert copy_tracker.still_stored(order)
+        assert copy_tracker.still_stored(command)
         sizes = {"services": {"web": 3}} if operation == "scale" else {}
-        order = orders.give(cluster.hosts[0], operation, "shop", {"app": "shop", **sizes})
+        command = commands.give(cluster.hosts[0], operation, "shop", {"app": "shop", **sizes})
         cluster.run(0.1)
-    assert order.is_acknowledged
+    assert command.is_acknowledged
     for host in cluster.hosts[1:]:
         host.storage.wipe()
-    cluster.hosts[0].storage.damage(Table.NODE, "ids")  # Which says nothing of it.
-    assert copy_tracker.still_stored(order)
+    cluster.hosts[0].storage.damage(Table.NODE, "ids")  # This record is unrelated to the command.
+    assert copy_tracker.still_stored(command)
     cluster.answer(cluster.hosts[1], "expel", {"node": "n0"})
-    assert not copy_tracker.still_stored(order)
+    assert not copy_tracker.still_stored(command)
 
 
-def test_containers_of_which_every_disk_has_lost_all_knowledge_are_nobody_s_fault_and_others_are() -> None:
+def test_containers_without_a_document_are_a_violation_unless_every_disk_has_lost_it() -> None:
     cluster = cluster_of(4, 1)
     disk_log = DiskRecords()
     cluster.watch(disk_log)
@@ -405,116 +409,116 @@ def test_containers_of_which_every_disk_has_lost_all_knowledge_are_nobody_s_faul
     ((id, stored),) = first.storage.load().documents.items()
     first.storage.write([DropDocument(id)])
     first.storage.damage(Table.NODE, "ids")
-    assert ["no node has its document" in said for said in checker.judge(cluster)] == [True]
+    assert ["no node has its document" in message for message in checker.judge(cluster)] == [True]
     first.storage.write([PutSnapshot(id, stored.snapshot)])
     first.storage.wipe()
     assert list(checker.judge(cluster)) == []
 
 
-def test_orders_for_two_deployments_of_one_name_do_not_overrule_each_other() -> None:
-    cluster, orders, copy_tracker = witnessed()
+def test_commands_for_two_deployments_with_the_same_name_do_not_supersede_each_other() -> None:
+    cluster, commands, copy_tracker = tracked_cluster()
     cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
     cluster.run(15.0)
     given = [
-        orders.give(host, "deploy", "shop", {"spec": to_json(app(count))})
+        commands.give(host, "deploy", "shop", {"spec": to_json(app(count))})
         for host, count in ((cluster.hosts[0], 2), (cluster.hosts[2], 1))
     ]
     cluster.run(5.0)
-    given.append(orders.give(cluster.hosts[2], "scale", "shop", {"app": "shop", "services": {"web": 2}}))
+    given.append(commands.give(cluster.hosts[2], "scale", "shop", {"app": "shop", "services": {"web": 2}}))
     cluster.run(5.0)
-    assert [order.is_acknowledged for order in given] == [True] * 3
-    one, other, scaled = given
-    assert not copy_tracker.share_instance(one, other)
-    assert not copy_tracker.share_instance(one, scaled)
-    assert copy_tracker.share_instance(other, scaled)
+    assert [command.is_acknowledged for command in given] == [True] * 3
+    first, second, scaled = given
+    assert not copy_tracker.share_instance(first, second)
+    assert not copy_tracker.share_instance(first, scaled)
+    assert copy_tracker.share_instance(second, scaled)
 
 
-def test_a_removal_stands_against_a_later_order_on_the_side_that_has_not_heard_of_it() -> None:
-    cluster, orders, copy_tracker = witnessed()
-    orders.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(4))})
+def test_a_removal_wins_over_a_later_command_on_the_other_side_of_a_partition() -> None:
+    cluster, commands, copy_tracker = tracked_cluster()
+    commands.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(4))})
     cluster.run(10.0)
     cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
-    removed = orders.give(cluster.hosts[0], "remove", "shop", {"app": "shop"})
+    removed = commands.give(cluster.hosts[0], "remove", "shop", {"app": "shop"})
     cluster.run(5.0)
-    scaled = orders.give(cluster.hosts[2], "scale", "shop", {"app": "shop", "services": {"web": 3}})
+    scaled = commands.give(cluster.hosts[2], "scale", "shop", {"app": "shop", "services": {"web": 3}})
     cluster.run(15.0)
     assert removed.is_acknowledged
     assert scaled.is_acknowledged
     cluster.heal()
     assert cluster.run_until(lambda: not cluster.running(), 60.0)
-    assert list(Acknowledged(orders, copy_tracker).judge(cluster)) == []
+    assert list(Acknowledged(commands, copy_tracker).judge(cluster)) == []
 
 
-def test_a_deploy_that_has_gone_back_by_itself_is_done_if_it_has_asked_for_that() -> None:
+def test_an_automatically_rolled_back_deploy_counts_as_done_if_it_allowed_rollback() -> None:
     cluster = settled(cluster_of(3, 1), app(2))
     for host in cluster.hosts:
         host.engine.behave("bad", Behaviour(ends_after_s=0.3))
-    orders, back = CommandLog(cluster), Update(failure_action=FailureAction.ROLLBACK)
-    order = orders.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(2, image="bad", update=back))})
+    commands, rollback = CommandLog(cluster), Update(failure_action=FailureAction.ROLLBACK)
+    command = commands.give(cluster.hosts[0], "deploy", "shop", {"spec": to_json(app(2, image="bad", update=rollback))})
     cluster.run(30.0)
-    assert order.is_acknowledged
-    assert list(Acknowledged(orders).judge(cluster)) == []
-    for other in (app(2, image="bad"), app(3, image="bad", update=back)):
-        order.arguments = {"spec": to_json(other)}
-        assert ["deploy " in said for said in Acknowledged(orders).judge(cluster)] == [True]
+    assert command.is_acknowledged
+    assert list(Acknowledged(commands).judge(cluster)) == []
+    for other in (app(2, image="bad"), app(3, image="bad", update=rollback)):
+        command.arguments = {"spec": to_json(other)}
+        assert ["deploy " in message for message in Acknowledged(commands).judge(cluster)] == [True]
 
 
-def test_an_order_is_answered_and_noted_and_an_error_is_no_acknowledgement() -> None:
+def test_the_command_log_records_replies_and_an_error_is_not_an_acknowledgement() -> None:
     cluster = settled(cluster_of(4, 1), app(2))
-    orders = CommandLog(cluster)
-    good = orders.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"web": 3}})
-    bad = orders.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"nothing": 3}})
+    commands = CommandLog(cluster)
+    good = commands.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"web": 3}})
+    bad = commands.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"nothing": 3}})
     cluster.run(5.0)
-    needless = orders.give(cluster.hosts[1], "scale", "shop", {"app": "shop", "services": {"web": 3}})
+    needless = commands.give(cluster.hosts[1], "scale", "shop", {"app": "shop", "services": {"web": 3}})
     cluster.run(5.0)
-    assert [order.was_no_op for order in (good, bad, needless)] == [False, False, True]
+    assert [command.was_no_op for command in (good, bad, needless)] == [False, False, True]
     assert good.is_acknowledged
     assert bad.answered_s is not None
     assert not bad.is_acknowledged
 
 
-def test_an_order_by_a_clock_that_is_ahead_stands_against_a_later_one() -> None:
+def test_a_command_issued_under_clock_skew_is_not_superseded_by_a_later_one() -> None:
     cluster = settled(cluster_of(4, 1), app(2))
-    orders, now = CommandLog(cluster), cluster.clock.now
+    commands, now = CommandLog(cluster), cluster.clock.now
     wrong = IssuedCommand("scale", "shop", {"services": {"web": 7}}, "n0", now - 3.0, now - 2.0)
     right = IssuedCommand("scale", "shop", {"services": {"web": 2}}, "n1", now - 5.0, now - 4.0)
-    orders.given += [right, wrong]
-    assert ["scale " in said for said in Acknowledged(orders).judge(cluster)] == [True]
+    commands.given += [right, wrong]
+    assert ["scale " in message for message in Acknowledged(commands).judge(cluster)] == [True]
     cluster.hosts[3].wall_skew_s = 3600.0
-    right.clock_skew_s = orders.give(
+    right.clock_skew_s = commands.give(
         cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"web": 2}}
     ).clock_skew_s
     assert right.clock_skew_s == 3600.0
     cluster.hosts[3].wall_skew_s = 0.0
     assert (
-        orders.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"web": 2}}).clock_skew_s == 3600.0
+        commands.give(cluster.hosts[0], "scale", "shop", {"app": "shop", "services": {"web": 2}}).clock_skew_s == 3600.0
     )
-    assert list(Acknowledged(orders).judge(cluster)) == []
+    assert list(Acknowledged(commands).judge(cluster)) == []
 
 
-def test_an_order_that_changed_nothing_at_the_second_try_is_a_word_if_it_was_done_at_the_first() -> None:
-    cluster, orders, copy_tracker = witnessed()
+def test_a_no_op_retry_counts_if_the_first_attempt_took_effect() -> None:
+    cluster, commands, copy_tracker = tracked_cluster()
     host = cluster.hosts[0]
-    orders.give(host, "deploy", "shop", {"spec": to_json(app(2))})
+    commands.give(host, "deploy", "shop", {"spec": to_json(app(2))})
     cluster.run(5.0)
-    done = orders.give(host, "scale", "shop", {"app": "shop", "services": {"web": 3}})
+    done = commands.give(host, "scale", "shop", {"app": "shop", "services": {"web": 3}})
     cluster.run(5.0)
-    assert list(Acknowledged(orders, copy_tracker).judge(cluster)) == []
+    assert list(Acknowledged(commands, copy_tracker).judge(cluster)) == []
     done.was_no_op = True
-    assert list(Acknowledged(orders, copy_tracker).judge(cluster)) == []
-    needless = orders.give(host, "scale", "shop", {"app": "shop", "services": {"web": 3}})
+    assert list(Acknowledged(commands, copy_tracker).judge(cluster)) == []
+    needless = commands.give(host, "scale", "shop", {"app": "shop", "services": {"web": 3}})
     cluster.run(5.0)
     assert needless.was_no_op
-    assert [copy_tracker.saw_change(order) for order in (done, needless)] == [True, False]
-    assert ["deploy " in said for said in Acknowledged(orders).judge(cluster)] == [True]
+    assert [copy_tracker.saw_change(command) for command in (done, needless)] == [True, False]
+    assert ["deploy " in message for message in Acknowledged(commands).judge(cluster)] == [True]
 
 
-def test_an_order_from_a_host_that_is_no_member_is_carried_out_by_a_member() -> None:
+def test_a_command_sent_to_a_non_member_is_executed_by_a_member() -> None:
     cluster = settled(cluster_of(8, 1), app(1, resilience=2))
     outside = next(host for host in cluster.hosts if not host.storage.load().documents)
-    orders = CommandLog(cluster)
-    far = orders.give(outside, "scale", "shop", {"app": "shop", "services": {"web": 3}})
-    unknown = orders.give(outside, "scale", "nothing", {"app": "nothing", "services": {"web": 3}})
+    commands = CommandLog(cluster)
+    far = commands.give(outside, "scale", "shop", {"app": "shop", "services": {"web": 3}})
+    unknown = commands.give(outside, "scale", "nothing", {"app": "nothing", "services": {"web": 3}})
     assert cluster.run_until(lambda: far.answered_s is not None and unknown.answered_s is not None, 30.0)
     assert far.is_acknowledged
     assert sum(host.agent.counters["orders_taken"] for host in cluster.live() if host.agent) > 0
@@ -522,24 +526,24 @@ def test_an_order_from_a_host_that_is_no_member_is_carried_out_by_a_member() -> 
     assert unknown.error is not None
     assert unknown.error.code is ErrorCode.NOT_FOUND
     cluster.run(10.0)
-    assert list(Acknowledged(orders).judge(cluster)) == []
+    assert list(Acknowledged(commands).judge(cluster)) == []
 
 
-def test_an_order_whose_relay_has_ended_is_never_over() -> None:
+def test_a_command_whose_relay_died_never_counts_as_finished() -> None:
     cluster = settled(cluster_of(8, 1), app(1, resilience=2))
     outside = next(host for host in cluster.hosts if not host.storage.load().documents)
-    orders = CommandLog(cluster)
-    ended = orders.give(outside, "scale", "shop", {"app": "shop", "services": {"web": 3}})
+    commands = CommandLog(cluster)
+    interrupted = commands.give(outside, "scale", "shop", {"app": "shop", "services": {"web": 3}})
     cluster.kill(outside)
     cluster.run(60.0)
-    assert not ended.is_over
+    assert not interrupted.is_over
     late = IssuedCommand(
         "scale", "shop", {}, "n0", 0.0, answered_s=1.0, error=CommandError(ErrorCode.TIMEOUT, "no answer")
     )
     assert not late.is_over
 
 
-def test_an_exception_ends_one_agent_and_is_seen_and_the_others_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_exception_crashes_only_one_agent_and_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = cluster_of(4, 1)
     checker = Crashes()
     cluster.driver.ended = lambda host, error: checker.ended(cluster, host, error)
@@ -558,7 +562,7 @@ def test_an_exception_ends_one_agent_and_is_seen_and_the_others_go_on(monkeypatc
     assert cluster.sees_all()
 
 
-def test_an_agent_that_cannot_start_is_seen_and_the_others_go_on() -> None:
+def test_an_agent_that_cannot_start_is_reported_and_the_others_keep_running() -> None:
     cluster = cluster_of(3, 1)
     checker = Crashes()
     cluster.driver.ended = lambda host, error: checker.ended(cluster, host, error)
@@ -571,7 +575,7 @@ def test_an_agent_that_cannot_start_is_seen_and_the_others_go_on() -> None:
     assert len(cluster.live()) == 2
 
 
-def test_an_error_of_the_simulation_itself_is_a_finding_with_its_place(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_error_in_the_simulator_is_a_finding_with_its_location(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(clock: Clock, now: float) -> None:
         raise RuntimeError("a mistake")
 
@@ -582,20 +586,20 @@ def test_an_error_of_the_simulation_itself_is_a_finding_with_its_place(monkeypat
     assert "RuntimeError in test_checkers.py" in result.findings[0].said
 
 
-def test_a_member_too_few_and_a_document_without_a_place_are_seen() -> None:
+def test_too_few_members_and_a_document_missing_from_memory_are_detected() -> None:
     cluster = settled(cluster_of(5, 1), app(3))
     member = next(host for host in cluster.hosts if host.agent and host.agent.deployments)
     assert member.agent is not None
     forgotten = dict(member.agent.here.deployments)
     member.agent.here.deployments.clear()
-    said = liveness(cluster)
-    assert any("is stored on" in sentence and "expected" in sentence for sentence in said)
-    assert any("documents on disk but 0 in memory" in sentence for sentence in said)
+    problems = liveness(cluster)
+    assert any("is stored on" in problem and "expected" in problem for problem in problems)
+    assert any("documents on disk but 0 in memory" in problem for problem in problems)
     member.agent.here.deployments.update(forgotten)
     assert liveness(cluster) == []
 
 
-def test_who_withdraws_while_all_others_fail_to_keep_a_slot_and_stops_it_is_seen() -> None:
+def test_withdrawing_and_stopping_a_slot_that_fails_on_all_other_nodes_is_detected() -> None:
     cluster = settled(cluster_of(4, 1), app(4))
     safety, here, there = Safely(), cluster.hosts[1], cluster.hosts[2]
     (container,) = here.engine.present(cluster.clock.now)
@@ -607,10 +611,10 @@ def test_who_withdraws_while_all_others_fail_to_keep_a_slot_and_stops_it_is_seen
             (id,) = here.storage.load().documents
             safety.wrote(cluster, here, [PutSnapshot(id, here.storage.load().documents[id].snapshot)])
         safety.performs(cluster, here, StopContainer(1, "docker", container.id, 0.0))
-        assert len([said for said in safety.violations if "without knowing of another node" in said]) == count
+        assert len([message for message in safety.violations if "without knowing of another node" in message]) == count
 
 
-def test_whom_an_expelled_node_has_expelled_before_it_heard_of_that_is_no_less_a_member() -> None:
+def test_an_expulsion_by_an_already_expelled_node_has_no_effect() -> None:
     cluster = settled(cluster_of(5, 1), app(2))
     victim, others = cluster.hosts[2], [host for host in cluster.hosts if host is not cluster.hosts[2]]
     cluster.partition([victim], others)
@@ -626,7 +630,7 @@ def test_whom_an_expelled_node_has_expelled_before_it_heard_of_that_is_no_less_a
     assert liveness(cluster) == []
 
 
-def test_an_agent_that_has_news_to_tell_is_seen_until_it_has_told_it_and_one_that_is_alone_has_nobody_to_tell(
+def test_pending_gossip_is_reported_until_it_is_sent_unless_the_agent_is_alone(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = settled(cluster_of(4, 1), app(2))
@@ -634,24 +638,27 @@ def test_an_agent_that_has_news_to_tell_is_seen_until_it_has_told_it_and_one_tha
     checker, host = GossipSettled(), cluster.hosts[1]
     assert list(checker.judge(cluster)) == []
     assert host.agent is not None
-    host.agent.swim.advertise(Advertisement((), b"other words"), cluster.clock.now)
-    said = list(checker.judge(cluster))
-    assert ["1 of 4 agents, including n1" in said[0], "1 of 4 agents disagree with the rest" in said[1]] == [True, True]
-    with monkeypatch.context() as all_is_told:
-        all_is_told.setattr(Swim, "has_news", False)
-        assert ["1 of 4 agents disagree with the rest" in said for said in checker.judge(cluster)] == [True]
+    host.agent.swim.advertise(Advertisement((), b"new data"), cluster.clock.now)
+    problems = list(checker.judge(cluster))
+    assert ["1 of 4 agents, including n1" in problems[0], "1 of 4 agents disagree with the rest" in problems[1]] == [
+        True,
+        True,
+    ]
+    with monkeypatch.context() as patch:
+        patch.setattr(Swim, "has_news", False)
+        assert ["1 of 4 agents disagree with the rest" in message for message in checker.judge(cluster)] == [True]
     cluster.run(30.0)
     assert list(checker.judge(cluster)) == []
     for other in cluster.hosts:
         if other is not host:
             cluster.kill(other)
     cluster.run(30.0)
-    host.agent.swim.advertise(Advertisement((), b"words for nobody"), cluster.clock.now)
+    host.agent.swim.advertise(Advertisement((), b"unsent data"), cluster.clock.now)
     assert host.agent.swim.has_news
     assert list(checker.judge(cluster)) == []
 
 
-def test_members_that_know_the_same_and_decide_differently_are_seen(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_members_that_decide_differently_on_the_same_information_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = settled(cluster_of(5, 1), app(4))
     honest, checker = Decisions(), Decisions()
     honest.look(cluster)

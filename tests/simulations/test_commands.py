@@ -1,4 +1,4 @@
-"""The command line of the simulations."""
+"""The simulator's command line."""
 
 import pytest
 
@@ -6,8 +6,8 @@ from simulations.commands import COMMANDS, run
 
 
 @pytest.mark.parametrize("arguments", [["--help"], *([name, "--help"] for name in COMMANDS)])
-def test_every_command_explains_itself(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    with pytest.raises(SystemExit) as ended:
+def test_every_command_has_help(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit) as exited:
         run(arguments)
-    assert ended.value.code == 0
+    assert exited.value.code == 0
     assert "usage: python -m simulations" in capsys.readouterr().out

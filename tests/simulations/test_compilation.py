@@ -1,4 +1,4 @@
-"""Compiling the simulations: what becomes of it without a compiler being run."""
+"""The cache and error handling of the compiled simulator, tested with a fake compiler."""
 
 import subprocess
 from collections.abc import Sequence
@@ -10,8 +10,10 @@ import pytest
 from simulations.compilation import CompilationFailed, compiled
 
 
-def compiler(monkeypatch: pytest.MonkeyPatch, *, makes: Path | None = None, code: int = 0) -> None:
-    """One that ends with ``code``; another process makes the directory ``makes`` meanwhile."""
+def fake_compiler(monkeypatch: pytest.MonkeyPatch, *, makes: Path | None = None, code: int = 0) -> None:
+    """Install a fake compiler that exits with ``code``. It creates the directory ``makes``, as a concurrent build
+    would.
+    """
 
     def run(arguments: Sequence[str], **settings: Any) -> subprocess.CompletedProcess[str]:
         if makes is not None:
@@ -22,28 +24,26 @@ def compiler(monkeypatch: pytest.MonkeyPatch, *, makes: Path | None = None, code
     monkeypatch.setattr(subprocess, "run", run)
 
 
-def test_what_was_built_is_built_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    compiler(monkeypatch)
-    made = compiled(tmp_path)
-    assert (made / "gossip" / "swim.py").is_file()
+def test_a_build_is_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    fake_compiler(monkeypatch)
+    build = compiled(tmp_path)
+    assert (build / "gossip" / "swim.py").is_file()
     monkeypatch.delattr(subprocess, "run")
-    assert compiled(tmp_path) == made
-    assert list(tmp_path.iterdir()) == [made]
+    assert compiled(tmp_path) == build
+    assert list(tmp_path.iterdir()) == [build]
 
 
-def test_what_two_processes_build_at_once_serves_both(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    compiler(monkeypatch)
-    made = compiled(tmp_path / "first")
+def test_concurrent_builds_share_one_result(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    fake_compiler(monkeypatch)
+    build = compiled(tmp_path / "first")
     cache = tmp_path / "second"
-    compiler(monkeypatch, makes=cache / made.name)
+    fake_compiler(monkeypatch, makes=cache / build.name)
     assert [file.name for file in compiled(cache).iterdir()] == ["theirs"]
-    assert [file.name for file in cache.iterdir()] == [made.name]
+    assert [file.name for file in cache.iterdir()] == [build.name]
 
 
-def test_where_it_cannot_be_compiled_the_reason_is_told_and_nothing_is_left(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    compiler(monkeypatch, code=1)
+def test_a_failed_build_reports_the_reason_and_leaves_no_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    fake_compiler(monkeypatch, code=1)
     with pytest.raises(CompilationFailed, match=r"the reason\nInstall a C compiler"):
         compiled(tmp_path)
     assert list(tmp_path.iterdir()) == []

@@ -1,4 +1,4 @@
-"""How whole agents get pinned images from each other, keep copies of them, and let them go."""
+"""Agents fetch pinned images from each other, keep copies of them, and garbage-collect them."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def on(host: Host, *, equal: bool = True) -> tuple[Constraint, ...]:
 
 
 def built(cluster: Cluster, pin: Pin, replicas: int = 1, **more: Any) -> Spec:
-    """An application whose image is on the first host."""
+    """Put the image on the first host, and return an application that uses it."""
     cluster.transfer_service.give(cluster.hosts[0], "img", pin)
     return app(replicas, pin=pin, **more)
 
@@ -52,8 +52,10 @@ def status(cluster: Cluster) -> Any:
 
 
 def reasons(cluster: Cluster) -> set[str]:
-    held = (one for host in cluster.live() if host.agent for one in host.agent.deployments.values())
-    return {promise.reason for one in held for promise in one.state.promises}
+    deployments = (
+        deployment for host in cluster.live() if host.agent for deployment in host.agent.deployments.values()
+    )
+    return {promise.reason for deployment in deployments for promise in deployment.state.promises}
 
 
 def seconds_until_it_runs(cluster: Cluster, spec: Spec) -> float:
@@ -63,19 +65,19 @@ def seconds_until_it_runs(cluster: Cluster, spec: Spec) -> float:
     return cluster.clock.now - began
 
 
-def test_as_many_as_resilience_says_have_the_image_and_then_nobody_asks_anything() -> None:
+def test_an_image_has_as_many_copies_as_the_resilience_and_then_requests_stop() -> None:
     cluster = cluster_of(5, 1)
     settled(cluster, built(cluster, ONE, constraints=on(cluster.hosts[0])))
-    said = status(cluster)
-    assert said["services"][0]["pin"]["variants"][0]["id"] == id_of(ONE)
-    assert said["images"][0]["held_by"] == [host.name for host in holders(cluster, ONE)]
-    assert len(holders(cluster, ONE)) == said["images"][0]["wanted"] == 3
+    reply = status(cluster)
+    assert reply["services"][0]["pin"]["variants"][0]["id"] == id_of(ONE)
+    assert reply["images"][0]["held_by"] == [host.name for host in holders(cluster, ONE)]
+    assert len(holders(cluster, ONE)) == reply["images"][0]["wanted"] == 3
     cluster.watch(tap := Tap())
     assert not growth(cluster, 130.0)
-    assert not [one for host in cluster.hosts for one in tap.to(host) if isinstance(one, Request)]
+    assert not [message for host in cluster.hosts for message in tap.to(host) if isinstance(message, Request)]
 
 
-def test_nothing_moves_where_the_engines_have_the_image() -> None:
+def test_nothing_is_transferred_if_the_engines_have_the_image() -> None:
     cluster = cluster_of(3, 1)
     for host in cluster.hosts:
         cluster.transfer_service.give(host, "img", ONE)
@@ -84,7 +86,7 @@ def test_nothing_moves_where_the_engines_have_the_image() -> None:
     assert not any(host.content_store.stored for host in cluster.hosts)
 
 
-def test_the_image_outlives_all_that_had_it_at_first() -> None:
+def test_an_image_survives_the_loss_of_all_its_original_holders() -> None:
     cluster = cluster_of(6, 1)
     settled(cluster, built(cluster, ONE))
     for host in holders(cluster, ONE)[:3]:
@@ -92,7 +94,7 @@ def test_the_image_outlives_all_that_had_it_at_first() -> None:
         assert cluster.run_until(lambda: runs(cluster, 1) and len(holders(cluster, ONE)) >= 3, 60.0)
 
 
-def test_ten_newcomers_take_little_longer_than_one() -> None:
+def test_sending_an_image_to_ten_hosts_takes_little_longer_than_to_one() -> None:
     def seconds(count: int) -> float:
         cluster = cluster_of(count + 1, 1)
         spec = built(cluster, make_image("img", size_bytes=500_000_000), count + 1)
@@ -103,7 +105,7 @@ def test_ten_newcomers_take_little_longer_than_one() -> None:
     assert seconds(10) < 1.5 * seconds(1)
 
 
-def test_a_chain_goes_on_when_a_link_dies() -> None:
+def test_a_transfer_chain_continues_when_a_host_in_it_dies() -> None:
     cluster = cluster_of(5, 1)
     senders: list[Host] = []
     cluster.transfer_service.watch(lambda sender, *_: senders.append(sender))
@@ -113,7 +115,7 @@ def test_a_chain_goes_on_when_a_link_dies() -> None:
     assert cluster.run_until(lambda: runs(cluster, 5), 60.0)
 
 
-def test_a_long_transfer_is_waited_for_and_named() -> None:
+def test_a_slot_waits_for_a_long_transfer_and_reports_it() -> None:
     cluster = cluster_of(3, 1)
     cluster.transfer_service.bytes_per_s = 400_000
     cluster.deploy(cluster.hosts[0], built(cluster, ONE, constraints=on(cluster.hosts[0], equal=False)))
@@ -124,7 +126,7 @@ def test_a_long_transfer_is_waited_for_and_named() -> None:
 
 
 @pytest.mark.parametrize("order", Order)
-def test_the_old_container_runs_until_the_new_image_is_there(order: Order) -> None:
+def test_the_old_container_runs_until_the_new_image_has_arrived(order: Order) -> None:
     cluster = cluster_of(2, 1)
     more: dict[str, Any] = {"constraints": on(cluster.hosts[1]), "update": Update(order=order)}
     before = settled(cluster, built(cluster, ONE, **more)).started()
@@ -136,7 +138,7 @@ def test_the_old_container_runs_until_the_new_image_is_there(order: Order) -> No
     assert [cluster.hosts[1].content_store.runs[id] for id in cluster.started()] == [id_of(TWO)]
 
 
-def test_an_update_to_an_image_that_nobody_has_goes_back() -> None:
+def test_an_update_to_an_unavailable_image_is_rolled_back() -> None:
     cluster, update = cluster_of(3, 1), Update(failure_action=FailureAction.ROLLBACK)
     before = settled(cluster, built(cluster, ONE, update=update)).started()
     cluster.deploy(cluster.hosts[0], app(1, pin=TWO, update=update))
@@ -145,7 +147,7 @@ def test_an_update_to_an_image_that_nobody_has_goes_back() -> None:
     assert cluster.started() == before
 
 
-def test_who_cannot_get_the_image_gives_way_and_says_why() -> None:
+def test_a_node_that_cannot_get_the_image_hands_over_the_slot_and_reports_why() -> None:
     cluster = cluster_of(2, 1)
     cluster.hosts[0].content_store.damages = True
     cluster.deploy(cluster.hosts[0], built(cluster, ONE, 2))
@@ -156,7 +158,7 @@ def test_who_cannot_get_the_image_gives_way_and_says_why() -> None:
     assert "does not match its digest" in status(cluster)["images"][0]["reason"]
 
 
-def test_an_image_that_nobody_has_is_no_cause_to_write_and_runs_once_somebody_has_it() -> None:
+def test_an_unavailable_image_causes_no_writes_and_runs_once_a_host_has_it() -> None:
     cluster = cluster_of(3, 1)
     cluster.deploy(cluster.hosts[0], app(1, pin=ONE))
     cluster.run(60.0)
@@ -174,25 +176,25 @@ def test_another_source_is_tried(bad: int) -> None:
     assert seconds_until_it_runs(cluster, built(cluster, ONE, 3)) < 3.0
 
 
-@pytest.mark.parametrize("trouble", ["", "is_down", "is_silent"])
-def test_a_public_image_is_pulled_and_comes_from_a_fellow_when_that_does_not_work(trouble: str) -> None:
+@pytest.mark.parametrize("failure", ["", "is_down", "is_silent"])
+def test_a_public_image_is_pulled_or_fetched_from_a_peer_if_the_registry_fails(failure: str) -> None:
     cluster, pin = cluster_of(2, 1), make_image("img", Origin.PUBLIC, size_bytes=10_000_000)
     cluster.registry.push("img", pin)
-    cluster.registry.is_down, cluster.registry.is_silent = trouble == "is_down", trouble == "is_silent"
+    cluster.registry.is_down, cluster.registry.is_silent = failure == "is_down", failure == "is_silent"
     assert seconds_until_it_runs(cluster, built(cluster, pin, 2)) < 2.5
-    assert (cluster.counters["images_pulled"], cluster.counters["transfers"]) == ((0, 1) if trouble else (1, 0))
+    assert (cluster.counters["images_pulled"], cluster.counters["transfers"]) == ((0, 1) if failure else (1, 0))
 
 
 @pytest.mark.parametrize("is_silent", [False, True])
-def test_a_public_image_that_cannot_be_had_fails_with_what_the_registry_said(is_silent: bool) -> None:
+def test_an_unavailable_public_image_fails_with_the_registry_error(is_silent: bool) -> None:
     cluster = cluster_of(2, 1)
     cluster.registry.is_down, cluster.registry.is_silent = not is_silent, is_silent
     cluster.deploy(cluster.hosts[0], app(1, pin=make_image("img", Origin.PUBLIC)))
-    assert cluster.run_until(lambda: any("cannot get the image img: " in one for one in reasons(cluster)), 60.0)
-    assert any("registry" in one for one in reasons(cluster))
+    assert cluster.run_until(lambda: any("cannot get the image img: " in reason for reason in reasons(cluster)), 60.0)
+    assert any("registry" in reason for reason in reasons(cluster))
 
 
-def test_an_image_that_somebody_has_removed_comes_again() -> None:
+def test_a_pruned_image_is_fetched_again() -> None:
     cluster = cluster_of(2, 1)
     other = cluster.hosts[1]
     settled(cluster, built(cluster, ONE, constraints=on(other)))
@@ -203,7 +205,7 @@ def test_an_image_that_somebody_has_removed_comes_again() -> None:
     assert cluster.run_until(lambda: len(holders(cluster, ONE)) == 2, 130.0)
 
 
-def test_a_host_that_comes_back_alone_starts_what_it_has() -> None:
+def test_a_host_that_restarts_alone_starts_from_its_stored_copy() -> None:
     cluster = cluster_of(2, 1)
     other = cluster.hosts[1]
     settled(cluster, built(cluster, ONE, constraints=on(other)))
@@ -231,7 +233,7 @@ def test_a_member_that_is_not_needed_stays_until_its_image_is_elsewhere() -> Non
     assert cluster.run_until(lambda: not agent.deployments, 40.0)
 
 
-def test_the_image_before_stays_older_ones_go_and_all_go_with_the_application() -> None:
+def test_only_the_current_and_previous_images_are_kept_until_the_application_is_removed() -> None:
     cluster = cluster_of(3, 1)
     for pin, replicas in ((ONE, 3), (TWO, 3), (THREE, 3), (THREE, 4)):
         settled(cluster, built(cluster, pin, replicas))
@@ -241,7 +243,7 @@ def test_the_image_before_stays_older_ones_go_and_all_go_with_the_application() 
     assert not any(host.content_store.loaded or host.content_store.stored for host in cluster.hosts[1:])
 
 
-def test_what_a_deploy_has_staged_stays_for_a_while() -> None:
+def test_a_staged_image_is_kept_until_it_expires() -> None:
     cluster = cluster_of(1, 1)
     host, deployment = cluster.hosts[0], "ab" * 16
 
@@ -257,14 +259,14 @@ def test_what_a_deploy_has_staged_stays_for_a_while() -> None:
     assert not holders(cluster, TWO)
 
 
-def test_what_was_left_before_a_restart_goes() -> None:
+def test_an_image_left_over_from_before_a_restart_is_removed() -> None:
     cluster = cluster_of(1, 1)
     cluster.hosts[0].content_store.bring("ab" * 16, id_of(ONE))
     cluster.restart(cluster.hosts[0])
     assert cluster.run_until(lambda: not holders(cluster, ONE), 90.0)
 
 
-def test_a_host_of_another_platform_declines_and_says_so() -> None:
+def test_a_host_of_another_platform_declines_and_reports_why() -> None:
     cluster = cluster_of(2, 1)
     cluster.deploy(cluster.hosts[0], built(cluster, make_image("img", platforms=["linux/arm64"])))
     cluster.run(5.0)
@@ -288,8 +290,8 @@ def test_only_a_fellow_gets_a_ticket_and_only_for_what_the_document_names() -> N
     cluster.transfer_service.give(first, "other", TWO)
     settled(cluster, built(cluster, ONE, resilience=2, constraints=on(first)))
     assert first.agent is not None
-    (deployment,), (_, fellow) = first.agent.deployments, holders(cluster, ONE)
-    stranger = next(host for host in cluster.hosts if host not in (first, fellow))
+    (deployment,), (_, peer) = first.agent.deployments, holders(cluster, ONE)
+    non_member = next(host for host in cluster.hosts if host not in (first, peer))
 
     def answer(host: Host, operation: str, **arguments: object) -> object:
         heard: list[object] = []
@@ -310,14 +312,14 @@ def test_only_a_fellow_gets_a_ticket_and_only_for_what_the_document_names() -> N
         cluster.run(1.0)
         return heard[0]
 
-    assert answer(stranger, TICKET, key=id_of(ONE)) == answer(stranger, HOLDINGS, keys=[id_of(ONE)]) == "REFUSED"
-    assert answer(fellow, TICKET, key=id_of(ONE)) == ["after", "certificate", "port", "secret"]
-    assert answer(fellow, TICKET, key=id_of(TWO)) == "NOT_FOUND"
-    assert answer(fellow, HOLDINGS, keys=[id_of(TWO), {}]) == []
-    assert answer(fellow, HOLDINGS, keys=7) == "BAD_REQUEST"
+    assert answer(non_member, TICKET, key=id_of(ONE)) == answer(non_member, HOLDINGS, keys=[id_of(ONE)]) == "REFUSED"
+    assert answer(peer, TICKET, key=id_of(ONE)) == ["after", "certificate", "port", "secret"]
+    assert answer(peer, TICKET, key=id_of(TWO)) == "NOT_FOUND"
+    assert answer(peer, HOLDINGS, keys=[id_of(TWO), {}]) == []
+    assert answer(peer, HOLDINGS, keys=7) == "BAD_REQUEST"
 
 
-def test_another_takes_a_copy_when_a_member_has_lost_its_own_and_cannot_get_it_again(
+def test_another_node_takes_a_copy_when_a_member_cannot_replace_its_lost_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = cluster_of(4, 1)
@@ -326,10 +328,10 @@ def test_another_takes_a_copy_when_a_member_has_lost_its_own_and_cannot_get_it_a
     cluster.run(40.0)
     (_, loser), ask = holders(cluster, ONE), cluster.transfer_service.ask
 
-    def failing(host: Host, question: Any, tell: Any) -> None:
-        if host is loser and isinstance(question, Fetch):
-            question = replace(question, sources=())
-        ask(host, question, tell)
+    def failing(host: Host, request: Any, on_result: Any) -> None:
+        if host is loser and isinstance(request, Fetch):
+            request = replace(request, sources=())
+        ask(host, request, on_result)
 
     monkeypatch.setattr(cluster.transfer_service, "ask", failing)
     loser.content_store.stored.clear()
@@ -338,10 +340,10 @@ def test_another_takes_a_copy_when_a_member_has_lost_its_own_and_cannot_get_it_a
     cluster.run(60.0)
     cluster.watch(tap := Tap())
     cluster.run(60.0)
-    assert not [one for host in cluster.hosts for one in tap.to(host) if isinstance(one, Request)]
+    assert not [message for host in cluster.hosts for message in tap.to(host) if isinstance(message, Request)]
 
 
-def test_the_doctor_says_what_cannot_be_fetched_and_why() -> None:
+def test_doctor_reports_an_image_that_cannot_be_fetched_and_why() -> None:
     cluster = cluster_of(2, 1)
     cluster.hosts[0].content_store.damages = True
     cluster.deploy(cluster.hosts[0], built(cluster, ONE, constraints=on(cluster.hosts[0])))

@@ -1,4 +1,4 @@
-"""What once went wrong, as small scenarios: ``simulations/corpus``."""
+"""Replay the regression scenarios in ``simulations/corpus``."""
 
 from pathlib import Path
 

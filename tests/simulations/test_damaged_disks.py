@@ -1,4 +1,4 @@
-"""Records on disk that are not what was written: the node goes on without them, and nothing else is lost."""
+"""A node with a corrupt record on disk continues without that record, and loses nothing else."""
 
 import pytest
 
@@ -10,8 +10,8 @@ from tests.simulations.support import SEEDS, Safely, app, cluster_of, is_whole, 
 seeds = pytest.mark.parametrize("seed", SEEDS)
 
 
-def find_damaged(cluster: Cluster, host: Host, table: Table, key: str) -> bool:
-    """Whether ``host``'s agent, started again on a disk on which that record is damaged, still knows its cluster."""
+def restart_with_damaged_record(cluster: Cluster, host: Host, table: Table, key: str) -> bool:
+    """Damage a record on the disk of ``host`` and restart its agent. Return whether it still knows its cluster."""
     assert host.agent is not None
     before = host.agent.swim.cluster
     cluster.kill(host, with_host=False)
@@ -26,12 +26,12 @@ def join_again(cluster: Cluster, host: Host) -> None:
     cluster.answer(host, "join", {"token": token})
 
 
-def vouches(host: Host) -> bool:
+def holds_ca_key(host: Host) -> bool:
     return host.agent is not None and host.agent.standing.vouches
 
 
 def members(cluster: Cluster) -> tuple[set[str], set[str]]:
-    """Whom the deployment names as its members, and who holds it."""
+    """Return the nodes that the deployment lists as members, and the nodes that store its document."""
     holders = {host.node: host.agent for host in cluster.live() if host.agent is not None and host.agent.deployments}
     (named,) = {deployment.state.holders for agent in holders.values() for deployment in agent.deployments.values()}
     return set(named), set(holders)
@@ -39,12 +39,12 @@ def members(cluster: Cluster) -> tuple[set[str], set[str]]:
 
 @seeds
 @pytest.mark.parametrize("key", ["seed", "epoch"])
-def test_a_host_that_is_another_node_now_holds_and_keeps_in_its_new_name_what_it_did(seed: int, key: str) -> None:
+def test_a_host_with_a_new_identity_takes_over_the_documents_and_containers_of_the_old_one(seed: int, key: str) -> None:
     cluster = settled(cluster_of(6, seed), app(4))
     safety = Safely()
     cluster.watch(safety)
     before, running, host = cluster.hosts[2].node, cluster.started(), cluster.hosts[2]
-    assert not find_damaged(cluster, host, Table.NODE, key)
+    assert not restart_with_damaged_record(cluster, host, Table.NODE, key)
     assert host.node != before
     cluster.run(1.0)
     join_again(cluster, host)
@@ -61,13 +61,13 @@ def test_a_host_that_is_another_node_now_holds_and_keeps_in_its_new_name_what_it
 
 @seeds
 @pytest.mark.parametrize(("table", "key"), [(Table.NODE, "cluster"), (Table.NODE, "secret"), (Table.TRUST, "root")])
-def test_a_host_that_has_forgotten_its_cluster_may_join_it_again_with_all_that_it_holds(
+def test_a_host_that_has_forgotten_its_cluster_can_rejoin_with_its_deployments(
     seed: int, table: Table, key: str
 ) -> None:
     cluster = settled(cluster_of(6, seed), app(6))
     host, running = cluster.hosts[2], cluster.started()
     node = host.node
-    assert not find_damaged(cluster, host, table, key)
+    assert not restart_with_damaged_record(cluster, host, table, key)
     assert host.node == node
     join_again(cluster, host)
     assert cluster.run_until(lambda: cluster.sees_all() and runs(cluster, 6), 60.0)
@@ -75,7 +75,7 @@ def test_a_host_that_has_forgotten_its_cluster_may_join_it_again_with_all_that_i
     assert is_whole(cluster, host)
 
 
-def test_a_cluster_of_one_with_deployments_of_its_own_joins_no_other() -> None:
+def test_a_single_node_cluster_with_deployments_cannot_join_another() -> None:
     cluster = cluster_of(3, 1)
     loner = cluster.add()
     cluster.start(loner)
@@ -86,16 +86,16 @@ def test_a_cluster_of_one_with_deployments_of_its_own_joins_no_other() -> None:
 
 
 @seeds
-def test_a_host_that_has_lost_the_secret_of_the_root_says_so_and_has_it_again_after_an_invitation(seed: int) -> None:
+def test_a_host_that_lost_the_ca_key_reports_it_and_gets_it_back_by_rejoining(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), app(2))
     host = cluster.hosts[2]
     (secret,) = [key for key in host.storage.load().records[Table.TRUST] if key.startswith("secret/")]
-    assert find_damaged(cluster, host, Table.TRUST, secret)
+    assert restart_with_damaged_record(cluster, host, Table.TRUST, secret)
     cluster.run(60.0)
-    assert not vouches(host)
+    assert not holds_ca_key(host)
     assert "but the key is missing" in str(cluster.answer(host, "doctor"))
     with pytest.raises(AssertionError, match="does not hold the cluster's CA key"):
         cluster.answer(host, "invite")
     join_again(cluster, host)
-    assert vouches(host)
+    assert holds_ca_key(host)
     assert "token" in str(cluster.answer(host, "invite"))

@@ -1,4 +1,4 @@
-"""Services that write to volumes stay with them, whatever becomes of the engine, the program or the node."""
+"""Services that write to volumes stay with their data when the engine, the container or the node fails."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ DATABASE = app(
 
 
 def database(cluster: Cluster) -> Host:
-    """The host that it runs on."""
+    """Return the host that runs the database."""
     (name,) = cluster.running()["web/1"]
     return next(host for host in cluster.hosts if host.name == name)
 
 
-def removed_and_away(seed: int) -> tuple[Cluster, Host, list[Host]]:
-    """A cluster from which the application was removed, the host with its data, which is off since, and the others."""
+def removed_with_home_down(seed: int) -> tuple[Cluster, Host, list[Host]]:
+    """Deploy and remove the database, then power off its home node. Return the cluster, that host and the others."""
     cluster = settled(cluster_of(5, seed), DATABASE)
     home = database(cluster)
     others = [host for host in cluster.hosts if host is not home]
@@ -46,21 +46,21 @@ def shown(cluster: Cluster, host: Host) -> Any:
 
 
 @seeds
-@pytest.mark.parametrize("away_s", [3.0, 90.0])
-def test_an_engine_that_was_away_finds_its_database_at_home(seed: int, away_s: float) -> None:
+@pytest.mark.parametrize("down_s", [3.0, 90.0])
+def test_a_database_restarts_on_its_home_node_after_an_engine_outage(seed: int, down_s: float) -> None:
     cluster = settled(cluster_of(4, seed), DATABASE)
     home = database(cluster)
     (container,) = home.engine.present(cluster.clock.now)
     home.engine.crash(container.id, cluster.clock.now)
     home.engine.go_down()
-    cluster.run(away_s)
-    assert not cluster.running(), "nobody starts it on an empty volume"
+    cluster.run(down_s)
+    assert not cluster.running(), "no host starts the database on an empty volume"
     home.engine.come_up()
     assert cluster.run_until(lambda: runs(cluster, 1, [home]), 60.0)
 
 
 @seeds
-def test_a_database_that_first_starts_where_nobody_hears_of_it_is_started_nowhere_else(seed: int) -> None:
+def test_a_database_that_first_starts_on_a_disconnected_host_starts_nowhere_else(seed: int) -> None:
     cluster = cluster_of(4, seed)
     for host in cluster.hosts:
         host.timing.pull_s = (3.0, 3.0)
@@ -70,8 +70,8 @@ def test_a_database_that_first_starts_where_nobody_hears_of_it_is_started_nowher
     states = [
         deployment.state for host in cluster.live() if host.agent for deployment in host.agent.deployments.values()
     ]
-    (keeper,) = {agents[promise.node].name for state in states for promise in state.promises}
-    home = next(host for host in cluster.hosts if host.name == keeper)
+    (promiser,) = {agents[promise.node].name for state in states for promise in state.promises}
+    home = next(host for host in cluster.hosts if host.name == promiser)
     cluster.cut(home)
     cluster.run(40.0)
     assert cluster.running() == {"web/1": [home.name]}
@@ -81,7 +81,7 @@ def test_a_database_that_first_starts_where_nobody_hears_of_it_is_started_nowher
 
 
 @seeds
-def test_a_database_that_keeps_crashing_fails_at_home_and_says_what_an_operator_can_do(seed: int) -> None:
+def test_a_crashing_database_stays_on_its_home_node_and_status_suggests_a_fix(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), DATABASE)
     home, others = database(cluster), set()
     for _ in range(300):
@@ -93,11 +93,13 @@ def test_a_database_that_keeps_crashing_fails_at_home_and_says_what_an_operator_
     status = shown(cluster, home)
     assert status["state"] == "degraded"
     assert "'gary release' would start web/1 EMPTY on another host" in status["missing"][0]["detail"]
-    assert cluster.run_until(lambda: shown(cluster, home)["state"] == "whole", 400.0, 5.0), "it is well again by itself"
+    assert cluster.run_until(lambda: shown(cluster, home)["state"] == "whole", 400.0, 5.0), (
+        "the database recovers by itself"
+    )
 
 
 @seeds
-def test_a_node_does_not_leave_with_data_until_somebody_abandons_them(seed: int) -> None:
+def test_a_node_with_data_cannot_leave_until_the_data_is_abandoned(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), DATABASE)
     home = database(cluster)
     refused = cluster.command(home, "leave", {})
@@ -107,13 +109,13 @@ def test_a_node_does_not_leave_with_data_until_somebody_abandons_them(seed: int)
     assert "the data of shop/web/1 would be left behind" in error["message"]
     assert runs(cluster, 1, [home])
     refused = cluster.command(home, "release", {"app": "shop", "slot": "web/1"})
-    assert refused.error is not None, "it runs well where its data are"
+    assert refused.error is not None, "the slot is healthy on its home node"
     assert cluster.command(home, "leave", {"abandon_data": True}, wait_s=60.0).error is None
     assert cluster.run_until(lambda: runs(cluster, 1, [host for host in cluster.hosts if host is not home]), 30.0)
 
 
 @seeds
-def test_who_scales_to_zero_and_back_finds_the_data(seed: int) -> None:
+def test_scaling_to_zero_and_back_keeps_the_data(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), DATABASE)
     home = database(cluster)
     for replicas in (0, 1):
@@ -124,7 +126,7 @@ def test_who_scales_to_zero_and_back_finds_the_data(seed: int) -> None:
 
 
 @seeds
-def test_a_bad_version_and_then_the_old_file_run_at_home(seed: int) -> None:
+def test_a_bad_version_and_then_the_old_one_both_run_on_the_home_node(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), DATABASE)
     home = database(cluster)
     bad = replace(DATABASE, services=(replace(DATABASE.services[0], image="bad"),))
@@ -138,7 +140,7 @@ def test_a_bad_version_and_then_the_old_file_run_at_home(seed: int) -> None:
 
 
 @seeds
-def test_what_an_expelled_host_has_is_waited_for_until_an_operator_speaks(seed: int) -> None:
+def test_a_slot_waits_for_data_on_an_expelled_host_until_it_is_released(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), DATABASE)
     home = database(cluster)
     others = [host for host in cluster.hosts if host is not home]
@@ -169,7 +171,7 @@ def test_a_host_that_lost_the_disk_of_its_agent_shows_its_data_again(seed: int) 
 
 
 @seeds
-def test_data_of_a_host_that_was_away_for_over_a_week_are_waited_for(seed: int, monkeypatch: Any) -> None:
+def test_a_slot_waits_for_data_on_a_host_that_was_down_for_over_a_week(seed: int, monkeypatch: Any) -> None:
     monkeypatch.setattr("gary.core.deployments.deployment.FORGET_AFTER_S", 100.0)
     cluster = settled(cluster_of(4, seed), DATABASE)
     home = database(cluster)
@@ -181,7 +183,7 @@ def test_data_of_a_host_that_was_away_for_over_a_week_are_waited_for(seed: int, 
 
 
 @seeds
-def test_who_removes_and_deploys_again_finds_the_data(seed: int) -> None:
+def test_removing_and_deploying_again_keeps_the_data(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), DATABASE)
     home = database(cluster)
     others = [host for host in cluster.hosts if host is not home]
@@ -192,7 +194,7 @@ def test_who_removes_and_deploys_again_finds_the_data(seed: int) -> None:
         assert cluster.deploy(author, DATABASE).error is None
         assert cluster.run_until(lambda: runs(cluster, 1), 30.0)
         assert runs(cluster, 1, [home]), author.name
-        cluster.run(2.0)  # until all have heard who holds it
+        cluster.run(2.0)  # Wait until every node knows the members.
 
 
 @seeds
@@ -204,7 +206,7 @@ def test_an_operator_moves_a_service_to_the_host_with_the_restored_backup(seed: 
     assert cluster.run_until(lambda: runs(cluster, 1, [other]) and len(cluster.running()["web/1"]) == 1, 60.0)
     cluster.kill(other)
     cluster.run(30.0)
-    assert not cluster.running(), "its home is there now"
+    assert not cluster.running(), "the other host is now the home node"
     cluster.start(other)
     assert cluster.run_until(lambda: runs(cluster, 1, [other]), 30.0)
     cluster.answer(other, "release", {"app": "shop", "slot": "web/1", "to": home.name})
@@ -247,12 +249,12 @@ def crash_for(cluster: Cluster, host: Host, seconds: float) -> None:
 
 
 @seeds
-@pytest.mark.parametrize("trouble", ["the program crashes", "the engine is away"])
-def test_who_writes_to_an_anonymous_volume_stays_with_it_while_its_host_lives(seed: int, trouble: str) -> None:
+@pytest.mark.parametrize("failure", ["the program crashes", "the engine is down"])
+def test_a_slot_stays_with_its_anonymous_volume_while_its_host_is_alive(seed: int, failure: str) -> None:
     cluster = settled(cluster_of(4, seed), CACHE)
     cluster.run(10.0)
     home = database(cluster)
-    if trouble == "the program crashes":
+    if failure == "the program crashes":
         crash_for(cluster, home, 60.0)
     else:
         home.engine.crash(home.engine.present(cluster.clock.now)[0].id, cluster.clock.now)
@@ -263,21 +265,21 @@ def test_who_writes_to_an_anonymous_volume_stays_with_it_while_its_host_lives(se
 
 
 @seeds
-def test_an_anonymous_volume_is_left_when_its_host_dies_and_an_event_says_so(seed: int) -> None:
+def test_an_anonymous_volume_is_left_behind_when_its_host_dies_and_an_event_reports_it(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), CACHE)
     cluster.run(10.0)
     home = database(cluster)
     cluster.kill(home)
     assert cluster.run_until(lambda: runs(cluster, 1, cluster.live()), 15.0)
     cluster.run(5.0)
-    told = [
+    messages = [
         event.message for host in cluster.live() if host.agent for event in host.agent.events if event.kind == "volumes"
     ]
-    assert told == [f"the anonymous volumes on {home.name} were not moved to the replica's new host"]
+    assert messages == [f"the anonymous volumes on {home.name} were not moved to the replica's new host"]
 
 
 @seeds
-def test_an_operator_lets_go_of_what_fails_beside_its_anonymous_volume(seed: int) -> None:
+def test_an_operator_can_release_a_failing_slot_from_its_anonymous_volume(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), CACHE)
     cluster.run(10.0)
     home = database(cluster)
@@ -302,7 +304,7 @@ def test_status_names_the_host_that_a_service_waits_for_after_its_removal(seed: 
 
 
 @seeds
-def test_a_slot_that_is_scaled_away_can_be_moved_with_its_data(seed: int) -> None:
+def test_a_scaled_down_slot_can_be_moved_with_its_data(seed: int) -> None:
     cluster = settled(cluster_of(4, seed), DATABASE)
     home = database(cluster)
     other = next(host for host in cluster.hosts if host is not home)
@@ -324,7 +326,7 @@ def test_a_volume_that_only_one_host_has_is_found(seed: int) -> None:
 
 
 @seeds
-def test_a_host_that_was_away_while_its_application_was_removed_is_waited_for_when_that_is_deployed_again(
+def test_a_redeploy_waits_for_a_home_node_that_was_down_during_the_removal(
     seed: int,
 ) -> None:
     cluster = settled(cluster_of(5, seed), DATABASE)
@@ -345,8 +347,8 @@ def test_a_host_that_was_away_while_its_application_was_removed_is_waited_for_wh
 
 
 @seeds
-def test_a_host_that_is_cut_off_just_before_its_application_is_removed_is_waited_for_too(seed: int) -> None:
-    """The others still hold it alive, and have removed everything before they notice."""
+def test_a_redeploy_waits_for_a_home_node_that_was_cut_off_just_before_the_removal(seed: int) -> None:
+    """The other nodes finish the removal while they still consider the home node alive."""
     cluster = settled(cluster_of(5, seed), DATABASE)
     home = database(cluster)
     others = [host for host in cluster.hosts if host is not home]
@@ -366,7 +368,7 @@ def test_a_host_that_is_cut_off_just_before_its_application_is_removed_is_waited
 
 
 @seeds
-def test_a_removed_application_is_remembered_only_where_its_data_are(seed: int) -> None:
+def test_only_the_home_node_remembers_a_removed_application(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), DATABASE)
     home = database(cluster)
     cluster.answer(home, "remove", {"app": "shop"})
@@ -376,20 +378,20 @@ def test_a_removed_application_is_remembered_only_where_its_data_are(seed: int) 
 
 
 @seeds
-def test_who_deploys_where_the_agent_has_just_started_updates_what_others_run(seed: int) -> None:
+def test_a_deploy_through_a_just_started_agent_updates_the_existing_deployment(seed: int) -> None:
     cluster = settled(cluster_of(5, seed), DATABASE)
     home = database(cluster)
-    desk = next(host for host in cluster.hosts if host.agent is not None and not host.agent.deployments)
-    cluster.kill(desk)
+    entry_host = next(host for host in cluster.hosts if host.agent is not None and not host.agent.deployments)
+    cluster.kill(entry_host)
     cluster.run(1.0)
-    cluster.start(desk)
-    assert cluster.answer(desk, "deploy", {"spec": to_json(DATABASE)})["created"] is False
+    cluster.start(entry_host)
+    assert cluster.answer(entry_host, "deploy", {"spec": to_json(DATABASE)})["created"] is False
     cluster.run(20.0)
     assert cluster.running() == {"web/1": [home.name]}
 
 
 @seeds
-def test_services_that_share_a_volume_leave_together_when_their_data_are_abandoned(seed: int) -> None:
+def test_services_that_share_a_volume_move_together_when_their_data_is_abandoned(seed: int) -> None:
     data = Mount(MountType.VOLUME, "data", "/data")
     services = (
         Service("db", image="db", mounts=(data,), partition=Partition.HOLD, replicas=2),
@@ -404,12 +406,12 @@ def test_services_that_share_a_volume_leave_together_when_their_data_are_abandon
 
 
 @seeds
-def test_a_bad_version_that_was_deployed_where_nobody_knew_of_the_application_takes_nothing_from_its_data(
+def test_a_bad_version_deployed_on_the_other_side_of_a_partition_causes_no_data_loss(
     seed: int,
 ) -> None:
     cluster = cluster_of(6, seed)
-    histories = DataLoss(cluster, CommandLog(cluster))
-    cluster.watch(histories)
+    data_loss = DataLoss(cluster, CommandLog(cluster))
+    cluster.watch(data_loss)
     others = cluster.hosts[3:]
     cluster.partition(cluster.hosts[:3], others)
     cluster.run(15.0)
@@ -424,15 +426,13 @@ def test_a_bad_version_that_was_deployed_where_nobody_knew_of_the_application_ta
     assert not cluster.running() or runs(cluster, 1, [home])
     cluster.answer(others[0], "deploy", {"spec": to_json(DATABASE)})
     assert cluster.run_until(lambda: runs(cluster, 1, [home]), 400.0)
-    assert histories.findings == []
+    assert data_loss.findings == []
 
 
 @seeds
 @pytest.mark.parametrize("is_released", [False, True])
-def test_who_has_data_of_a_removed_application_is_waited_for_though_gossip_has_forgotten_it(
-    seed: int, is_released: bool
-) -> None:
-    cluster, home, others = removed_and_away(seed)
+def test_a_redeploy_waits_for_a_home_node_that_gossip_has_forgotten(seed: int, is_released: bool) -> None:
+    cluster, home, others = removed_with_home_down(seed)
     cluster.answer(others[1], "deploy", {"spec": to_json(DATABASE)})
     cluster.run(10.0)
     for host in cluster.hosts:
@@ -440,7 +440,8 @@ def test_who_has_data_of_a_removed_application_is_waited_for_though_gossip_has_f
     cluster.run(60.0)
     assert not cluster.running()
     if is_released:
-        # Who passes an order on goes by its own clock, and operators' clocks have not leapt.
+        # Ask a member directly: a relay checks signed commands against its own clock, and the operator's clock has not
+        # jumped.
         holder = next(host for host in others if host.agent and host.agent.deployments)
         cluster.answer(holder, "release", {"app": "shop", "slot": "web/1"})
         assert cluster.run_until(lambda: runs(cluster, 1, others), 60.0)
@@ -450,8 +451,8 @@ def test_who_has_data_of_a_removed_application_is_waited_for_though_gossip_has_f
 
 
 @seeds
-def test_an_application_that_was_removed_over_a_week_ago_is_deployed_where_its_data_are(seed: int) -> None:
-    cluster, home, others = removed_and_away(seed)
+def test_an_application_removed_over_a_week_ago_is_redeployed_on_its_home_node(seed: int) -> None:
+    cluster, home, others = removed_with_home_down(seed)
     for host in cluster.hosts:
         cluster.driver.skip_time(host, 8 * 86400.0)
     cluster.run(10.0)
@@ -463,21 +464,21 @@ def test_an_application_that_was_removed_over_a_week_ago_is_deployed_where_its_d
 
 
 @seeds
-def test_an_update_leaves_what_runs_beside_a_second_set_of_data_while_the_first_is_away(seed: int) -> None:
+def test_an_update_keeps_a_slot_with_its_second_data_copy_while_the_first_is_down(seed: int) -> None:
     cluster = cluster_of(6, seed)
-    one, other = cluster.hosts[:3], cluster.hosts[3:]
-    cluster.partition(one, other)
+    first_side, second_side = cluster.hosts[:3], cluster.hosts[3:]
+    cluster.partition(first_side, second_side)
     cluster.run(15.0)
-    assert cluster.deploy(one[0], DATABASE).error is None
+    assert cluster.deploy(first_side[0], DATABASE).error is None
     cluster.run(5.0)
     first = database(cluster)
-    assert cluster.deploy(other[0], DATABASE).error is None
+    assert cluster.deploy(second_side[0], DATABASE).error is None
     cluster.run(5.0)
     cluster.kill(first)
     cluster.heal()
     cluster.run(40.0)
     second = database(cluster)
-    assert second in other
+    assert second in second_side
     newer = replace(DATABASE, services=(replace(DATABASE.services[0], image="img:2"),))
     cluster.post(second, "deploy", {"spec": to_json(newer)})
     for _ in range(40):
@@ -488,7 +489,7 @@ def test_an_update_leaves_what_runs_beside_a_second_set_of_data_while_the_first_
 
 
 @seeds
-def test_a_host_whose_agent_has_forgotten_a_removed_application_still_is_where_its_data_are(seed: int) -> None:
+def test_a_host_stays_the_home_node_after_its_agent_forgets_the_removed_application(seed: int) -> None:
     cluster = cluster_of(6, seed)
     old = {host.name: host.storage.copy() for host in cluster.hosts}
     settled(cluster, DATABASE)
@@ -507,7 +508,7 @@ def test_a_host_whose_agent_has_forgotten_a_removed_application_still_is_where_i
     assert runs(cluster, 1, [home])
 
 
-def test_a_reader_whose_writer_is_scaled_away_goes_to_the_one_that_is_left() -> None:
+def test_a_reader_moves_to_the_remaining_writer_after_a_scale_down() -> None:
     mount = Mount(MountType.VOLUME, "data", "/data")
     reader = Service("reader", image="img", replicas=2, mounts=(replace(mount, read_only=True),))
     writer = Service("web", image="img", replicas=2, mounts=(mount,), partition=Partition.HOLD)
@@ -518,7 +519,7 @@ def test_a_reader_whose_writer_is_scaled_away_goes_to_the_one_that_is_left() -> 
     assert cluster.run_until(lambda: cluster.running() == dict.fromkeys(("reader/1", "reader/2", "web/1"), home), 30.0)
 
 
-def test_doctor_names_the_slot_that_waits_and_a_release_by_mistake_can_be_undone() -> None:
+def test_doctor_names_the_waiting_slot_and_a_mistaken_release_can_be_undone() -> None:
     cluster = settled(cluster_of(4, seed=1), DATABASE)
     home = database(cluster)
     member = next(host for host in cluster.live() if host is not home and host.agent.deployments)

@@ -1,4 +1,4 @@
-"""Services start in the order that ``depends_on`` says, on whatever hosts, and healing waits for nobody."""
+"""Services start in ``depends_on`` order across hosts, and failover does not wait for dependencies."""
 
 from __future__ import annotations
 
@@ -47,11 +47,11 @@ def deploy(cluster: Cluster, **variables: str) -> None:
 
 def web(cluster: Cluster) -> tuple[str, bool, str]:
     slots = cluster.answer(cluster.live()[0], "status", {"app": "shop"})["slots"]
-    return next((one["state"], one["current"], one["reason"]) for one in slots if one["slot"] == "web/1")
+    return next((slot["state"], slot["current"], slot["reason"]) for slot in slots if slot["slot"] == "web/1")
 
 
-def verdict(cluster: Cluster) -> Progress:
-    """What ``gary deploy`` would make of it if it stayed like this."""
+def deploy_progress(cluster: Cluster) -> Progress:
+    """Return the progress that ``gary deploy`` would report if the status stayed unchanged."""
     status = cluster.answer(cluster.live()[0], "status", {"app": "shop"})
     watch = DeployWatch(status["generation"], 300.0, 0.0)
     watch.judge(status, 0.0)
@@ -62,7 +62,7 @@ def kill_host_of(cluster: Cluster, slot: str) -> None:
     cluster.kill(next(host for host in cluster.hosts if host.name in cluster.running()[slot]))
 
 
-def test_each_starts_when_what_it_waits_for_is_far_enough(cluster: Cluster) -> None:
+def test_each_service_starts_when_its_dependencies_meet_their_conditions(cluster: Cluster) -> None:
     cluster.run(5.0)
     assert sorted(cluster.running()) == ["db/1", "exporter/1"]
     cluster.run(10.0)
@@ -73,23 +73,23 @@ def test_each_starts_when_what_it_waits_for_is_far_enough(cluster: Cluster) -> N
     assert is_whole(cluster, cluster.hosts[0])
 
 
-def test_the_old_version_runs_on_until_a_migration_has_ended_well(cluster: Cluster) -> None:
+def test_the_old_version_keeps_running_until_a_migration_succeeds(cluster: Cluster) -> None:
     cluster.run(30.0)
     deploy(cluster, MIGRATE="bad", WEB="2")
     cluster.run(60.0)
     waiting = "before its update it waits for migrate/1"
     assert web(cluster) == ("healthy", False, f"{waiting}, which is failing: see 'gary logs'")
-    assert verdict(cluster) is Progress.JOB_FAILED
+    assert deploy_progress(cluster) is Progress.JOB_FAILED
     assert growth(cluster, 70.0) == []
     deploy(cluster, MIGRATE="2", WEB="2")
     cluster.run(8.0)
     assert web(cluster) == ("healthy", False, f"{waiting} to complete")
-    assert verdict(cluster) is Progress.GOING_ON
+    assert deploy_progress(cluster) is Progress.GOING_ON
     cluster.run(8.0)
     assert web(cluster) == ("healthy", True, "")
 
 
-def test_held_data_hold_up_an_update_that_requires_them_and_never_a_replacement(cluster: Cluster) -> None:
+def test_a_required_dependency_on_a_down_host_blocks_an_update_but_not_a_failover(cluster: Cluster) -> None:
     cluster.run(30.0)
     kill_host_of(cluster, "db/1")
     cluster.run(20.0)

@@ -1,4 +1,4 @@
-"""``gary doctor`` on whole agents in virtual time: what peers are asked, and what they do not do for just anybody."""
+"""``gary doctor`` on complete agents in virtual time: its checks, its queries to peers, and their limits."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ CHECKS = (
 
 
 def verdicts(cluster: Cluster, host: Host) -> dict[str, tuple[str, str]]:
-    """The verdict and the words of each check."""
+    """Return the severity and message of each check."""
     findings: Any = cluster.answer(host, "doctor")["findings"]
     return {finding["check"]: (finding["verdict"], finding["what"]) for finding in findings}
 
 
 @seeds
-def test_a_sound_cluster_has_nothing_wrong(seed: int) -> None:
+def test_a_healthy_cluster_passes_all_checks(seed: int) -> None:
     cluster = cluster_of(4, seed)
     for host in cluster.hosts:
         found = verdicts(cluster, host)
@@ -39,18 +39,18 @@ def test_a_sound_cluster_has_nothing_wrong(seed: int) -> None:
     assert "reachable from n1, n2, n3" in verdicts(cluster, cluster.hosts[0])["address"][1]
 
 
-def test_an_agent_that_stood_still_says_so() -> None:
+def test_an_agent_reports_that_it_has_stalled() -> None:
     cluster = cluster_of(4, seed=1)
     cluster.pause(cluster.hosts[0])
     cluster.run(1.0)
     cluster.resume(cluster.hosts[0])
     cluster.run(5.0)
-    verdict, what = verdicts(cluster, cluster.hosts[0])["health"]
+    verdict, message = verdicts(cluster, cluster.hosts[0])["health"]
     assert verdict == "ok"
-    assert "has stalled once" in what
+    assert "has stalled once" in message
 
 
-def test_a_node_alone_has_nobody_to_ask() -> None:
+def test_a_single_node_skips_the_checks_that_need_peers() -> None:
     cluster = Cluster(1, seed=1)
     cluster.start(cluster.hosts[0])
     cluster.run(0.5)
@@ -67,13 +67,13 @@ def test_a_clock_is_compared_with_those_of_peers(ahead_s: float, verdict: str) -
     assert verdicts(cluster, cluster.hosts[1])["clock"][0] == ("ok" if verdict == "ok" else "warning")
 
 
-def test_a_host_that_is_away_is_named_and_one_that_left_is_not() -> None:
+def test_a_host_that_is_down_is_listed_and_one_that_left_is_not() -> None:
     cluster = cluster_of(4, seed=1)
     assert cluster.command(cluster.hosts[3], "leave", {"timeout_s": 5.0}).error is None
     cluster.kill(cluster.hosts[2])
     cluster.run(10.0)
-    verdict, words = verdicts(cluster, cluster.hosts[0])["members"]
-    assert (verdict, "n2" in words, "n3" in words) == ("warning", True, False)
+    verdict, message = verdicts(cluster, cluster.hosts[0])["members"]
+    assert (verdict, "n2" in message, "n3" in message) == ("warning", True, False)
 
 
 def test_an_engine_and_a_disk_that_fail_are_problems_with_their_reasons() -> None:
@@ -89,16 +89,16 @@ def test_an_engine_and_a_disk_that_fail_are_problems_with_their_reasons() -> Non
     assert "no space left" in problems["disk"]
 
 
-def test_an_address_that_peers_cannot_connect_to_is_found_out() -> None:
+def test_an_address_that_peers_cannot_connect_to_is_detected() -> None:
     cluster = cluster_of(4, seed=1)
     cluster.network.shut(cluster.hosts[0].address)
-    verdict, words = verdicts(cluster, cluster.hosts[0])["address"]
+    verdict, message = verdicts(cluster, cluster.hosts[0])["address"]
     assert verdict == "problem"
-    assert "n1" in words
+    assert "n1" in message
     assert verdicts(cluster, cluster.hosts[1])["address"][0] == "ok"
 
 
-def test_nobody_dials_for_another_than_whom_it_hears() -> None:
+def test_dial_backs_go_only_to_cluster_nodes_and_are_limited_in_number() -> None:
     cluster = cluster_of(12, seed=1)
     dialled: list[tuple[str, str]] = []
 
@@ -116,6 +116,8 @@ def test_nobody_dials_for_another_than_whom_it_hears() -> None:
         cluster.post(host, "doctor", {})
     cluster.run(0.005)
     assert {address for _, address in dialled} <= {host.address for host in cluster.hosts}
-    assert max(Counter(name for name, _ in dialled).values()) == DIALS_MAX, "more were asked for, and refused"
+    assert max(Counter(name for name, _ in dialled).values()) == DIALS_MAX, "requests above the limit are refused"
     cluster.run(1.0)
-    assert all(cluster.answer(host, "doctor")["findings"] for host in cluster.hosts), "and they dial again"
+    assert all(cluster.answer(host, "doctor")["findings"] for host in cluster.hosts), (
+        "the agents accept dial-back requests again"
+    )

@@ -1,4 +1,4 @@
-"""While members see each other nothing runs twice: whoever is back takes nothing from the others."""
+"""No slot runs twice while the members are connected: a returning host takes no slots from the others."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ seeds = pytest.mark.parametrize("seed", SEEDS)
 
 
 def doubles(cluster: Cluster, seconds: float) -> set[str]:
-    """The slots that run twice at any time while so long passes."""
+    """Run the cluster for ``seconds``, and return the slots that ran twice at any time."""
     found: set[str] = set()
     for _ in range(round(seconds / 0.1)):
         cluster.run(0.1)
@@ -20,8 +20,8 @@ def doubles(cluster: Cluster, seconds: float) -> set[str]:
     return found
 
 
-def others(cluster: Cluster, *away: Host) -> list[Host]:
-    return [host for host in cluster.hosts if host not in away]
+def others(cluster: Cluster, *down: Host) -> list[Host]:
+    return [host for host in cluster.hosts if host not in down]
 
 
 @seeds
@@ -30,27 +30,27 @@ def test_a_host_that_died_right_after_a_deployment_takes_nothing_back_when_it_re
     cluster = cluster_of(5, seed)
     assert cluster.deploy(cluster.hosts[0], app(10)).error is None
     cluster.run(2.0)
-    away = cluster.hosts[index]
-    cluster.kill(away)
-    assert cluster.run_until(lambda: has_all(cluster, 10, others(cluster, away)), 10.0)
+    down = cluster.hosts[index]
+    cluster.kill(down)
+    assert cluster.run_until(lambda: has_all(cluster, 10, others(cluster, down)), 10.0)
     cluster.run(5.0)
     before = cluster.started()
-    cluster.start(away)
+    cluster.start(down)
     assert doubles(cluster, 20.0) == set()
     assert cluster.started() == before
     assert all(is_whole(cluster, host) for host in cluster.hosts)
 
 
 @seeds
-def test_hosts_that_return_together_take_nothing_back_on_each_others_word(seed: int) -> None:
+def test_hosts_that_return_together_do_not_take_back_slots_based_on_their_stale_documents(seed: int) -> None:
     cluster = settled(cluster_of(6, seed), app(12))
-    away = cluster.hosts[:3]
-    for host in away:
+    down = cluster.hosts[:3]
+    for host in down:
         cluster.kill(host)
-    assert cluster.run_until(lambda: has_all(cluster, 12, others(cluster, *away)), 15.0)
+    assert cluster.run_until(lambda: has_all(cluster, 12, others(cluster, *down)), 15.0)
     cluster.run(5.0)
     before = cluster.started()
-    for host in away:
+    for host in down:
         cluster.start(host)
     assert doubles(cluster, 20.0) == set()
     assert cluster.started() == before
@@ -58,7 +58,9 @@ def test_hosts_that_return_together_take_nothing_back_on_each_others_word(seed: 
 
 @seeds
 @pytest.mark.parametrize(("count", "back"), [(1, 1), (4, 1), (4, 4)], ids=["alone", "the only one left", "all at once"])
-def test_who_returns_to_nobody_starts_its_containers_within_seconds(seed: int, count: int, back: int) -> None:
+def test_a_host_that_finds_no_running_peer_starts_its_containers_within_seconds(
+    seed: int, count: int, back: int
+) -> None:
     cluster = settled(cluster_of(count, seed), app(4))
     for host in cluster.hosts:
         cluster.kill(host)

@@ -1,4 +1,4 @@
-"""The driver itself: one seed, one trace; and whole runs with all kinds of faults, after which all is well."""
+"""The simulation driver: a seed determines the trace, and the cluster converges after runs with all kinds of faults."""
 
 import json
 import os
@@ -32,51 +32,51 @@ def trace_in_a_process(hash_seed: str, *arguments: str) -> str:
     return str(json.loads(done.stdout)["trace"])
 
 
-def test_an_agent_at_rest_without_deployments_probes_and_looks_at_its_engine_and_does_nothing_else() -> None:
+def test_an_idle_agent_without_deployments_only_probes_peers_and_observes_its_engine() -> None:
     cluster = settled(cluster_of(8, 1), app(2))
     cluster.run(30.0)
-    asked: dict[str, set[object]] = {host.name: set() for host in cluster.hosts}
+    effects: dict[str, set[object]] = {host.name: set() for host in cluster.hosts}
 
-    def see(host: Host, effect: Effect) -> None:
-        asked[host.name].add(effect.alarm.kind if isinstance(effect, SetAlarm) else type(effect))
+    def record(host: Host, effect: Effect) -> None:
+        effects[host.name].add(effect.alarm.kind if isinstance(effect, SetAlarm) else type(effect))
 
     for kind in get_args(Effect):
-        cluster.driver.watch(kind, see)
+        cluster.driver.watch(kind, record)
     cluster.run(120.0)
     idle = [host for host in cluster.hosts if host.agent is not None and not host.agent.deployments]
     assert idle
     for host in idle:
-        assert asked[host.name] == {Send, SetTimer, CancelTimer, Observe, "observe"}
+        assert effects[host.name] == {Send, SetTimer, CancelTimer, Observe, "observe"}
 
 
-def test_a_member_at_rest_compares_its_document_and_looks_at_it_anew_once_a_minute(
+def test_an_idle_member_compares_its_document_and_reevaluates_it_once_a_minute(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster = settled(cluster_of(3, 1), app(2))
     cluster.run(30.0)
-    looks: list[float] = []
+    evaluations: list[float] = []
     evaluate = Deployment.evaluate
 
-    def look(deployment: Deployment, now: float) -> None:
-        looks.append(now)
+    def record_evaluation(deployment: Deployment, now: float) -> None:
+        evaluations.append(now)
         evaluate(deployment, now)
 
-    monkeypatch.setattr(Deployment, "evaluate", look)
+    monkeypatch.setattr(Deployment, "evaluate", record_evaluation)
     compared: list[str] = []
 
-    def see(host: Host, effect: Effect) -> None:
+    def record(host: Host, effect: Effect) -> None:
         if isinstance(effect, Send) and effect.lane is Lane.BULK:
             compared.append(host.name)
 
-    cluster.driver.watch(Send, see)
+    cluster.driver.watch(Send, record)
     cluster.run(300.0)
     holding = [host for host in cluster.hosts if host.agent is not None and host.agent.deployments]
     assert holding
-    assert len(looks) == 5 * len(holding)
+    assert len(evaluations) == 5 * len(holding)
     assert all(compared.count(host.name) >= 300.0 / (1.25 * COMPARE_S) - 1 for host in holding)
 
 
-def test_no_timer_goes_off_for_nothing_and_none_is_kept_that_is_over() -> None:
+def test_no_stale_timer_fires_and_no_expired_timer_is_kept() -> None:
     cluster = settled(cluster_of(8, 1), app(4))
     cluster.kill(cluster.hosts[3])
     cluster.run(15.0)
@@ -116,9 +116,9 @@ def test_the_compiled_form_gives_the_same_trace(options: tuple[str, ...]) -> Non
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 9))])
-def test_all_kinds_of_faults_are_survived_and_once_they_are_over_all_is_whole(seed: int) -> None:
+def test_the_cluster_survives_all_kinds_of_faults_and_then_converges(seed: int) -> None:
     scenario = Scenario(
-        name="bad day",
+        name="random faults",
         seed=seed,
         for_s=90.0,
         hosts=(Hosts(12),),
@@ -134,9 +134,9 @@ def test_all_kinds_of_faults_are_survived_and_once_they_are_over_all_is_whole(se
 
 
 @pytest.mark.long
-def test_a_hundred_hosts_have_a_bad_day() -> None:
+def test_a_hundred_hosts_survive_random_faults() -> None:
     scenario = Scenario(
-        name="bad day",
+        name="random faults",
         seed=7,
         for_s=60.0,
         hosts=(Hosts(100),),

@@ -1,4 +1,4 @@
-"""What an engine warns of reaches the operator."""
+"""Warnings from the container engine reach the operator."""
 
 from __future__ import annotations
 

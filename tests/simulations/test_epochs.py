@@ -1,4 +1,4 @@
-"""Whole agents in virtual time: documents go from epoch to epoch, and nobody who looks at containers can tell."""
+"""Document compaction (epochs) on complete agents in virtual time. A new epoch never affects containers."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.long
 seeds = pytest.mark.parametrize("seed", SEEDS)
 EPOCH_CHANGES = 25
 
-# ``web`` is left alone; ``busy`` is scaled up and down to make changes.
+# ``web`` stays unchanged. ``busy`` is scaled up and down to create document changes.
 SHOP = Spec("shop", (Service("web", image="img", replicas=5), Service("busy", image="img", replicas=1)))
 
 
@@ -50,7 +50,7 @@ def epoch_of(host: Host) -> int:
 
 
 def work(cluster: Cluster, host: Host, rounds: int, pause_s: float = 6.0) -> int:
-    """Scale ``busy`` up and down; the largest number of changes that a document had meanwhile."""
+    """Scale ``busy`` up and down, and return the largest number of changes that any document had meanwhile."""
     most = 0
     for number in range(rounds):
         scale(cluster, host, busy=6 if number % 2 == 0 else 1)
@@ -74,7 +74,7 @@ def started(cluster: Cluster, service: str = "web") -> dict[str, float]:
     }
 
 
-def all_is_well(cluster: Cluster, safety: Safely) -> None:
+def assert_converged(cluster: Cluster, safety: Safely) -> None:
     assert liveness(cluster) == []
     assert growth(cluster, 60.0) == []
     assert safety.violations == []
@@ -82,20 +82,20 @@ def all_is_well(cluster: Cluster, safety: Safely) -> None:
 
 
 @seeds
-def test_epochs_go_by_documents_stay_small_and_nothing_is_restarted(seed: int) -> None:
+def test_new_epochs_keep_documents_small_and_restart_nothing(seed: int) -> None:
     cluster, safety = busy_cluster(seed)
     before = started(cluster)
     most = work(cluster, cluster.hosts[1], 24)
     assert epochs(cluster)[0] >= 4
     assert most <= 2 * (EPOCH_CHANGES + 5)
     assert started(cluster) == before
-    all_is_well(cluster, safety)
+    assert_converged(cluster, safety)
     stored = [host.storage.load().documents for host in cluster.hosts]
     assert all(len(document.changes) <= most for documents in stored for document in documents.values())
 
 
 @seeds
-def test_hosts_die_and_return_with_old_disks_while_epochs_go_by(seed: int) -> None:
+def test_a_host_returns_with_an_old_disk_after_several_epochs(seed: int) -> None:
     cluster, safety = busy_cluster(seed)
     lost = cluster.hosts[3]
     cluster.kill(lost)
@@ -107,11 +107,11 @@ def test_hosts_die_and_return_with_old_disks_while_epochs_go_by(seed: int) -> No
     cluster.run(40.0)
     assert started(cluster) == before
     assert epochs(cluster)[0] >= 3
-    all_is_well(cluster, safety)
+    assert_converged(cluster, safety)
 
 
 @seeds
-def test_an_agent_that_was_off_for_epochs_takes_up_its_containers_and_restarts_none(seed: int) -> None:
+def test_an_agent_that_was_down_for_epochs_adopts_its_containers_and_restarts_none(seed: int) -> None:
     cluster, safety = busy_cluster(seed, app(5, partition=Partition.HOLD))
     absent = cluster.hosts[2]
     before = started(cluster)
@@ -128,7 +128,7 @@ def test_an_agent_that_was_off_for_epochs_takes_up_its_containers_and_restarts_n
     cluster.run(30.0)
     assert started(cluster) == before
     assert runs(cluster, 5)
-    all_is_well(cluster, safety)
+    assert_converged(cluster, safety)
 
 
 @seeds
@@ -147,7 +147,7 @@ def test_sides_of_a_partition_go_to_different_epochs_and_merge_without_loss(seed
     assert cluster.run_until(lambda: web_runs(cluster, 7), 30.0)
     cluster.run(40.0)
     assert all(is_whole(cluster, host) for host in cluster.hosts)
-    all_is_well(cluster, safety)
+    assert_converged(cluster, safety)
 
 
 @seeds
@@ -163,11 +163,11 @@ def test_sides_of_a_partition_go_to_the_same_epoch_and_merge_without_loss(seed: 
     cluster.heal()
     cluster.run(60.0)
     assert web_runs(cluster, 5)
-    all_is_well(cluster, safety)
+    assert_converged(cluster, safety)
 
 
 @seeds
-def test_a_removal_on_one_side_outlives_epochs_on_the_other(seed: int) -> None:
+def test_a_removal_on_one_side_survives_epochs_on_the_other(seed: int) -> None:
     cluster, safety = busy_cluster(seed)
     two, three = cluster.hosts[:2], cluster.hosts[2:]
     cluster.partition(two, three)
@@ -183,7 +183,7 @@ def test_a_removal_on_one_side_outlives_epochs_on_the_other(seed: int) -> None:
 
 
 @seeds
-def test_a_lone_survivor_goes_on_to_new_epochs(seed: int) -> None:
+def test_a_lone_survivor_starts_new_epochs(seed: int) -> None:
     cluster, safety = busy_cluster(seed)
     survivor = cluster.hosts[4]
     for host in cluster.hosts[:4]:
@@ -195,21 +195,21 @@ def test_a_lone_survivor_goes_on_to_new_epochs(seed: int) -> None:
     for host in cluster.hosts[:4]:
         cluster.start(host)
     cluster.run(60.0)
-    all_is_well(cluster, safety)
+    assert_converged(cluster, safety)
 
 
 @seeds
-def test_a_command_is_answered_when_it_is_durable_whatever_epoch_begins_meanwhile(seed: int) -> None:
+def test_a_command_is_answered_once_durable_even_if_an_epoch_begins_meanwhile(seed: int) -> None:
     cluster, safety = busy_cluster(seed, changes_per_epoch=3)
     for number in range(12):
         scale(cluster, cluster.hosts[number % 5], busy=1 + number % 3)
         cluster.run(3.0)
     assert epochs(cluster)[0] >= 4
-    all_is_well(cluster, safety)
+    assert_converged(cluster, safety)
 
 
 @seeds
-def test_frames_that_get_lost_delay_an_epoch_and_break_nothing(seed: int) -> None:
+def test_lost_frames_delay_an_epoch_and_break_nothing(seed: int) -> None:
     cluster, safety = busy_cluster(seed)
     cluster.network.link = type(cluster.network.link)(loss=0.1)
     before = started(cluster)
@@ -218,13 +218,13 @@ def test_frames_that_get_lost_delay_an_epoch_and_break_nothing(seed: int) -> Non
     cluster.network.link = type(cluster.network.link)()
     cluster.run(60.0)
     assert epochs(cluster)[0] >= 1
-    all_is_well(cluster, safety)
+    assert_converged(cluster, safety)
 
 
 @pytest.mark.parametrize("seed", range(1, 5))
-def test_on_a_bad_day_with_an_epoch_every_few_changes_all_recovers(seed: int) -> None:
+def test_the_cluster_recovers_from_random_faults_with_frequent_epochs(seed: int) -> None:
     scenario = Scenario(
-        name="bad day",
+        name="random faults",
         seed=seed,
         for_s=200.0,
         epoch_changes=10,

@@ -1,4 +1,4 @@
-"""Whole agents in virtual time: restarts, and what operators are told before and after things go wrong."""
+"""Everyday commands on complete agents in virtual time: ``gary restart``, deploy warnings, status, join and expel."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def _warnings(cluster: Cluster, spec: Spec) -> Any:
     return cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec), "dry_run": True})["warnings"]
 
 
-def test_a_restart_replaces_one_after_the_other_and_the_same_file_then_changes_nothing() -> None:
+def test_a_restart_replaces_replicas_one_by_one_and_redeploying_then_changes_nothing() -> None:
     cluster = settled(cluster_of(4, 1), app(3))
     for _ in range(2):
         before = cluster.started()
@@ -41,7 +41,7 @@ def test_a_restart_replaces_one_after_the_other_and_the_same_file_then_changes_n
     assert cluster.answer(cluster.hosts[0], "status", SHOP)["generation"] == 3
 
 
-def test_a_restart_stops_at_the_first_replica_that_does_not_come_up() -> None:
+def test_a_restart_stops_at_the_first_replica_that_fails_to_start() -> None:
     cluster = settled(cluster_of(3, 1), app(3))
     before = cluster.started()
     for host in cluster.hosts:
@@ -61,10 +61,12 @@ def test_a_finished_job_is_restarted_only_when_it_is_named() -> None:
     _restart(cluster, service="job")
     assert {container.id for _, container in runs(cluster)} - set(before)
     assert cluster.started() == others
-    assert "there are: job, web" in str(cluster.command(cluster.hosts[0], "restart", SHOP | {"service": "x"}).error)
+    assert "available services: job, web" in str(
+        cluster.command(cluster.hosts[0], "restart", SHOP | {"service": "x"}).error
+    )
 
 
-def test_a_deploy_says_what_will_not_move_and_why() -> None:
+def test_a_deploy_warns_of_services_that_cannot_fail_over() -> None:
     data = Mount(MountType.VOLUME, "data", "/data")
     services = (
         Service("backup", "img", mounts=(replace(data, read_only=True),)),
@@ -81,7 +83,7 @@ def test_a_deploy_says_what_will_not_move_and_why() -> None:
     ]
 
 
-def test_a_deploy_says_what_fits_and_counts_what_runs_already() -> None:
+def test_a_deploy_warns_of_replicas_that_do_not_fit_and_counts_running_ones() -> None:
     ports = (Port(80, host=80),)
     cluster = settled(cluster_of(3, 1), app(3, ports=ports))
     assert _warnings(cluster, app(3, ports=ports)) == []
@@ -93,7 +95,7 @@ def test_a_deploy_says_what_fits_and_counts_what_runs_already() -> None:
     assert "at most 300 of 10000" in warning
 
 
-def test_a_brief_status_counts_the_unkept_slots_that_a_full_one_lists() -> None:
+def test_a_brief_status_counts_the_unassigned_slots_that_a_full_one_lists() -> None:
     cluster = cluster_of(2, 1)
     cluster.deploy(cluster.hosts[0], app(100, replicas_per_node_max=1))
     cluster.run(5.0)
@@ -102,7 +104,7 @@ def test_a_brief_status_counts_the_unkept_slots_that_a_full_one_lists() -> None:
     assert (brief["services"], brief["missing"]) == (full["services"], full["missing"][:20])
 
 
-def test_a_second_join_spends_nothing_and_a_name_that_is_taken_is_told() -> None:
+def test_a_repeated_join_does_not_use_the_invitation_and_a_duplicate_name_is_reported() -> None:
     cluster = Cluster(3, 1)
     first, second, clone = cluster.hosts
     clone.name = second.name
@@ -112,11 +114,11 @@ def test_a_second_join_spends_nothing_and_a_name_that_is_taken_is_told() -> None
     assert cluster.answer(second, "join", token) == {"joined": True, "nodes": 2}
     cluster.run(2.0)
     assert cluster.answer(second, "join", {"token": cluster.invite(first)})["already"]
-    assert sum(len(one["admitted"]) for one in cluster.answer(first, "invitations")["invitations"]) == 1
+    assert sum(len(invitation["admitted"]) for invitation in cluster.answer(first, "invitations")["invitations"]) == 1
     assert cluster.answer(clone, "join", token)["namesakes"] == [second.address]
 
 
-def test_expelling_the_last_members_frees_the_name_as_the_error_says() -> None:
+def test_expelling_the_last_members_frees_the_name_as_the_hint_suggests() -> None:
     cluster = settled(cluster_of(4, 1), app(1, resilience=1))
     members = [host for host in cluster.hosts if host.agent and host.agent.deployments]
     for host in members:
@@ -132,7 +134,7 @@ def test_expelling_the_last_members_frees_the_name_as_the_error_says() -> None:
 
 
 @pytest.mark.parametrize("hosts", [1, 3])
-def test_an_agent_that_has_just_started_does_not_say_that_nothing_runs(hosts: int) -> None:
+def test_a_just_started_agent_reports_the_running_replicas(hosts: int) -> None:
     cluster = settled(cluster_of(hosts, 1), app(6))
     cluster.run(60.0)
     cluster.restart(cluster.hosts[0])

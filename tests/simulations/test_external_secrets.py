@@ -1,4 +1,4 @@
-"""Applications share a secret, and follow its value whatever becomes of hosts."""
+"""Applications share an external secret, and get its new values despite host failures and partitions."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def using(count: int, seed: int, *specs: Spec, **options: Any) -> Cluster:
 
 
 def values(cluster: Cluster, hosts: Sequence[Host] = ()) -> list[bytes | None]:
-    """What the running containers were made with, by their fingerprints."""
+    """Return the secret values that the running containers were created with, looked up by fingerprint."""
     found = []
     for host in hosts or cluster.live():
         assert host.agent is not None
@@ -53,17 +53,21 @@ def values(cluster: Cluster, hosts: Sequence[Host] = ()) -> list[bytes | None]:
         }
         for container in host.engine.present(cluster.clock.now):
             if container.state is ContainerState.RUNNING:
-                found += [one.payload.data for one in files.get(container.labels.fingerprint, ()) if one.payload]
+                found += [file.payload.data for file in files.get(container.labels.fingerprint, ()) if file.payload]
     return found
 
 
 def holders(cluster: Cluster, name: str) -> set[str]:
     hosts = cluster.live()
-    return {one.name for one in hosts if one.agent and any(it.name == name for it in one.agent.deployments.values())}
+    return {
+        host.name
+        for host in hosts
+        if host.agent and any(deployment.name == name for deployment in host.agent.deployments.values())
+    }
 
 
 def summary(cluster: Cluster, name: str) -> Any:
-    return next(one for one in cluster.answer(cluster.live()[0], "ps")["deployments"] if one["name"] == name)
+    return next(entry for entry in cluster.answer(cluster.live()[0], "ps")["deployments"] if entry["name"] == name)
 
 
 def are_current(cluster: Cluster, name: str = DOCUMENT) -> list[bool]:
@@ -71,7 +75,7 @@ def are_current(cluster: Cluster, name: str = DOCUMENT) -> list[bool]:
 
 
 @seeds
-def test_a_changed_value_replaces_its_users_one_after_the_other_and_the_same_one_nothing(seed: int) -> None:
+def test_a_new_value_replaces_its_users_one_by_one_and_the_same_value_replaces_nothing(seed: int) -> None:
     cluster = cluster_of(8, seed)
     cluster.watch(safely := Safely())
     put(cluster, b"first")
@@ -99,7 +103,7 @@ def test_a_changed_value_replaces_its_users_one_after_the_other_and_the_same_one
     assert growth(cluster, 70.0) == safely.violations == []
 
 
-def test_no_answer_has_the_value_or_its_digest() -> None:
+def test_no_reply_contains_the_value_or_its_digest() -> None:
     cluster = using(3, 1, SHOP)
     answers = [put(cluster, b"second")]
     cluster.run(20.0)
@@ -109,28 +113,28 @@ def test_no_answer_has_the_value_or_its_digest() -> None:
             answers += operator.command(operation, {"app": name})
     answers += operator.command("deploy", {"spec": to_json(SHOP), "dry_run": True})
     assert answers[-1]["generation"] == 2
-    for word in ("second'", "c2Vjb25k", Payload.of(b"second").digest[7:19]):
-        assert word not in repr(answers)
+    for fragment in ("second'", "c2Vjb25k", Payload.of(b"second").digest[7:19]):
+        assert fragment not in repr(answers)
 
 
-def test_a_missing_secret_is_an_error_with_the_command_to_type() -> None:
+def test_the_error_for_a_missing_secret_shows_the_command_that_sets_it() -> None:
     cluster = cluster_of(1, 1)
     assert f"gary secret set {NAME} < FILE" in repr(cluster.deploy(cluster.hosts[0], SHOP).error)
     assert cluster.answer(cluster.hosts[0], "ps")["deployments"] == []
 
 
-def test_only_who_may_command_a_secret_may_use_it() -> None:
+def test_only_an_operator_authorized_for_a_secret_can_use_it() -> None:
     cluster = using(5, 1)
     outside = next(host for host in cluster.hosts if host.name not in holders(cluster, DOCUMENT))
     colleague = cluster.operator(outside, KeyPair(b"c" * SEED_SIZE_BYTES))
     for spec in (SHOP, secret(NAME, b"theirs")):
         with pytest.raises(CommandError, match="is not authorized for"):
             list(colleague.command("deploy", {"spec": to_json(spec)}))
-    for origin, words in (
+    for origin, message in (
         ("", "missing the origin"),
         (f"{'0' * 32}.1.{outside.node}", "timed out fetching the secret"),
     ):
-        with pytest.raises(CommandError, match=words):
+        with pytest.raises(CommandError, match=message):
             list(asked(cluster, outside, "deploy", {"spec": to_json(app(1, files=(replace(FILE, origin=origin),)))}))
     cluster.answer(outside, "grant", {"app": DOCUMENT, "operator": colleague.credential(DOCUMENT)})
     list(colleague.command("deploy", {"spec": to_json(SHOP), "dry_run": True}))
@@ -141,7 +145,7 @@ def test_only_who_may_command_a_secret_may_use_it() -> None:
 
 
 @seeds
-def test_a_secret_stays_while_it_is_used_also_through_restarts_and_epochs(seed: int) -> None:
+def test_a_secret_in_use_survives_restarts_and_epochs(seed: int) -> None:
     cluster = using(5, seed, SHOP, BLOG, changes_per_epoch=10)
     for host in cluster.hosts:
         cluster.restart(host)
@@ -150,7 +154,7 @@ def test_a_secret_stays_while_it_is_used_also_through_restarts_and_epochs(seed: 
         cluster.run(10.0)
     assert cluster.run_until(lambda: values(cluster) == [cluster.hosts[-1].name.encode()] * 4, 60.0)
     first = cluster.hosts[0]
-    assert "used by 2 applications" in repr(cluster.command(first, "remove", {"app": DOCUMENT}).error)
+    assert "in use by 2 applications" in repr(cluster.command(first, "remove", {"app": DOCUMENT}).error)
     cluster.answer(first, "remove", {"app": "blog"})
     settled(cluster, app(3))
     cluster.run(60.0)
@@ -177,7 +181,7 @@ def test_a_deploy_and_a_new_value_on_two_sides_of_a_partition_both_count(seed: i
 
 
 @seeds
-def test_of_two_secrets_that_were_made_apart_the_later_one_wins(seed: int) -> None:
+def test_the_later_of_two_secrets_created_during_a_partition_wins(seed: int) -> None:
     cluster = cluster_of(4, seed)
     cluster.partition(cluster.hosts[:2], cluster.hosts[2:])
     cluster.run(20.0)
@@ -189,7 +193,7 @@ def test_of_two_secrets_that_were_made_apart_the_later_one_wins(seed: int) -> No
 
 
 @seeds
-def test_a_value_that_was_rolled_back_is_not_tried_again_until_somebody_deploys(seed: int) -> None:
+def test_a_rolled_back_value_is_not_retried_until_the_next_deploy(seed: int) -> None:
     spec = app(2, files=(FILE,), update=Update(failure_action=FailureAction.ROLLBACK, monitor_s=10.0))
     cluster = using(3, seed, spec)
     for host in cluster.hosts:
@@ -205,7 +209,7 @@ def test_a_value_that_was_rolled_back_is_not_tried_again_until_somebody_deploys(
     assert cluster.run_until(lambda: values(cluster) == [b"wrong"] * 2, 60.0)
 
 
-def test_the_largest_value_serves_several_services_and_a_second_one_is_too_much() -> None:
+def test_several_services_can_share_a_secret_of_maximum_size_but_a_second_one_is_rejected() -> None:
     large = b"x" * VALUE_BYTES_MAX
     services = [Service(name, "img", files=(FILE,)) for name in "ab"]
     spec = Spec("shop", (*services, Service("c", "img", files=(replace(FILE, external="shop"),))))

@@ -1,4 +1,4 @@
-"""Writes that fail between others that do not."""
+"""Disk writes that fail between successful writes."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ FULL = "no space left on the disk"
 
 
 def alone(seed: int) -> tuple[Cluster, Host]:
-    """A host that runs a deployment of which nobody else knows."""
+    """Return a single-node cluster that runs a deployment, and its host."""
     cluster = Cluster(1, seed)
     cluster.start(cluster.hosts[0])
     cluster.run(2.0)
     return settled(cluster, app(2)), cluster.hosts[0]
 
 
-def held(host: Host) -> list[str]:
+def deployment_names(host: Host) -> list[str]:
     assert host.agent is not None
     return [deployment.name for deployment in host.agent.deployments.values()]
 
 
 @seeds
-def test_a_write_that_fails_before_another_that_works_costs_nothing_that_was_durable(seed: int) -> None:
+def test_a_failed_write_before_a_successful_one_loses_no_durable_data(seed: int) -> None:
     cluster, host = alone(seed)
     host.timing.write_s = (0.01, 0.01)
     for replicas in (3, 4):
@@ -41,11 +41,11 @@ def test_a_write_that_fails_before_another_that_works_costs_nothing_that_was_dur
     host.storage.failing = None
     cluster.run(0.5)
     cluster.restart(host)
-    assert held(host) == ["shop"]
+    assert deployment_names(host) == ["shop"]
 
 
 @seeds
-def test_a_change_that_was_damaged_on_the_disk_costs_no_more_than_itself(seed: int) -> None:
+def test_a_corrupt_change_on_disk_loses_nothing_else(seed: int) -> None:
     cluster, host = alone(seed)
     before = cluster.started()
     cluster.kill(host, with_host=False)
@@ -53,22 +53,22 @@ def test_a_change_that_was_damaged_on_the_disk_costs_no_more_than_itself(seed: i
     host.storage.corrupt_documents(random.Random(seed))
     cluster.start(host)
     cluster.run(10.0)
-    assert held(host) == ["shop"]
+    assert deployment_names(host) == ["shop"]
     assert is_whole(cluster, host)
     assert cluster.started() == before
     cluster.restart(host)
-    assert held(host) == ["shop"]
+    assert deployment_names(host) == ["shop"]
 
 
 @seeds
-def test_what_is_deployed_again_stays_though_the_disk_failed_to_drop_what_was_before(seed: int) -> None:
+def test_a_redeploy_survives_a_failure_to_delete_the_previous_deployment_from_disk(seed: int) -> None:
     cluster, host = alone(seed)
     cluster.answer(host, "remove", {"app": "shop"})
     host.storage.failing = FULL
-    assert cluster.run_until(lambda: not held(host), 5.0, 0.01)
+    assert cluster.run_until(lambda: not deployment_names(host), 5.0, 0.01)
     cluster.run(0.01)
     host.storage.failing = None
     cluster.answer(host, "deploy", {"spec": to_json(app(2))})
     cluster.run(5.0)
     cluster.restart(host)
-    assert held(host) == ["shop"]
+    assert deployment_names(host) == ["shop"]

@@ -1,4 +1,4 @@
-"""Nodes run only what they will and can, and replicas are spread as their file prefers."""
+"""Nodes run only the services that their policy and engine allow, and replicas follow their spread preferences."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def status(cluster: Cluster) -> str:
     return shown(status_page(cluster.answer(cluster.hosts[0], "status", {"app": "shop"})))
 
 
-def test_what_all_decline_runs_nowhere_and_deploy_and_status_say_why() -> None:
+def test_a_service_that_all_nodes_decline_runs_nowhere_and_deploy_and_status_show_why() -> None:
     cluster = cluster_with(STRICT, STRICT)
     assert DECLINED in cluster.deploy(cluster.hosts[0], app(1, privileged=True)).item["warnings"][0]
     cluster.run(10)
@@ -55,7 +55,7 @@ def test_what_all_decline_runs_nowhere_and_deploy_and_status_say_why() -> None:
     assert cluster.run_until(lambda: per_host(cluster) == {"n1": 1}, 30)
 
 
-def test_nodes_that_are_called_learn_no_path() -> None:
+def test_a_call_for_volunteers_reveals_no_mount_path() -> None:
     cluster, tap = cluster_with(STRICT, STRICT, PLAIN, PLAIN, PLAIN), Tap()
     cluster.watch(tap)
     settled(cluster, app(1, resilience=1, mounts=(Mount(MountType.BIND, "/home/canary", "/data", True),)))
@@ -73,7 +73,7 @@ def test_an_update_that_a_node_declines_moves_the_slot(order: Order) -> None:
     assert cluster.run_until(lambda: per_host(cluster) == {"n1": 2}, 30)
 
 
-def test_an_update_that_all_decline_leaves_what_runs_and_is_not_started_after_a_power_cut() -> None:
+def test_an_update_that_all_nodes_decline_keeps_the_old_container_until_a_power_cut() -> None:
     cluster = settled(cluster_with(STRICT), app(1))
     before, (host,) = cluster.started(), cluster.hosts
     cluster.deploy(host, app(1, privileged=True))
@@ -81,7 +81,7 @@ def test_an_update_that_all_decline_leaves_what_runs_and_is_not_started_after_a_
     assert not growth(cluster, 60)
     assert cluster.started() == before
     assert len(host.engine.present(cluster.clock.now)) == 1
-    assert f"not updated: {DECLINED}" in status(cluster)
+    assert f"still running the old version: {DECLINED}" in status(cluster)
     cluster.kill(host)
     cluster.start(host)
     cluster.run(30)
@@ -90,7 +90,7 @@ def test_an_update_that_all_decline_leaves_what_runs_and_is_not_started_after_a_
     settled(cluster, app(1))
 
 
-def test_a_node_that_becomes_strict_hands_over_what_it_declines() -> None:
+def test_a_node_with_a_stricter_policy_hands_over_the_slots_that_it_declines() -> None:
     cluster = settled(cluster_with(PLAIN, PLAIN), app(2, privileged=True))
     cluster.hosts[1].policy = STRICT
     cluster.restart(cluster.hosts[1])
@@ -105,7 +105,7 @@ def test_a_node_declines_when_an_older_gary_invites_it() -> None:
     assert per_host(cluster) == {"n0": 2}
 
 
-def test_a_global_service_leaves_out_who_declines_it_and_deploy_says_so() -> None:
+def test_a_global_service_skips_nodes_that_decline_it_and_deploy_warns() -> None:
     cluster, spec = cluster_with(STRICT, PLAIN), app(1, mode=Mode.GLOBAL, privileged=True)
     assert cluster.deploy(cluster.hosts[0], spec).item["warnings"] == [f"web will not run on n0: {DECLINED}"]
     assert per_host(settled(cluster, spec)) == {"n1": 1}
@@ -143,7 +143,7 @@ def test_replicas_are_spread_over_a_label_though_few_nodes_differ_in_it() -> Non
     assert Counter(sites[name] for name in per_host(cluster).elements()) == {"a": 2, "b": 2, "c": 2}
 
 
-def test_nodes_shows_what_each_runs() -> None:
+def test_nodes_shows_the_platform_policy_and_gpus_of_each_node() -> None:
     cluster = cluster_with(PLAIN, STRICT, SPECIAL)
     answer = cluster.answer(cluster.hosts[0], "nodes")
     assert [node["platform"] for node in answer["nodes"]] == ["linux/amd64", "linux/amd64", "linux/arm64"]

@@ -1,4 +1,4 @@
-"""What growth and churn cost: small sizes of the experiments, and that their verdicts see what is wrong."""
+"""Small runs of the cluster growth and churn experiments, and tests that their checks detect exceeded limits."""
 
 from dataclasses import replace
 
@@ -15,7 +15,7 @@ SMALL = Growth(100, 260.0, 4.0, SOON, SOON, SOON, 300.0)
 LARGE = replace(SMALL, agents=10_000)
 LATE = PropagationTimes(2.0, 12.0, 12.0)
 TRAFFIC = Traffic(500.0, 400, 2000, 80_000)
-WELL = Churn(2000, 60, TRAFFIC, TRAFFIC, SOON, SOON, SOON, 0.2, 0.1, 0, 0)
+HEALTHY = Churn(2000, 60, TRAFFIC, TRAFFIC, SOON, SOON, SOON, 0.2, 0.1, 0, 0)
 
 
 @pytest.mark.long
@@ -51,7 +51,7 @@ def test_without_being_told_what_one_lacks_churn_costs_much_more() -> None:
         (replace(LARGE, member_bytes=600.0), "of memory"),
     ],
 )
-def test_a_cluster_that_costs_more_as_it_grows_is_found_out(wrong: Growth, word: str) -> None:
+def test_costs_that_grow_with_the_cluster_are_detected(wrong: Growth, word: str) -> None:
     assert growth.problems([SMALL, LARGE]) == []
     (problem,) = growth.problems([SMALL, wrong])
     assert word in problem
@@ -60,24 +60,24 @@ def test_a_cluster_that_costs_more_as_it_grows_is_found_out(wrong: Growth, word:
 @pytest.mark.parametrize(
     ("wrong", "word"),
     [
-        (replace(WELL, sent=replace(TRAFFIC, mean=601.0)), "sent"),
-        (replace(WELL, received=replace(TRAFFIC, p99=4001)), "received"),
-        (replace(WELL, false_deaths=1), "declared dead"),
-        (replace(WELL, diverged=1), "member list"),
+        (replace(HEALTHY, sent=replace(TRAFFIC, mean=601.0)), "sent"),
+        (replace(HEALTHY, received=replace(TRAFFIC, p99=4001)), "received"),
+        (replace(HEALTHY, false_deaths=1), "declared dead"),
+        (replace(HEALTHY, diverged=1), "member list"),
     ],
 )
-def test_a_cluster_that_churn_is_too_much_for_is_found_out(wrong: Churn, word: str) -> None:
-    assert churn.problems(WELL) == []
+def test_a_cluster_overloaded_by_churn_is_detected(wrong: Churn, word: str) -> None:
+    assert churn.problems(HEALTHY) == []
     (problem,) = churn.problems(wrong)
     assert word in problem
 
 
 def test_the_tables_show_each_size_and_each_direction() -> None:
     assert "| 10,000 | 260 B/s |" in growth.table([SMALL, LARGE])
-    assert "| sent | 500 |" in churn.table(WELL)
+    assert "| sent | 500 |" in churn.table(HEALTHY)
 
 
 @pytest.mark.parametrize("arguments", [["growth", "--agents", "5"], ["churn", "--agents", "10"]])
-def test_experiments_of_too_few_are_refused(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_experiments_with_too_few_agents_are_refused(arguments: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     assert run(arguments) == 2
     assert capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""Where the traffic of simulated containers goes, and when containers are told to stop."""
+"""Track where the traffic of simulated containers is routed, and when the containers get their stop signal."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ class Running:
 
     @property
     def addresses(self) -> set[str]:
-        return {place.address for place in self.request.attachments}
+        return {attachment.address for attachment in self.request.attachments}
 
     def resolves(self, name: str) -> Sequence[str]:
         assert self.host.private_network is not None
         return self.host.private_network.names(self.request.attachments[0].address, name)
 
     def reaches(self, name: str) -> set[str]:
-        """The addresses of the containers that answer."""
+        """Return the addresses of the containers that this container reaches under ``name``."""
         network = self.host.private_network
         assert network is not None
         return {network.reaches(own, target) for own in self.addresses for target in self.resolves(name)} - {""}
@@ -43,7 +43,10 @@ class Running:
 
 @dataclass(frozen=True)
 class Signal:
-    """A running container is told to stop. ``routed_by``: the hosts that still lead to it. ``beside``: what runs."""
+    """A stop signal to a running container.
+
+    ``routed_by`` lists the hosts that still route traffic to it, and ``beside`` the other slots that are running.
+    """
 
     slot: str
     at_s: float
@@ -61,10 +64,14 @@ class Traffic:
     def performs(self, cluster: Cluster, host: Host, effect: Effect) -> None:
         if isinstance(effect, CreateContainer | StartContainer):
             self._requests[host.name, effect.request.name] = effect.request
-        for one in self.running():
-            if isinstance(effect, StopContainer) and one.host is host and one.container.id == effect.container_id:
-                beside = [other.slot for other in self.running() if other != one]
-                self.signals.append(Signal(one.slot, cluster.clock.now, self.routed_by(one), beside))
+        for running in self.running():
+            if (
+                isinstance(effect, StopContainer)
+                and running.host is host
+                and running.container.id == effect.container_id
+            ):
+                beside = [other.slot for other in self.running() if other != running]
+                self.signals.append(Signal(running.slot, cluster.clock.now, self.routed_by(running), beside))
 
     def wrote(self, cluster: Cluster, host: Host, writes: Sequence[Write]) -> None:
         pass
@@ -79,13 +86,15 @@ class Traffic:
         (found,) = self.running(slot)
         return found
 
-    def runs(self, one: Running) -> bool:
-        return any(other.host is one.host and other.container.id == one.container.id for other in self.running())
+    def runs(self, running: Running) -> bool:
+        return any(
+            other.host is running.host and other.container.id == running.container.id for other in self.running()
+        )
 
-    def routed_by(self, one: Running) -> list[str]:
-        """The live hosts on which a service address, a service's name or an ingress port leads to that container."""
-        service = one.request.service.name
-        return [host.name for host in self.cluster.live() if one.addresses & _targets(host, service)]
+    def routed_by(self, running: Running) -> list[str]:
+        """Return the live hosts on which a service address, DNS name or ingress port leads to the container."""
+        service = running.request.service.name
+        return [host.name for host in self.cluster.live() if running.addresses & _targets(host, service)]
 
     def deploy(self, spec: Spec) -> None:
         assert self.cluster.deploy(self.cluster.live()[0], spec).error is None
@@ -95,13 +104,13 @@ def _targets(host: Host, service: str) -> set[str]:
     assert host.private_network is not None
     found: set[str] = set()
     for network in host.private_network.applied.networks:
-        found.update(*(one.replicas for one in network.virtual), *(one.replicas for one in network.ingress))
+        found.update(*(route.replicas for route in network.virtual), *(route.replicas for route in network.ingress))
         found.update(*(addresses for name, addresses in network.names if name in (service, f"tasks.{service}")))
     return found
 
 
 def traffic_of(*specs: Spec, hosts: int = 3, stop_s: float = 0.1) -> Traffic:
-    """A cluster that has the shared network ``EDGE`` and runs ``specs``. Containers take ``stop_s`` to exit."""
+    """Start a cluster that has the shared network ``EDGE`` and runs ``specs``. Containers take ``stop_s`` to exit."""
     traffic = Traffic(cluster_of(hosts, 1, has_private_networks=True))
     traffic.cluster.watch(traffic)
     for host in traffic.cluster.hosts:
