@@ -54,20 +54,20 @@ def test_members_that_do_not_get_what_a_fellow_has_are_found(cluster: Cluster, i
         supply.look(cluster)
     assert any(finding.said.endswith("for an image that n0 has") for finding in supply.findings) is not is_excused
     (said,) = Copies().judge(cluster)
-    assert said.startswith("1 of the")
+    assert said.startswith("only 1 of the")
 
 
 def test_replicas_of_a_tag_that_means_two_images_are_found_unless_it_is_pinned(cluster: Cluster) -> None:
     for version, host in enumerate(cluster.hosts, 2):
         cluster.transfer_service.give(host, "img", make_image("img", version=version))
     settled(cluster, app(3))
-    assert ["than other replicas do" in said for said in SameImage().judge(cluster)] == [True, True]
+    assert ["differs from that of the other replicas" in said for said in SameImage().judge(cluster)] == [True, True]
     deploy(cluster)
     cluster.run(30.0)
     assert list(SameImage().judge(cluster)) == []
     for host in cluster.hosts:
         host.content_store.runs = dict.fromkeys(host.content_store.runs, "another")
-    assert ["than was pinned" in said for said in SameImage().judge(cluster)] == [True] * 3
+    assert ["differs from the pinned one" in said for said in SameImage().judge(cluster)] == [True] * 3
 
 
 def test_a_stranger_that_gets_an_image_and_keeps_it_is_found(cluster: Cluster) -> None:
@@ -84,21 +84,21 @@ def test_a_stranger_that_gets_an_image_and_keeps_it_is_found(cluster: Cluster) -
     member = next(host for host in cluster.hosts if host.content_store.loaded)
     image = Image("img", make_image("img"), PLATFORM)
     assert answer(cluster, stranger, Fetch(id, image, (source_of(cluster, member, id, image),))) is None
-    assert [finding.said.endswith("to n4, whom no member has named") for finding in scope.findings] == [True]
-    assert list(scope.judge(cluster)) == [f"n4 keeps content of {id[:6]}, and is no member"]
+    assert [finding.said.endswith("to n4, which is not a member") for finding in scope.findings] == [True]
+    assert list(scope.judge(cluster)) == [f"n4 keeps an image or file of deployment {id[:6]} but is not a member"]
 
 
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ('[[images]]\norigin = "hub"', "none of public, private, local"),
+        ('[[images]]\norigin = "hub"', "not one of public, private, local"),
         ('[[images]]\nsize = "0B"', "at least one byte"),
-        ("[[images]]\nplatforms = []", "names at least one"),
-        ('[[images]]\nplatforms = ["a b", 1]', "must be a platform"),
-        ('[[images]]\nhosts = ["n99", 1]', "there is no host 'n99'"),
-        ("[[images]]\n[[images]]", "another image is called"),
-        ('[[hosts]]\narchitecture = ""', "must be a platform"),
-        ('[[faults]]\nkind = "tag-moved"\nimage = "img"', "there is no image 'img'; there are none"),
+        ("[[images]]\nplatforms = []", "must name at least one platform"),
+        ('[[images]]\nplatforms = ["a b", 1]', "expected a platform"),
+        ('[[images]]\nhosts = ["n99", 1]', "unknown host 'n99'"),
+        ("[[images]]\n[[images]]", "duplicate image name"),
+        ('[[hosts]]\narchitecture = ""', "expected a platform"),
+        ('[[faults]]\nkind = "tag-moved"\nimage = "img"', "unknown image 'img'; available: none"),
     ],
 )
 def test_what_is_wrong_with_the_images_of_a_scenario_is_said(text: str, said: str) -> None:

@@ -57,7 +57,7 @@ def containers(cluster: Cluster) -> set[tuple[str, str]]:
 
 def test_a_directory_goes_along_once_whatever_changes_in_whichever_checkout() -> None:
     cluster = having()
-    assert "./data goes along once (1 KiB)" in deploy(cluster, shop(beside("tree:1")))["notes"][0]
+    assert "./data will be uploaded once (1 KiB)" in deploy(cluster, shop(beside("tree:1")))["notes"][0]
     for later in (beside("tree:2"), beside(UNKNOWN), beside("", project="/srv/other")):
         answer = deploy(cluster, shop(later))
         assert (answer["generation"], answer["seeds_needless"]) == (1, ["data"])
@@ -78,7 +78,7 @@ def test_the_host_that_has_most_at_the_path_is_the_home(imprints: tuple[str, ...
     answer = deploy(cluster, shop(beside("tree:1")))
     assert home(cluster) is cluster.hosts[winner]
     assert home(cluster).files.own == {DATA: imprints[winner]}
-    assert f"./data is on {home(cluster).name} already" in answer["notes"][0]
+    assert f"./data already exists on {home(cluster).name}" in answer["notes"][0]
 
 
 def test_a_directory_is_seeded_before_another_service_makes_a_path_in_it() -> None:
@@ -102,13 +102,15 @@ def test_hosts_that_may_not_run_it_or_are_away_are_named() -> None:
     cluster.run(20.0)
     spec = shop(beside("tree:1"), constraints=(Constraint(attribute="node.hostname", equal=False, value=barred.name),))
     warnings = "\n".join(deploy(cluster, spec)["warnings"])
-    assert f"./data has other contents on {barred.name}" in warnings
-    assert f"{away.name}, away now, could not be asked for ./data" in warnings
+    assert f"./data has different contents on {barred.name}" in warnings
+    assert f"cannot check for existing data at ./data on {away.name} (unreachable)" in warnings
 
 
 def test_what_cannot_go_along_has_to_be_where_each_replica_runs() -> None:
     cluster = having(UNKNOWN)
-    assert "too large to go along" in str(cluster.deploy(cluster.hosts[0], shop(beside(UNKNOWN), replicas=2)).error)
+    assert "cannot upload ./data: it is too large" in str(
+        cluster.deploy(cluster.hosts[0], shop(beside(UNKNOWN), replicas=2)).error
+    )
     deploy(cluster, shop(beside(UNKNOWN)))
     assert home(cluster) is cluster.hosts[0]
 
@@ -124,7 +126,7 @@ def test_vanished_data_are_seeded_again_only_after_a_release() -> None:
     assert not cluster.running()
     assert not on_disks(cluster)
     answer: Any = cluster.answer(host, "release", {"app": "shop", "slot": "web/1"})
-    assert "starts with what went along" in answer["notes"][0]
+    assert "starts with the files that were uploaded" in answer["notes"][0]
     assert cluster.run_until(lambda: bool(cluster.running()), 400.0, 1.0)
     assert home(cluster).files.own == {DATA: "tree:1"}
 
@@ -136,7 +138,10 @@ def test_who_removes_and_deploys_again_finds_the_data(project: str) -> None:
     cluster.answer(cluster.hosts[0], "remove", {"app": "shop"})
     cluster.run(20.0)
     cluster.hosts[3].files.own[f"{project}/data"] = "tree:2"
-    assert f"has left it, at {DATA}" in deploy(cluster, shop(beside("tree:2", project=project)), at=3)["notes"][0]
+    assert (
+        f"an earlier deployment with this name left at {DATA}"
+        in deploy(cluster, shop(beside("tree:2", project=project)), at=3)["notes"][0]
+    )
     assert home(cluster).files.own == {DATA: "tree:rows"}
 
 
@@ -166,7 +171,7 @@ def test_a_file_follows_the_user_s_copy_until_the_service_changes_it() -> None:
     for version in ("file:1", "file:3"):
         answer = deploy(cluster, shop(beside(version)))
         assert answer["generation"] == 3
-        assert ("has changed both here and on" in str(answer["warnings"])) is (version == "file:3")
+        assert ("was changed both locally and on" in str(answer["warnings"])) is (version == "file:3")
     assert on_disks(cluster) == [{DATA: "file:written"}]
 
 
@@ -191,7 +196,7 @@ def test_another_checkout_does_not_replace_a_file_that_was_deployed_on_its_home(
         deploy(cluster, shop(beside(version)))
     answer = deploy(cluster, shop(beside("file:empty", project="/srv/other")), at=3)
     assert on_disks(cluster) == [{DATA: "file:rows"}]
-    assert "the service's is kept" in str(answer["warnings"])
+    assert "the service's version is kept" in str(answer["warnings"])
     cluster.hosts[0].files.own[DATA] = "file:copied"
     for version in ("file:copied", "file:next"):
         deploy(cluster, shop(beside(version, project="/srv/other")), at=3)
@@ -209,7 +214,7 @@ def test_a_file_that_is_edited_on_one_home_reaches_the_others() -> None:
 @pytest.mark.parametrize(("mine", "is_warned"), [("tree:new", True), ("tree:old", False), ("", False)])
 def test_who_has_other_contents_than_the_host_that_wins_is_warned(mine: str, is_warned: bool) -> None:
     answer = deploy(having(mine, "tree:old"), shop(beside(mine)))
-    assert ("./data on n1 differs from yours" in str(answer["warnings"])) is is_warned
+    assert ("./data on n1 differs from your copy" in str(answer["warnings"])) is is_warned
 
 
 def test_a_path_of_the_hosts_is_to_be_packed_once_one_of_its_two_services_changes() -> None:
@@ -222,8 +227,8 @@ def test_a_path_of_the_hosts_is_to_be_packed_once_one_of_its_two_services_change
     home(cluster).files.own["/srv/shop/data"] = "tree:rows"
     answer = deploy(cluster, both(beside("tree:1", project="/srv/shop"), "1"))
     assert not {"host_paths", "seeds_needless"} & answer.keys()
-    assert "each host uses its own ./data" in str(answer["notes"])
-    assert "differs from yours" not in str(answer["warnings"])
+    assert "each host keeps using its own ./data" in str(answer["notes"])
+    assert "differs from your copy" not in str(answer["warnings"])
     assert on_disks(cluster) == [{"/srv/shop/data": "tree:rows"}]
 
 
@@ -232,4 +237,4 @@ def test_who_brings_a_copy_of_what_a_service_has_read_from_its_host_is_warned_on
     deploy(cluster, app(1, mounts=(replace(OF_THE_HOST, read_only=True),)))
     mounts = (replace(beside("tree:1"), read_only=True),)
     said = [str(deploy(cluster, app(1, mounts=mounts, user=user))["warnings"]) for user in ("", "1", "2")]
-    assert ["web reads your ./data from now on" in one for one in said] == [False, True, False]
+    assert ["web now reads your uploaded ./data" in one for one in said] == [False, True, False]

@@ -65,5 +65,5 @@ def test_the_reader_is_told_once_of_a_keeper_that_does_not_answer(follow: bool) 
     cluster.run(15.0)
     assert [item["line"] for item in reply_items(here.replies[command])] == [
         "hello",
-        f"gary: lines are left out: {away.name} does not answer; see 'gary nodes'",
+        f"gary: some log lines are missing: {away.name} is not responding; see 'gary nodes'",
     ]

@@ -104,7 +104,7 @@ def test_volunteers_come_from_outside_until_two_hosts_are_left(seed: int) -> Non
     assert sum(per_host(cluster).values()) == 4
     status = cluster.answer(cluster.live()[0], "status", {"app": "shop"})
     assert len(status["missing"]) == 1
-    assert "at most 2 per node" in str(status["missing"][0]["declined"])
+    assert "the limit of replicas per node (2) is reached" in str(status["missing"][0]["declined"])
 
 
 @seeds

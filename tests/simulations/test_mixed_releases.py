@@ -77,10 +77,10 @@ def test_three_versions_keep_one_application_in_the_format_of_the_oldest() -> No
     deploy(new, cluster)
     assert cluster.run_until(lambda: runs(cluster, 4), 30.0)
     assert formats_of(cluster.hosts) == {formats.FIRST}
-    assert "n1 has Gary 0.2.0, n2 has Gary 0.1.0" in refusal(cluster, new, "finish", {})
+    assert "n1 runs Gary 0.2.0, n2 runs Gary 0.1.0" in refusal(cluster, new, "finish", {})
 
     later = {"spec": to_json(app(4, shm_size_bytes=1 << 26))}
-    assert "Gary 0.1 does not know that" in refusal(cluster, new, "deploy", later)
+    assert "not supported by Gary 0.1," in refusal(cluster, new, "deploy", later)
     assert cluster.answer(new, "deploy", {**later, "no_way_back": True})["waits_for"] == [oldest.name]
     change(cluster, oldest, SECOND)
     assert cluster.run_until(lambda: formats_of(cluster.hosts) == {2}, 10.0), "0.2 can read that"

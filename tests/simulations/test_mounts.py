@@ -61,7 +61,7 @@ def mix_up(files: Files) -> None:
         (lambda files: files.lose(IN_MEMORY), "without /run/secrets/password"),
         (lambda files: files.lose(ON_DISK), "without /site"),
         (lambda files: files.own.clear(), "without /data"),
-        (mix_up, "with another generation's /run/secrets/token"),
+        (mix_up, "with the wrong version of /run/secrets/token"),
     ],
 )
 def test_a_start_without_what_belongs_to_it_is_found(spoil: Callable[[Files], None], what: str) -> None:
@@ -70,7 +70,7 @@ def test_a_start_without_what_belongs_to_it_is_found(spoil: Callable[[Files], No
     run.cluster.kill(host)
     run.cluster.start(host)
     assert run.cluster.run_until(lambda: bool(run.cluster.running()), 30.0)
-    assert f"n0 starts web/1 {what}" in said(run)
+    assert f"n0 started web/1 {what}" in said(run)
 
 
 @pytest.mark.parametrize("lists_containers", [True, False])
@@ -80,13 +80,13 @@ def test_a_clean_up_that_removes_the_files_of_a_running_container_is_found(lists
         monkeypatch.setattr("simulations.content.files.retained_fingerprints", lambda *arguments: frozenset())
     run.cluster.act(host, lambda agent, now: [RequestIo(0, KeepFiles({}))])
     run.cluster.run(1.0)
-    assert ("n0 removes /site while web/1 runs" in said(run)) is not lists_containers
+    assert ("n0 removed the file mounted at /site while web/1 was running" in said(run)) is not lists_containers
 
 
 def test_a_value_in_an_answer_is_found_at_a_member_too() -> None:
     run, host = running()
     run.cluster.act(host, lambda agent, now: [Reply(0, to_json(external("token")))])
-    assert said(run) == ["what n0 answers at its socket shows the value of a secret, config or file"]
+    assert said(run) == ["an API reply of n0 reveals the value of a secret, config or file"]
 
 
 def test_a_changed_secret_that_is_not_taken_up_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -94,4 +94,6 @@ def test_a_changed_secret_that_is_not_taken_up_is_found(monkeypatch: pytest.Monk
     monkeypatch.setattr("gary.core.deployments.secret_propagation.SecretPropagation.consider", lambda *arguments: None)
     run.cluster.deploy(host, external("token", "next"))
     run.cluster.run(5.0)
-    assert list(SecretValues().judge(run.cluster)) == ["app has another value of token than was set"]
+    assert list(SecretValues().judge(run.cluster)) == [
+        "app does not have the current value of the external secret token"
+    ]

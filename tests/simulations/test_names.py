@@ -132,7 +132,7 @@ def test_a_container_in_no_network_of_its_own_service_does_not_get_another_appli
     docs = shared("docs", service("db", "wiki", aliases=(Alias("store"),)), service("app", "proxy"))
     warnings = deployed(cluster, cluster.hosts[1], docs)["warnings"]
     assert len(warnings) == 2
-    assert all("has no address for app" in warning and "use blog_db" in warning for warning in warnings)
+    assert all("does not resolve for app" in warning and "use blog_db" in warning for warning in warnings)
     cluster.run(5.0)
     assert [containers.reached("docs-app-1", name) for name in DB_NAMES] == [set()] * len(DB_NAMES)
 

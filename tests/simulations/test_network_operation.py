@@ -114,7 +114,7 @@ def findings(cluster: Cluster, host: Host, check: str) -> list[tuple[str, str]]:
     [
         (1420, "ok", "1420 bytes reach n1, n2"),
         (1360, "problem", "to n1; set network_mtu = 1360"),
-        (100, "problem", "to n1; mend the path"),
+        (100, "problem", "to n1; the path MTU is too low"),
         (0, "problem", "n1 (UDP port 51820); open"),
     ],
 )

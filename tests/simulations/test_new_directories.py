@@ -47,15 +47,15 @@ def lose_directories(cluster: Cluster) -> None:
 def test_it_is_created_where_the_slots_start_and_a_dry_run_only_says_so() -> None:
     cluster, spec = cluster_of(3, 1), shop(MOUNT, replicas=2, replicas_per_node_max=1)
     said = deploy(cluster, spec, dry_run=True)
-    assert f"{PATH} is on no host: Gary creates it" in said
-    assert f"its data will be there ({PATH})" in said
+    assert f"{PATH} does not exist on any host: Gary will create an empty directory" in said
+    assert f"its data will be on that host ({PATH})" in said
     assert not having(cluster)
     assert deploy(cluster, spec) == said
     assert {host.name for host in having(cluster)} == {name for some in cluster.running().values() for name in some}
     assert len(having(cluster)) == 2
     again = cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec)})
     assert (again["generation"], [one["action"] for one in again["changes"]]) == (1, ["keep"])
-    assert "and is used as it is there" in deploy(cluster, spec, dry_run=True)
+    assert "and will be used as is" in deploy(cluster, spec, dry_run=True)
 
     cluster.answer(cluster.hosts[0], "scale", {"app": "shop", "services": {"web": 3}})
     cluster.run(8.0)
@@ -70,7 +70,7 @@ def test_once_it_has_been_used_nothing_creates_it_again(kind: dict[str, Any]) ->
     lose_directories(cluster)
     assert not having(cluster)
     planned = cluster.answer(cluster.hosts[0], "deploy", {"spec": to_json(spec), "dry_run": True})
-    assert "an earlier deploy has mounted it" in planned["notes"][0]
+    assert "an earlier deploy mounted the path" in planned["notes"][0]
     cluster.answer(cluster.hosts[0], "restart", {"app": "shop"})
     cluster.run(8.0)
     deploy(cluster, shop(MOUNT, image="other", **kind))
@@ -88,7 +88,7 @@ def test_neither_a_release_nor_a_removal_makes_it_new() -> None:
     home.files.own.clear()
     cluster.answer(home, "remove", {"app": "shop"})
     cluster.run(20.0)
-    assert "an earlier deploy has mounted it" in deploy(cluster, shop(MOUNT))
+    assert "an earlier deploy mounted the path" in deploy(cluster, shop(MOUNT))
     assert not having(cluster)
 
 
@@ -105,11 +105,11 @@ def test_a_global_service_does_not_create_it_on_a_host_that_was_not_asked() -> N
 @pytest.mark.parametrize(
     ("spec", "reason"),
     [
-        (shop(MOUNT, same_everywhere=(PATH,)), "it is under same_everywhere"),
-        (replace(shop(MOUNT), new_directories=()), "Compose would not either"),
+        (shop(MOUNT, same_everywhere=(PATH,)), "the path is listed under same_everywhere"),
+        (replace(shop(MOUNT), new_directories=()), "Compose would not create it either"),
         (replace(shop(MOUNT, same_everywhere=(PATH,)), new_directories=(NewDirectory(PATH, True),)), "same_everywhere"),
-        (shop(replace(MOUNT, source="/run/docker.sock")), "the host's system has to provide it"),
-        (shop(replace(MOUNT, source="/etc/timezone", read_only=True)), "the host's system has to provide it"),
+        (shop(replace(MOUNT, source="/run/docker.sock")), "a system path that the host must provide"),
+        (shop(replace(MOUNT, source="/etc/timezone", read_only=True)), "a system path that the host must provide"),
     ],
 )
 def test_a_deploy_says_why_it_does_not_create_it(spec: Spec, reason: str) -> None:
@@ -118,7 +118,7 @@ def test_a_deploy_says_why_it_does_not_create_it(spec: Spec, reason: str) -> Non
     assert not any(host.files.own for host in cluster.hosts)
 
 
-@pytest.mark.parametrize(("imprint", "reason"), [("tree:rows", "may hold data there"), (HIDDEN, "cannot look there")])
+@pytest.mark.parametrize(("imprint", "reason"), [("tree:rows", "may contain data"), (HIDDEN, "cannot check the path")])
 def test_only_a_host_that_may_run_the_service_stands_in_the_way(imprint: str, reason: str) -> None:
     cluster = cluster_of(3, 1)
     other = cluster.hosts[2]
@@ -135,11 +135,11 @@ def test_it_stays_new_until_a_deploy_reaches_every_host() -> None:
         host.engine.lose_image("missing")
     cluster.kill(away)
     cluster.run(20.0)
-    assert f"{away.name} is away, and may have data in it" in deploy(cluster, spec)
+    assert f"{away.name} is unreachable, and may have data at that path" in deploy(cluster, spec)
     assert not having(cluster)
     cluster.start(away)
     assert cluster.run_until(cluster.sees_all, 30.0)
-    assert "Gary creates it" in deploy(cluster, shop(MOUNT))
+    assert "Gary will create an empty directory" in deploy(cluster, shop(MOUNT))
     assert cluster.run_until(lambda: is_whole(cluster, cluster.hosts[0], "shop"), 60.0)
     assert len(having(cluster)) == 1
 
@@ -171,7 +171,7 @@ def test_a_service_with_a_home_gets_a_further_directory_but_not_the_lost_one_abo
 def test_a_reader_and_a_writer_share_one_directory() -> None:
     cluster, spec = cluster_of(3, 1), shop(MOUNT)
     reader = replace(spec.services[0], name="reader", mounts=(replace(MOUNT, read_only=True),))
-    assert "no service writes there" in deploy(cluster, replace(spec, services=(reader,)), dry_run=True)
-    assert "no service writes there" not in deploy(cluster, replace(spec, services=(reader, *spec.services)))
+    assert "no service writes to the directory" in deploy(cluster, replace(spec, services=(reader,)), dry_run=True)
+    assert "no service writes to the directory" not in deploy(cluster, replace(spec, services=(reader, *spec.services)))
     (home,) = having(cluster)
     assert cluster.running() == {"reader/1": [home.name], "web/1": [home.name]}

@@ -165,7 +165,7 @@ def test_safety_sees_a_node_in_between_that_is_shown_something() -> None:
     cluster.watch(safety)
     with pytest.raises(CommandError):
         list(cluster.operator(cluster.hosts[0])._ask("status", {"app": CANARIES["name"]}))
-    assert "answers at its socket" in safety.pop()
+    assert "an API reply of n0 reveals" in safety.pop()
 
 
 # Who may

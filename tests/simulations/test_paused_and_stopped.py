@@ -62,7 +62,7 @@ def test_a_paused_container_is_shown_as_paused_gets_no_traffic_and_is_not_replac
     status = shop.ask()
     assert (status["state"], shop.serving()) == ("degraded", 1)
     assert problem_lines(status) == [
-        f"web/1 paused on {host.name}: it gets no traffic until 'docker unpause' on {host.name}"
+        f"web/1 paused on {host.name}: the container gets no traffic until you run 'docker unpause' on {host.name}"
     ]
 
     host.engine.set_paused(before.id, is_paused=False)

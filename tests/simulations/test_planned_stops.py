@@ -112,4 +112,4 @@ def test_the_rollout_checker_finds_a_drained_replica_that_did_not_wait_for_its_t
     monkeypatch.setattr(slot_updater, "waits_for", waits_for)
     traffic.deploy(shop(replicas=3, image="web:2"))
     traffic.cluster.run(2 * DRAIN_S)
-    assert "down already" in safely.pop()
+    assert "exceeding its parallelism" in safely.pop()

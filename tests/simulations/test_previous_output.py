@@ -178,11 +178,13 @@ def test_older_and_silent_members_are_named() -> None:
     shop = Shop(cluster, app(3))
     cluster.kill(lost)
     warnings: list[str] = []
-    with pytest.raises(CommandError, match="no output of a failed container is kept for shop"):
+    with pytest.raises(CommandError, match="no logs of a failed container are stored for shop"):
         failed_container_logs.previous(shop.stream("logs", previous=True), "shop", warnings.append)
-    assert sorted(line.removeprefix("warning: no previous output from ") for line in warnings) == [
-        f"{old.name}: its Gary is older than 0.3.0 and keeps no output of failed containers",
-        f"{lost.name}: it does not answer",
+    assert sorted(
+        line.removeprefix("warning: cannot get the logs of failed containers from ") for line in warnings
+    ) == [
+        f"{old.name}: the node runs a Gary older than 0.3.0, which does not save the output of failed containers",
+        f"{lost.name}: the node is not responding",
     ]
 
 

@@ -136,7 +136,7 @@ def test_what_needs_private_networks_runs_where_there_are_some_and_status_says_w
         cluster.kill(host)
     cluster.run(60.0)
     status = cluster.answer(cluster.hosts[0], "status", {"app": "shop"})
-    assert "the host has no private networks" in repr(status)
+    assert "private networks are not available on the host" in repr(status)
 
 
 @seeds
@@ -193,7 +193,7 @@ def test_the_checker_sees_who_is_not_reached_and_who_should_not_be() -> None:
     before = [host.applied for host in hosts]
     for host in hosts:
         host.applied = replace(host.applied, networks=tuple(replace(one, names=()) for one in host.applied.networks))
-    for complaint in ("does not reach", "by the hostname", "leads nowhere"):
+    for complaint in ("by its DNS name", "by the hostname", "cannot reach the virtual IP"):
         assert any(complaint in said for said in checker.judge(cluster)), complaint
     for host, applied in zip(hosts, before, strict=True):
         host.applied = replace(applied, networks=tuple(replace(one, clients=()) for one in applied.networks))
@@ -201,7 +201,7 @@ def test_the_checker_sees_who_is_not_reached_and_who_should_not_be() -> None:
     all_names = tuple({name: given for host in before for one in host.networks for name, given in one.names}.items())
     for host, applied in zip(hosts, before, strict=True):
         host.applied = replace(applied, networks=tuple(replace(one, names=all_names) for one in applied.networks))
-    assert any("knows the name" in said for said in checker.judge(cluster))
+    assert any("can resolve the name" in said for said in checker.judge(cluster))
 
 
 def test_containers_start_anew_when_their_network_got_other_addresses_while_their_agent_was_away() -> None:
@@ -250,7 +250,7 @@ def test_hosts_that_use_the_files_subnet_otherwise_decline_and_say_so() -> None:
     cluster.kill(cluster.hosts[2])
     cluster.run(60.0)
     status = cluster.answer(cluster.hosts[0], "status", {"app": "shop"})
-    assert "mean something else on this host: 172.20.0.0/24" in repr(status)
+    assert "address range 172.20.0.0/24 is already in use on this host" in repr(status)
 
 
 def test_replicas_run_on_as_many_hosts_as_a_small_subnet_has_room_for() -> None:

@@ -48,5 +48,5 @@ def test_no_value_of_a_project_is_in_a_result_trace_or_page(tmp_path: Path, caps
 
 @pytest.mark.parametrize("outline", ["", "[]", "{}", '{"spec": 1, "built": []}'])
 def test_a_trace_with_a_damaged_compose_file_is_refused(outline: str) -> None:
-    with pytest.raises(ScenarioError, match="is damaged; record the run anew"):
+    with pytest.raises(ScenarioError, match="is invalid; record the run again"):
         Source("mine.toml", SCENARIO, {"compose.yaml": outline}).read()

@@ -16,6 +16,6 @@ def test_a_container_that_ignores_its_stop_signal_is_the_reason_for_as_long_as_i
         return slot["state"], slot["reason"]
 
     cluster.run(5.0)
-    assert said() == ("starting", "stopping the old one, up to 10 s")
+    assert said() == ("starting", "stopping the old container, which may take up to 10 s")
     assert cluster.run_until(lambda: said() == ("starting", ""), 10.0)
     assert cluster.run_until(lambda: said() == ("healthy", ""), 5.0)

@@ -107,9 +107,9 @@ def test_what_the_other_version_does_not_know_is_left_out_or_an_error() -> None:
         {Hue.RED: 2},
         Item((Spot(row=1),), "lamp"),
     ]
-    with pytest.raises(LookupError, match=r"nothing like <Colour\.GREEN"):
+    with pytest.raises(LookupError, match=r"no equivalent of <Colour\.GREEN"):
         translation(drops_unknown=False)(thing)
-    with pytest.raises(LookupError, match=r"nothing like <Colour\.GREEN"):
+    with pytest.raises(LookupError, match=r"no equivalent of <Colour\.GREEN"):
         translation(drops_unknown=True)(Colour.GREEN)
 
 

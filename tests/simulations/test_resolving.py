@@ -62,7 +62,7 @@ def test_containers_follow_the_tag_and_stay_when_the_registry_is_away() -> None:
     assert {deploy(cluster, host)["generation"] for host in cluster.hosts} == {1}
     moved = pushed(cluster, Origin.PUBLIC, version=2)
     cluster.registry.is_down = True
-    assert "keeps the image that is there" in deploy(cluster, outsider(cluster))["notes"][0]
+    assert "using the existing image" in deploy(cluster, outsider(cluster))["notes"][0]
     assert cluster.started() == before
     cluster.registry.is_down = False
     assert deploy(cluster, outsider(cluster))["changes"][0]["action"] == "replace"
@@ -78,7 +78,7 @@ def test_a_dry_run_says_what_the_tag_means_and_moves_nothing() -> None:
     cluster = cluster_of(2, 1)
     pin = pushed(cluster, Origin.PRIVATE)
     notes = deploy(cluster, cluster.hosts[0], dry_run=True, logins={"img": LOGIN})["notes"]
-    assert notes == [f"img now means {pin.identity}, at its registry"]
+    assert notes == [f"img now resolves to {pin.identity} (from its registry)"]
     deploy(cluster, cluster.hosts[0], dry_run=True, blobs=(BLOB,), **BUILT)
     assert not any(cluster.counters[name] for name in ("images_pulled", "tickets", "uploads"))
     assert not members(cluster)
@@ -145,7 +145,7 @@ def test_only_what_the_member_lacks_is_uploaded() -> None:
 
 def test_nothing_is_uploaded_that_was_not_offered() -> None:
     cargo = LocalArtifacts(lambda node, ticket, content: pytest.fail("it was uploaded"), lambda line: None)
-    with pytest.raises(CommandError, match="nothing that this deploy has offered"):
+    with pytest.raises(CommandError, match="not an image or file that this deploy offered"):
         cargo.deliver({"uploads": [content_out(BLOB)], "ticket": {"port": 1, "certificate": "c", "secret": "s"}})
 
 
@@ -174,7 +174,7 @@ def test_before_the_upgrade_has_ended_nothing_is_pinned_and_nothing_can_be_uploa
     cluster = upgrading.cluster_of(3, upgraded=1)
     for host in reversed(cluster.hosts):
         assert deploy(cluster, host, app(2, resilience=2, pull_policy=PullPolicy.MISSING))["generation"] == 1
-        with pytest.raises(CommandError, match="img would have to be uploaded") as refused:
+        with pytest.raises(CommandError, match="cannot upload img") as refused:
             deploy(cluster, host, **BUILT)
         assert "gary upgrade --finish" in refused.value.hint
     assert runs(cluster, 2)
@@ -188,5 +188,5 @@ def test_without_a_registry_the_first_pin_is_what_runs_whatever_the_tag_means_el
     running = pushed(cluster, Origin.PUBLIC, version=2)
     before = settled(cluster, spec).started()
     cluster.registry.is_down = True
-    assert f"keeps the image that is there, {running.identity}" in deploy(cluster, other, spec)["notes"][0]
+    assert f"using the existing image {running.identity} for img" in deploy(cluster, other, spec)["notes"][0]
     assert cluster.started() == before
