@@ -1,4 +1,4 @@
-"""Reads what ``recording`` has kept of each release."""
+"""Reads the data that ``recording`` saved for each release."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ HERE = Path(__file__).parent
 
 
 def api(version: str) -> list[tuple[str, str, Description]]:
-    """The module, the name and the description of everything that was public."""
+    """Return the module, name and description of each public name of the release."""
     return [tuple(json.loads(line)) for line in (HERE / version / "api.jsonl").read_text().splitlines()]
 
 
 @cache
 def examples(version: str) -> Sources:
-    """Its pages on extending and its example extensions, by their paths."""
+    """Return the release's extension docs and example extensions, by path."""
     return unpack(lzma.decompress((HERE / version / "examples.tar.xz").read_bytes()))[1]
 
 
 @cache
 def extension(version: str, path: str) -> ModuleType:
-    """An example as somebody's own module: it is unchanged, and what it imports is of the present version."""
+    """Load a release's example extension, unchanged, as a third-party module that imports the current version."""
     module = ModuleType(f"extension_{version}_{path}".replace(".", "_").replace("/", "_"))
     sys.modules[module.__name__] = module  # Dataclasses look up their annotations there.
     exec(compile(examples(version)[path], f"{version}:{path}", "exec", dont_inherit=True), vars(module))

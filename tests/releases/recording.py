@@ -1,10 +1,10 @@
-"""Records what a release has promised to extensions: ``python -m tests.releases.recording COMMIT``.
+"""Records the public API of a release: ``python -m tests.releases.recording COMMIT``.
 
-It writes two files into the folder with the release's version, so that the tests need no history. ``api.jsonl`` has a
-line for each public name. ``examples.tar.xz`` has the release's pages on extending and its example extensions.
+It writes two files into the folder named after the version, so that the tests need no Git history. ``api.jsonl`` has a
+line for each public name. ``examples.tar.xz`` has the release's extension docs and example extensions.
 
-A name is public if it is in the ``__all__`` of a package, in ``gary.errors``, or in a module that those pages link
-to, name or import.
+A name is public if it is in the ``__all__`` of a package, in ``gary.errors``, or in a module that those docs link to,
+name or import.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ PAGES = "docs/extending"
 EXAMPLES = ("gary/network/memory.py", "gary/runtime/memory.py", "gossip/memory.py")
 """The smallest implementation of each interface, which authors of extensions copy."""
 INTERNAL = ("gary.commands", "gary.core", "gary.daemon", "gossip.admission", "gossip.handshake_limiter")
-"""Parts of the agent that no extension can use. The pages point to some of them to explain how Gary works."""
+"""Parts of the agent that no extension can use. The docs refer to some of them to explain how Gary works."""
 
 _PACKAGE = "|".join(PACKAGES)
 _PATH = re.compile(rf"(?:\(\.\./\.\./|`)((?:{_PACKAGE})/[\w/]*?)(?:\.py|/)[)`]")
@@ -39,7 +39,7 @@ _IMPORT = re.compile(rf"^from ((?:{_PACKAGE})(?:\.\w+)*) import", re.MULTILINE)
 
 
 def public_names(sources: Sources) -> dict[str, list[str]]:
-    """By module. ``sources`` has the packages and the pages."""
+    """Return the public names by module. ``sources`` holds the packages and the extension docs."""
     names = {"gary.errors": set(_defined(ast.parse(sources["gary/errors.py"])))}
     for path, text in sources.items():
         if path.endswith("/__init__.py"):
@@ -95,10 +95,14 @@ def main(commit: str) -> None:
     (version,) = re.findall(r'^__version__ = "([0-9.]+)"$', sources["gary/__init__.py"], re.MULTILINE)
     with tempfile.TemporaryDirectory() as directory, tarfile.open(fileobj=io.BytesIO(tree)) as archive:
         extract_all(archive, Path(directory))
-        asked = json.dumps(public_names(sources))
+        request = json.dumps(public_names(sources))
         command = [sys.executable, "-P", surface.__file__]
-        said = subprocess.check_output(command, input=asked, env={"PYTHONPATH": directory}, text=True)
-    lines = [[module, name, it] for module, names in json.loads(said).items() for name, it in names.items()]
+        output = subprocess.check_output(command, input=request, env={"PYTHONPATH": directory}, text=True)
+    lines = [
+        [module, name, description]
+        for module, names in json.loads(output).items()
+        for name, description in names.items()
+    ]
     target = HERE / version
     target.mkdir(exist_ok=True)
     (target / "api.jsonl").write_text("".join(f"{json.dumps(line)}\n" for line in lines))

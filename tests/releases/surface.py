@@ -1,7 +1,4 @@
-"""Describes the public names of modules as JSON, and finds what a later description breaks.
-
-``recording`` runs this file as a program against the tree of a release, so it imports only the standard library.
-"""
+"""Describes the public names of modules as JSON, and finds breaking changes between two descriptions."""
 
 from __future__ import annotations
 
@@ -16,21 +13,21 @@ from inspect import Parameter
 from typing import Any
 
 Description = dict[str, Any]
-"""``kind`` is one of value, function, coroutine and class. The other keys are left out where they are empty.
+"""The description of one name. ``kind`` is value, function, coroutine or class. Other keys are omitted if empty.
 
-``parameters``: in Python's notation, with a trailing ``=`` for a default. ``bases``: names of classes. ``members``:
-descriptions by name. ``values``: those of an enumeration. ``required``: the members that an extension has to provide.
+``parameters``: in Python's notation, with a trailing ``=`` for a default. ``bases``: class names. ``members``:
+descriptions by name. ``values``: the values of an enum. ``required``: the members that an extension must provide.
 """
 
 _SPECIAL = frozenset({"call", "contains", "enter", "exit", "aenter", "aexit", "getitem", "iter", "len"})
 
 
-def describe(it: object) -> Description:
-    """What callers and subclasses of ``it`` can rely on."""
-    if inspect.isclass(it) and _is_own(it):
-        return {key: value for key, value in _describe_class(it).items() if value}
-    if inspect.isroutine(it):
-        return {"kind": "coroutine" if inspect.iscoroutinefunction(it) else "function", "parameters": _parameters(it)}
+def describe(obj: object) -> Description:
+    """Describe the interface of ``obj`` that callers and subclasses can rely on."""
+    if inspect.isclass(obj) and _is_own(obj):
+        return {key: value for key, value in _describe_class(obj).items() if value}
+    if inspect.isroutine(obj):
+        return {"kind": "coroutine" if inspect.iscoroutinefunction(obj) else "function", "parameters": _parameters(obj)}
     return {"kind": "value"}
 
 
@@ -52,11 +49,15 @@ def _describe_class(kind: type) -> Description:
 
 
 def _attributes(kind: type) -> Iterator[str]:
-    """Those that the body of the class defines or declares, and those that its ``__init__`` assigns."""
+    """Yield the attributes that the class body defines or declares, and those that its ``__init__`` assigns."""
     yield from vars(kind)
     yield from inspect.get_annotations(kind)
     if inspect.isfunction(constructor := vars(kind).get("__init__")):
-        yield from (one.argval for one in dis.get_instructions(constructor) if one.opname == "STORE_ATTR")
+        yield from (
+            instruction.argval
+            for instruction in dis.get_instructions(constructor)
+            if instruction.opname == "STORE_ATTR"
+        )
 
 
 def _describe_member(kind: type, name: str) -> Description:
@@ -69,28 +70,30 @@ def _is_own(kind: type) -> bool:
 
 
 def _is_public(name: str) -> bool:
-    """The tests of a contract are not: an extension inherits them, and never names them."""
+    """Whether a member is public. Contract tests are not: an extension inherits them but never names them."""
     return not name.startswith(("_", "test_")) or (name.startswith("__") and name.strip("_") in _SPECIAL)
 
 
 def _parameters(function: Any) -> list[str]:
     written: list[str] = []
-    for one in inspect.signature(function).parameters.values():
-        if one.kind is Parameter.KEYWORD_ONLY and not any(word.startswith("*") for word in written):
+    for parameter in inspect.signature(function).parameters.values():
+        if parameter.kind is Parameter.KEYWORD_ONLY and not any(word.startswith("*") for word in written):
             written.append("*")
-        stars = {Parameter.VAR_POSITIONAL: "*", Parameter.VAR_KEYWORD: "**"}.get(one.kind, "")
-        written.append(f"{stars}{one.name}{'' if one.default is Parameter.empty else '='}")
+        stars = {Parameter.VAR_POSITIONAL: "*", Parameter.VAR_KEYWORD: "**"}.get(parameter.kind, "")
+        written.append(f"{stars}{parameter.name}{'' if parameter.default is Parameter.empty else '='}")
     return written
 
 
 def breaks(then: Description, now: Description, name: str) -> Iterator[str]:
-    """How code that relies on ``then`` can fail with ``now``; each line begins with the name of what has changed."""
+    """Yield each way in which code written for ``then`` can fail with ``now``, prefixed with the changed name."""
     if then["kind"] == "value":
         return
     if then["kind"] != now["kind"]:
         yield f"{name}: was a {then['kind']} and is a {now['kind']}"
         return
-    yield from (f"{name}: {what}" for what in _broken_calls(then.get("parameters", ()), now.get("parameters", ())))
+    yield from (
+        f"{name}: {problem}" for problem in _broken_calls(then.get("parameters", ()), now.get("parameters", ()))
+    )
     yield from (f"{name}: is no longer a {base}" for base in _missing(then, now, "bases"))
     yield from (f"{name}.{member}: is newly required" for member in _missing(now, then, "required"))
     for member, value in then.get("values", {}).items():
@@ -102,38 +105,38 @@ def breaks(then: Description, now: Description, name: str) -> Iterator[str]:
             yield f"{name}.{member}: is gone"
             continue
         yield from breaks(before, after, f"{name}.{member}")
-        if member in then.get("required", ()):  # Gary calls it, and an old implementation takes nothing new.
+        if member in then.get("required", ()):  # Gary calls it, and an old implementation accepts no new parameter.
             added = _names(after.get("parameters", ())) - _names(before.get("parameters", ()))
-            yield from (f"{name}.{member}: implementations do not take {one}" for one in sorted(added))
+            yield from (f"{name}.{member}: implementations do not take {parameter}" for parameter in sorted(added))
 
 
 def _missing(these: Description, those: Description, key: str) -> list[str]:
-    return [one for one in these.get(key, ()) if one not in those.get(key, ())]
+    return [item for item in these.get(key, ()) if item not in those.get(key, ())]
 
 
 def _broken_calls(then: Sequence[str], now: Sequence[str]) -> Iterator[str]:
     before, after = _positional(then), _positional(now)
-    for one in sorted(_names(then) - _names(now)):
-        yield f"the parameter {one} is gone"
-    for position, one in enumerate(before):
-        if one in _names(now) and after[position : position + 1] != [one]:
-            yield f"the parameter {one} has moved"
-    for one in now:
-        if not one.startswith("*") and not one.endswith("=") and one not in then:
-            yield f"the parameter {one} needs a default"
+    for parameter in sorted(_names(then) - _names(now)):
+        yield f"the parameter {parameter} is gone"
+    for position, parameter in enumerate(before):
+        if parameter in _names(now) and after[position : position + 1] != [parameter]:
+            yield f"the parameter {parameter} has moved"
+    for parameter in now:
+        if not parameter.startswith("*") and not parameter.endswith("=") and parameter not in then:
+            yield f"the parameter {parameter} needs a default"
 
 
 def _names(parameters: Sequence[str]) -> set[str]:
-    return {one.removesuffix("=") for one in parameters} - {"*"}
+    return {parameter.removesuffix("=") for parameter in parameters} - {"*"}
 
 
 def _positional(parameters: Sequence[str]) -> list[str]:
-    end = next((number for number, one in enumerate(parameters) if one.startswith("*")), len(parameters))
-    return [one.removesuffix("=") for one in parameters[:end]]
+    end = next((number for number, parameter in enumerate(parameters) if parameter.startswith("*")), len(parameters))
+    return [parameter.removesuffix("=") for parameter in parameters[:end]]
 
 
 def described(names: Mapping[str, Sequence[str]]) -> dict[str, dict[str, Description]]:
-    """The descriptions of ``names``, which are given by module."""
+    """Return the descriptions of ``names``, which are grouped by module."""
     return {
         module: {name: describe(getattr(import_module(module), name)) for name in of_module}
         for module, of_module in names.items()

@@ -32,7 +32,7 @@ GRPC = "docs/extending/grpc/"
 TIMEOUT_S = 300.0
 
 
-def having(path: str) -> list[str]:
+def releases_with(path: str) -> list[str]:
     return [version for version in releases() if path in recorded.examples(version)]
 
 
@@ -41,30 +41,31 @@ def grpc_example(version: str) -> dict[str, str]:
     return {path.removeprefix(GRPC): text for path, text in sources.items() if path.startswith(GRPC)}
 
 
-def is_the_present_example(version: str) -> bool:
-    """Whether the tests in docs/extending/grpc run the same code."""
+def is_current_example(version: str) -> bool:
+    """Whether the release's gRPC example equals the current one, which the tests in docs/extending/grpc already run."""
     code = {name: text for name, text in grpc_example(version).items() if name.endswith(".py")}
     return code == {file.name: file.read_text(encoding="utf-8") for file in (REPOSITORY / GRPC).glob("*.py")}
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "version", [pytest.param(one, marks=pytest.mark.soak if is_the_present_example(one) else ()) for one in releases()]
+    "version",
+    [pytest.param(release, marks=pytest.mark.soak if is_current_example(release) else ()) for release in releases()],
 )
 def test_the_grpc_transport_of_a_release_passes_its_own_tests(version: str, tmp_path: Path) -> None:
     for name, text in grpc_example(version).items():
         (tmp_path / name).write_text(text, encoding="utf-8")
     environment = os.environ | {"PYTHONPATH": os.pathsep.join([str(tmp_path), str(REPOSITORY)])}
     command = [sys.executable, "-m", "pytest", "--quiet"]
-    ended = subprocess.run(
+    result = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
     )
-    assert ended.returncode == 0, ended.stdout + ended.stderr
+    assert result.returncode == 0, result.stdout + result.stderr
 
 
 @contextmanager
-def printing(*command: str) -> Iterator[IO[str]]:
-    """The output of a Python program, which is killed at the end of the block."""
+def running_program(*command: str) -> Iterator[IO[str]]:
+    """Run a Python program and yield its output stream. The program is killed at the end of the block."""
     with subprocess.Popen([sys.executable, *command], stdout=subprocess.PIPE, text=True) as process:
         deadline = threading.Timer(TIMEOUT_S, process.kill)
         deadline.start()
@@ -84,9 +85,9 @@ def test_members_from_the_gossip_page_of_a_release_find_each_other(version: str,
     program = tmp_path / "members.py"
     program.write_text(text, encoding="utf-8")
     one, other = (f"127.0.0.1:{port}" for port in free_ports(2))
-    with printing(str(program), one) as first:
+    with running_program(str(program), one) as first:
         assert first.readline() == f"{one} listens\n"
-        with printing(str(program), other, one):
+        with running_program(str(program), other, one):
             assert first.readline() == f"{other} alive\n"
 
 
@@ -127,7 +128,7 @@ class TestTransport(TransportContract):
 
 
 class TestNetwork(NetworkContract):
-    @pytest.fixture(params=having("gary/network/memory.py"))
+    @pytest.fixture(params=releases_with("gary/network/memory.py"))
     def bench(self, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> networks.MemoryBench:
         memory = recorded.extension(request.param, "gary/network/memory.py")
         monkeypatch.setattr(networks, "MemoryNetwork", memory.MemoryNetwork)

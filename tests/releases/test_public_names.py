@@ -1,4 +1,4 @@
-"""Every public name of every release can still be imported from where it was, and used as it was."""
+"""Checks that every public name of every release can still be imported from the same module and used as before."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ def broken_since(version: str) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("version", releases())
-def test_the_public_names_of_a_release_work_as_they_did(version: str) -> None:
+def test_the_public_names_of_a_release_still_work(version: str) -> None:
     assert "\n".join(broken_since(version)) == ""
 
 
-def found(then: str, now: str) -> list[str]:
-    """What breaks if the source ``then`` of something called ``it`` becomes ``now``."""
+def breaking_changes(then: str, now: str) -> list[str]:
+    """Return the breaking changes if the source of a name ``it`` changes from ``then`` to ``now``."""
 
     def described(source: str) -> Any:
         scope: dict[str, Any] = {"__name__": __name__}
@@ -76,4 +76,4 @@ PROTOCOL = "class it(Protocol):\n def f(self, a): ..."
     ],
 )
 def test_changes_that_break_callers_or_implementations_are_found(then: str, now: str, expected: list[str]) -> None:
-    assert found(then, now) == expected
+    assert breaking_changes(then, now) == expected

@@ -1,4 +1,4 @@
-"""A client that follows no rules."""
+"""A socket client that sends arbitrary bytes, for testing the API with invalid HTTP."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from typing import Any
 WAIT_S = 10.0
 
 
-class Raw:
-    """A client that says what it is told to say."""
+class RawClient:
+    """A connection to the API that sends exactly the given bytes."""
 
     def __init__(self, address: Path | tuple[str, int]) -> None:
         if isinstance(address, Path):
@@ -22,24 +22,26 @@ class Raw:
             self._socket = socket.create_connection(address)
         self._socket.settimeout(WAIT_S)
 
-    def say(self, *words: bytes) -> Raw:
-        """Whoever is cut off in the midst of it hears why all the same."""
+    def send(self, *chunks: bytes) -> RawClient:
+        """Send ``chunks``. Errors from a closed connection are ignored, so that the server's response can still be
+        read.
+        """
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
-            for word in words:
-                self._socket.sendall(word)
+            for chunk in chunks:
+                self._socket.sendall(chunk)
         return self
 
-    def hear(self) -> bytes:
-        """All that comes until the other end hangs up."""
-        heard = b""
+    def receive_all(self) -> bytes:
+        """Return all bytes received until the server closes the connection."""
+        received = b""
         with contextlib.suppress(ConnectionResetError):
             while part := self._socket.recv(65536):
-                heard += part
-        return heard
+                received += part
+        return received
 
     def answer(self) -> tuple[int, Any]:
-        """The status of the one answer, and its JSON."""
-        head, _, body = self.hear().partition(b"\r\n\r\n")
+        """Read the only response, and return its status and its JSON body."""
+        head, _, body = self.receive_all().partition(b"\r\n\r\n")
         return int(head.split()[1]), json.loads(body)
 
     def is_answered(self, within_s: float) -> bool:

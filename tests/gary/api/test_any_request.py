@@ -1,7 +1,7 @@
-"""Whatever comes in at the socket, it gets one answer, which is sound, and nothing is carried out but what was asked.
+"""Checks that any input on the API socket gets one well-formed response, and runs only the requested operation.
 
-``corpus`` has requests that were of interest once, byte by byte; each file's name begins with the status that it
-gets. They are all sent each time, and the random ones are made from them, too.
+``corpus`` holds raw requests for known edge cases. Each file name begins with the expected status. Every run sends all
+of them, and also mutates them into random requests.
 """
 
 from __future__ import annotations
@@ -22,44 +22,47 @@ from gary.api.routes import ROUTES
 from gary.api.server import STATUS
 from tests.examples import examples
 from tests.gary.agent_double import AgentDouble, PreparedCommands
-from tests.gary.api.raw_client import Raw
+from tests.gary.api.raw_client import RawClient
 
 CORPUS = sorted((Path(__file__).parent / "corpus").glob("*.http"))
 STATUSES = {200, 403, 408, 413, 417, 431, *STATUS.values()} - {STATUS[code] for code in STATUS if code == "internal"}
-HASTY = Limits(head_s=0.05, body_s=0.05, close_timeout_s=0.05)
+SHORT_TIMEOUTS = Limits(head_s=0.05, body_s=0.05, close_timeout_s=0.05)
 
 any_request = settings(max_examples=examples(200), suppress_health_check=[HealthCheck.function_scoped_fixture])
 
 
 @pytest.fixture(scope="module")
 def agents() -> Iterator[dict[bool, AgentDouble]]:
-    """A hasty one, and one that is patient enough for a busy machine."""
+    """Two agents: one with very short timeouts (key ``True``), and one whose timeouts suit a busy machine."""
     with tempfile.TemporaryDirectory(prefix="g-") as directory, contextlib.ExitStack() as running:
         yield {
-            is_hasty: running.enter_context(
-                AgentDouble(Path(directory) / f"s{is_hasty}", PreparedCommands(), limits=limits)
+            is_short: running.enter_context(
+                AgentDouble(Path(directory) / f"s{is_short}", PreparedCommands(), limits=limits)
             )
-            for is_hasty, limits in ((True, HASTY), (False, Limits(head_s=1.0, body_s=1.0, close_timeout_s=0.05)))
+            for is_short, limits in (
+                (True, SHORT_TIMEOUTS),
+                (False, Limits(head_s=1.0, body_s=1.0, close_timeout_s=0.05)),
+            )
         }
 
 
-def _answered(agent: AgentDouble, said: bytes) -> tuple[int, list[str]]:
-    """The status that ``said`` got, and the operations that it led to. Fails if the answer is not sound."""
+def _send_and_check(agent: AgentDouble, request: bytes) -> tuple[int, list[str]]:
+    """Send ``request`` and return the status and the operations that ran. Fails if the response is malformed."""
     agent.commands.asked.clear()
-    with contextlib.closing(Raw(agent.socket_path)) as client:
-        heard = client.say(said).hear()
-    while heard.startswith(b"HTTP/1.1 100 Continue\r\n\r\n"):
-        heard = heard.partition(b"\r\n\r\n")[2]
-    head, end, body = heard.partition(b"\r\n\r\n")
-    assert end, "there was an answer"
+    with contextlib.closing(RawClient(agent.socket_path)) as client:
+        response = client.send(request).receive_all()
+    while response.startswith(b"HTTP/1.1 100 Continue\r\n\r\n"):
+        response = response.partition(b"\r\n\r\n")[2]
+    head, end, body = response.partition(b"\r\n\r\n")
+    assert end, "the server sent no response"
     first, *lines = head.decode("ascii").split("\r\n")
     version, status, _ = first.split(" ", 2)
     headers = {name.lower(): value for name, _, value in (line.partition(": ") for line in lines)}
     assert version in ("HTTP/1.1", "HTTP/1.0") or (version, status) == ("HTTP/0.9", "400")
     assert headers.get("connection", "close") == "close"
-    if "content-length" in headers and not said.startswith(b"HEAD"):
-        assert len(body) == int(headers["content-length"]), "and nothing after it"
-    if headers.get("content-type", "").startswith("application/json") and not said.startswith(b"HEAD"):
+    if "content-length" in headers and not request.startswith(b"HEAD"):
+        assert len(body) == int(headers["content-length"]), "the body does not match Content-Length"
+    if headers.get("content-type", "").startswith("application/json") and not request.startswith(b"HEAD"):
         assert isinstance(json.loads(body), dict)
     operations = [operation for operation, _ in agent.commands.asked]
     assert (len(operations) == 1) == (status == "200" and b"gary_test_metric" not in body)
@@ -67,16 +70,16 @@ def _answered(agent: AgentDouble, said: bytes) -> tuple[int, list[str]]:
 
 
 @pytest.mark.parametrize("file", CORPUS, ids=lambda file: file.stem)
-def test_a_request_of_the_corpus_is_answered_as_its_name_says(agents: dict[bool, AgentDouble], file: Path) -> None:
+def test_a_corpus_request_gets_the_status_in_its_file_name(agents: dict[bool, AgentDouble], file: Path) -> None:
     expected = int(file.name[:3])
-    status, _ = _answered(agents[expected == 408], file.read_bytes())
+    status, _ = _send_and_check(agents[expected == 408], file.read_bytes())
     assert status == expected
 
 
 @any_request
 @given(st.binary(max_size=200))
-def test_any_bytes_get_an_answer(agents: dict[bool, AgentDouble], said: bytes) -> None:
-    assert _answered(agents[True], said)[0] in STATUSES
+def test_any_bytes_get_a_response(agents: dict[bool, AgentDouble], sent: bytes) -> None:
+    assert _send_and_check(agents[True], sent)[0] in STATUSES
 
 
 _BYTES = st.binary(max_size=6) | st.sampled_from([b"\r\n", b"\n", b"\0", b":", b" ", b"%", b"0", b"\r\n\r\n", b"\xff"])
@@ -84,18 +87,18 @@ _BYTES = st.binary(max_size=6) | st.sampled_from([b"\r\n", b"\n", b"\0", b":", b
 
 @st.composite
 def _mutated(draw: Any) -> bytes:
-    """A request of the corpus with something put in, taken out or in place of something else."""
-    said: bytes = draw(st.sampled_from(CORPUS)).read_bytes()
+    """Generate a corpus request with some bytes inserted, removed or replaced."""
+    request: bytes = draw(st.sampled_from(CORPUS)).read_bytes()
     for _ in range(draw(st.integers(1, 3))):
-        start = draw(st.integers(0, len(said)))
-        said = said[:start] + draw(_BYTES) + said[start + draw(st.integers(0, 4)) :]
-    return said
+        start = draw(st.integers(0, len(request)))
+        request = request[:start] + draw(_BYTES) + request[start + draw(st.integers(0, 4)) :]
+    return request
 
 
 @any_request
 @given(_mutated())
-def test_what_is_nearly_a_request_gets_an_answer(agents: dict[bool, AgentDouble], said: bytes) -> None:
-    assert _answered(agents[True], said)[0] in STATUSES
+def test_a_mutated_request_gets_a_response(agents: dict[bool, AgentDouble], sent: bytes) -> None:
+    assert _send_and_check(agents[True], sent)[0] in STATUSES
 
 
 _SEGMENT = st.sampled_from(["shop", "a%20b", "%2F", "%", "%zz", "%ED%A0%80", "..", "", "ü", "a" * 300])
@@ -115,7 +118,7 @@ _HEADERS = st.sampled_from(
 
 @st.composite
 def _structured(draw: Any) -> bytes:
-    """A request for a route with arguments of any kind, framed as clients do it, or nearly so."""
+    """Generate a request for a real route, with arbitrary arguments and valid or slightly invalid framing."""
     route = draw(st.sampled_from(ROUTES))
     path = route.path
     for part in ("{app}", "{node}", "{invitation}"):
@@ -135,7 +138,7 @@ def _structured(draw: Any) -> bytes:
 
 @any_request
 @given(_structured())
-def test_any_request_for_a_route_gets_its_answer_or_a_refusal(agents: dict[bool, AgentDouble], said: bytes) -> None:
-    status, operations = _answered(agents[True], said)
+def test_any_request_for_a_route_gets_a_result_or_an_error(agents: dict[bool, AgentDouble], sent: bytes) -> None:
+    status, operations = _send_and_check(agents[True], sent)
     assert status in STATUSES
     assert set(operations) <= {route.op for route in ROUTES}

@@ -1,4 +1,4 @@
-"""The API on a real unix socket, in front of prepared commands."""
+"""Tests of the HTTP API on a real Unix socket, with prepared command responses."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def commands(agent: AgentDouble) -> PreparedCommands:
     return agent.commands
 
 
-def _ask(agent: AgentDouble, method: str, path: str, body: bytes | None = None) -> tuple[int, bytes]:
+def _request(agent: AgentDouble, method: str, path: str, body: bytes | None = None) -> tuple[int, bytes]:
     connection = _Connection(agent.socket_path)
     try:
         connection.request(method, path, body)
@@ -57,8 +57,8 @@ def _ask(agent: AgentDouble, method: str, path: str, body: bytes | None = None) 
         connection.close()
 
 
-def _ask_json(agent: AgentDouble, method: str, path: str, body: object = None) -> tuple[int, Any]:
-    status, answer = _ask(agent, method, path, None if body is None else json.dumps(body).encode())
+def _request_json(agent: AgentDouble, method: str, path: str, body: object = None) -> tuple[int, Any]:
+    status, answer = _request(agent, method, path, None if body is None else json.dumps(body).encode())
     return status, json.loads(answer)
 
 
@@ -122,7 +122,7 @@ def test_each_route_calls_its_operation_with_checked_arguments(
     args: dict[str, object],
 ) -> None:
     commands.answers = {op: {"answer": op}}
-    assert _ask_json(agent, method, path, body) == (200, {"answer": op})
+    assert _request_json(agent, method, path, body) == (200, {"answer": op})
     assert commands.asked == [(op, args)]
 
 
@@ -145,17 +145,17 @@ def test_each_route_calls_its_operation_with_checked_arguments(
         ("POST", "/v1/leave", "leave", {"timeout_s": 120.0, "abandon_data": False}),
     ],
 )
-def test_each_stream_is_one_object_a_line(
+def test_each_stream_has_one_json_object_per_line(
     agent: AgentDouble, commands: PreparedCommands, method: str, path: str, op: str, args: dict[str, object]
 ) -> None:
     commands.answers = {op: [{"n": 1}, {"n": 2}]}
-    assert _ask(agent, method, path) == (200, b'{"n": 1}\n{"n": 2}\n')
+    assert _request(agent, method, path) == (200, b'{"n": 1}\n{"n": 2}\n')
     assert commands.asked == [(op, args)]
     assert commands.closed == [op]
 
 
 @pytest.mark.parametrize("code", list(ErrorCode))
-def test_an_error_has_the_status_of_its_code_and_says_what_to_do(
+def test_an_error_has_the_status_of_its_code_and_includes_the_hint(
     agent: AgentDouble, commands: PreparedCommands, code: ErrorCode
 ) -> None:
     commands.answers = {
@@ -163,13 +163,13 @@ def test_an_error_has_the_status_of_its_code_and_says_what_to_do(
         "events": [CommandError(code, "why", "what to do")],
     }
     expected = (STATUS[code], {"error": {"code": code.value, "message": "why", "hint": "what to do"}})
-    assert _ask_json(agent, "GET", "/v1/deployments") == expected
-    assert _ask_json(agent, "GET", "/v1/events") == expected
+    assert _request_json(agent, "GET", "/v1/deployments") == expected
+    assert _request_json(agent, "GET", "/v1/events") == expected
 
 
 def test_an_error_in_the_middle_of_a_stream_is_its_last_line(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"events": [{"n": 1}, CommandError(ErrorCode.UNAVAILABLE, "gone")]}
-    status, body = _ask(agent, "GET", "/v1/events")
+    status, body = _request(agent, "GET", "/v1/events")
     assert status == 200
     assert [json.loads(line) for line in body.splitlines()] == [
         {"n": 1},
@@ -177,14 +177,14 @@ def test_an_error_in_the_middle_of_a_stream_is_its_last_line(agent: AgentDouble,
     ]
 
 
-def test_a_fault_of_ours_is_an_internal_error_and_tells_no_details(
+def test_an_unexpected_exception_is_an_internal_error_without_details(
     agent: AgentDouble, commands: PreparedCommands, caplog: pytest.LogCaptureFixture
 ) -> None:
     commands.answers = {"ps": ZeroDivisionError("secret"), "events": [{"n": 1}, ZeroDivisionError("secret")]}
-    status, body = _ask(agent, "GET", "/v1/deployments")
+    status, body = _request(agent, "GET", "/v1/deployments")
     assert status == 500
     assert b"secret" not in body
-    status, body = _ask(agent, "GET", "/v1/events")
+    status, body = _request(agent, "GET", "/v1/events")
     assert json.loads(body.splitlines()[-1])["error"]["code"] == "internal"
     assert "secret" in caplog.text
 
@@ -193,17 +193,17 @@ def test_a_fault_of_ours_is_an_internal_error_and_tells_no_details(
     ("method", "path"),
     [("GET", "/"), ("GET", "/v2/nodes"), ("PUT", "/v1/nodes"), ("POST", "/v1/nodes"), ("DELETE", "/metrics")],
 )
-def test_what_does_not_exist_is_a_404_in_json(
+def test_an_unknown_route_is_a_404_in_json(
     agent: AgentDouble, commands: PreparedCommands, method: str, path: str
 ) -> None:
-    status, body = _ask_json(agent, method, path)
+    status, body = _request_json(agent, method, path)
     assert (status, body["error"]["code"]) == (404, "not_found")
-    assert _ask(agent, "HEAD", "/v1/nodes") == (404, b"")
+    assert _request(agent, "HEAD", "/v1/nodes") == (404, b"")
     assert commands.asked == []
 
 
 @pytest.mark.parametrize(
-    ("method", "path", "body", "says"),
+    ("method", "path", "body", "message"),
     [
         ("POST", "/v1/deployments", b"{", "not valid JSON"),
         ("POST", "/v1/deployments", b"[]", "must be a JSON object"),
@@ -235,19 +235,19 @@ def test_what_does_not_exist_is_a_404_in_json(
         ("GET", "/v1/deployments/%00", None, "printable"),
     ],
 )
-def test_what_cannot_be_meant_is_refused_with_all_that_is_wrong(
-    agent: AgentDouble, commands: PreparedCommands, method: str, path: str, body: bytes | None, says: str
+def test_an_invalid_request_is_rejected_with_all_its_errors(
+    agent: AgentDouble, commands: PreparedCommands, method: str, path: str, body: bytes | None, message: str
 ) -> None:
-    status, answer = _ask(agent, method, path, body)
+    status, answer = _request(agent, method, path, body)
     error = json.loads(answer)["error"]
     assert (status, error["code"]) == (400, "bad_request")
-    assert says in error["message"]
+    assert message in error["message"]
     assert commands.asked == []
 
 
 def test_a_body_over_the_limit_is_refused(agent: AgentDouble, commands: PreparedCommands) -> None:
     body = b'{"spec": {"a": "' + b"x" * BODY_SIZE_BYTES_MAX + b'"}}'
-    status, answer = _ask(agent, "POST", "/v1/deployments", body)
+    status, answer = _request(agent, "POST", "/v1/deployments", body)
     assert (status, json.loads(answer)["error"]["code"]) == (413, "bad_request")
     assert commands.asked == []
 
@@ -270,10 +270,10 @@ _BODIES = st.binary(max_size=60) | st.one_of(
     ),
     _BODIES,
 )
-def test_any_body_is_carried_out_or_refused_in_json(
+def test_any_body_is_executed_or_rejected_in_json(
     agent: AgentDouble, commands: PreparedCommands, path: str, body: bytes
 ) -> None:
-    status, answer = _ask(agent, "POST", path, body)
+    status, answer = _request(agent, "POST", path, body)
     assert status in (200, 400)
     for line in answer.splitlines():
         assert isinstance(json.loads(line), dict)
@@ -286,7 +286,7 @@ def _wait_for(condition: Any) -> None:
         time.sleep(0.005)
 
 
-def test_a_followed_stream_ends_when_its_client_goes_away(agent: AgentDouble, commands: PreparedCommands) -> None:
+def test_a_followed_stream_closes_when_its_client_disconnects(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"events": [{"n": 1}]}
     commands.endless = frozenset({"events"})
     connection = _Connection(agent.socket_path)
@@ -298,7 +298,9 @@ def test_a_followed_stream_ends_when_its_client_goes_away(agent: AgentDouble, co
     _wait_for(lambda: commands.closed == ["events"])
 
 
-def test_a_stream_with_nothing_to_say_yet_answers_all_the_same(agent: AgentDouble, commands: PreparedCommands) -> None:
+def test_a_stream_without_items_yet_still_sends_its_response_headers(
+    agent: AgentDouble, commands: PreparedCommands
+) -> None:
     commands.endless = frozenset({"events"})
     connection = _Connection(agent.socket_path)
     connection.request("GET", "/v1/events?follow=1")
@@ -317,14 +319,14 @@ def test_streams_are_bounded(agent: AgentDouble, commands: PreparedCommands) -> 
         connection.request("GET", "/v1/events?follow=1")
         open_.append(connection.getresponse())
         assert open_[-1].status == 200
-    assert _ask(agent, "GET", "/v1/events")[0] == 503
+    assert _request(agent, "GET", "/v1/events")[0] == 503
     for response in open_:
         response.close()
     _wait_for(lambda: agent.api.counters()["streams_open"] == 0)
 
 
 def test_metrics_are_served_on_the_socket_and_over_tcp_when_asked(tmp_path: Path, agent: AgentDouble) -> None:
-    assert _ask(agent, "GET", "/metrics") == (200, b"gary_test_metric 1\n")
+    assert _request(agent, "GET", "/metrics") == (200, b"gary_test_metric 1\n")
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     with AgentDouble(tmp_path / "s", PreparedCommands(), f"127.0.0.1:{port}"):
@@ -336,7 +338,7 @@ def test_metrics_are_served_on_the_socket_and_over_tcp_when_asked(tmp_path: Path
         connection.close()
 
 
-def test_the_socket_is_for_its_owner_and_group_and_goes_with_the_agent(tmp_path: Path) -> None:
+def test_the_socket_is_limited_to_its_owner_and_group_and_removed_on_shutdown(tmp_path: Path) -> None:
     path = tmp_path / "agent.sock"
     with AgentDouble(path, PreparedCommands()):
         assert path.stat().st_mode & 0o777 == 0o660
@@ -350,10 +352,10 @@ def test_a_stale_socket_is_replaced_and_a_live_one_is_not(tmp_path: Path) -> Non
     with AgentDouble(path, PreparedCommands(answers={"version": {"version": "1"}})) as first:
         with pytest.raises(SocketUnusable, match="already listening"), AgentDouble(path, PreparedCommands()):
             pass
-        assert _ask(first, "GET", "/v1/version")[0] == 200
+        assert _request(first, "GET", "/v1/version")[0] == 200
 
 
-def test_a_file_in_the_socket_s_place_is_never_touched(tmp_path: Path) -> None:
+def test_a_regular_file_at_the_socket_path_is_never_touched(tmp_path: Path) -> None:
     path = tmp_path / "agent.sock"
     path.write_text("precious")
     with pytest.raises(SocketUnusable, match="not a socket"), AgentDouble(path, PreparedCommands()):

@@ -1,4 +1,4 @@
-"""Who may open the agent's socket, from its first moment on."""
+"""Tests of the permissions of the agent's control socket, from the moment of its creation."""
 
 from __future__ import annotations
 
@@ -20,32 +20,33 @@ from gary.errors import SocketUnusable
 from tests.gary.agent_double import AgentDouble, PreparedCommands
 
 NOBODY = 65534
-STRANGERS, FRIENDS = 54321, 54322
-"""Groups that need no name."""
+OTHER_GROUP, SOCKET_GROUP = 54321, 54322
+"""Group IDs that do not need an entry in ``/etc/group``."""
 REQUEST = b"GET /v1/version HTTP/1.1\r\nHost: gary\r\n\r\n"
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
 
 
 @pytest.fixture
-def place() -> Iterator[Path]:
-    """A directory that everybody may enter, unlike those of pytest."""
+def socket_dir() -> Iterator[Path]:
+    """A directory that all users can enter, unlike pytest's temporary directories."""
     with tempfile.TemporaryDirectory(prefix="g-") as directory:
         Path(directory).chmod(0o755)
         yield Path(directory)
 
 
-def _ask_as(user: int, groups: list[int], path: Path) -> tuple[int, bytes]:
-    """What ``user`` gets at ``path``: the error of connecting (0: none), and the beginning of the answer."""
+def _request_as(user: int, groups: list[int], path: Path) -> tuple[int, bytes]:
+    """Send a request to ``path`` as ``user``. Return the errno (0 on success) and the start of the response."""
     reader, writer = os.pipe()
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)  # The child has one thread, and does not need the others.
+        # The forked child does not need the parent's other threads.
+        warnings.simplefilter("ignore", DeprecationWarning)
         child = os.fork()
     if child == 0:
         error, answer = 0, b""
         try:
             os.setgroups(groups)
-            os.setgid(STRANGERS)
+            os.setgid(OTHER_GROUP)
             os.setuid(user)
             with socket.socket(socket.AF_UNIX) as client:
                 client.settimeout(10)
@@ -59,40 +60,40 @@ def _ask_as(user: int, groups: list[int], path: Path) -> tuple[int, bytes]:
             os._exit(0)
     os.close(writer)
     os.waitpid(child, 0)
-    with os.fdopen(reader, "rb") as told:
-        said = told.read()
-    return int.from_bytes(said[:2], "big", signed=True), said[2:]
+    with os.fdopen(reader, "rb") as pipe:
+        result = pipe.read()
+    return int.from_bytes(result[:2], "big", signed=True), result[2:]
 
 
 @as_root
-def test_the_kernel_lets_in_the_owner_the_group_and_nobody_else(place: Path) -> None:
-    path = place / "agent.sock"
-    with AgentDouble(path, PreparedCommands({"version": {"version": "1"}}), group=FRIENDS) as agent:
-        assert _ask_as(NOBODY, [], path) == (errno.EACCES, b"")
-        assert _ask_as(NOBODY, [FRIENDS], path) == (0, b"HTTP/1.1 200 OK")
-        assert _ask_as(0, [], path) == (0, b"HTTP/1.1 200 OK")
+def test_the_kernel_lets_in_the_owner_the_group_and_nobody_else(socket_dir: Path) -> None:
+    path = socket_dir / "agent.sock"
+    with AgentDouble(path, PreparedCommands({"version": {"version": "1"}}), group=SOCKET_GROUP) as agent:
+        assert _request_as(NOBODY, [], path) == (errno.EACCES, b"")
+        assert _request_as(NOBODY, [SOCKET_GROUP], path) == (0, b"HTTP/1.1 200 OK")
+        assert _request_as(0, [], path) == (0, b"HTTP/1.1 200 OK")
         assert agent.commands.asked == [("version", {})] * 2
 
 
 @as_root
-def test_it_has_the_owner_and_the_group_that_were_asked_for(place: Path) -> None:
-    path = place / "agent.sock"
-    with AgentDouble(path, PreparedCommands(), owner=NOBODY, group=FRIENDS):
+def test_the_socket_has_the_configured_owner_and_group(socket_dir: Path) -> None:
+    path = socket_dir / "agent.sock"
+    with AgentDouble(path, PreparedCommands(), owner=NOBODY, group=SOCKET_GROUP):
         found = path.stat()
-        assert (found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode)) == (NOBODY, FRIENDS, 0o660)
-        assert _ask_as(NOBODY, [], path) == (0, b"HTTP/1.1 200 OK")
+        assert (found.st_uid, found.st_gid, stat.S_IMODE(found.st_mode)) == (NOBODY, SOCKET_GROUP, 0o660)
+        assert _request_as(NOBODY, [], path) == (0, b"HTTP/1.1 200 OK")
 
 
 @as_root
-def test_a_directory_that_hands_on_its_group_does_not_hand_on_the_socket(place: Path) -> None:
-    os.chown(place, 0, FRIENDS)
-    place.chmod(0o2755)
-    with listen(ControlSocket(place / "agent.sock")):
-        assert (place / "agent.sock").stat().st_gid == os.getegid()
+def test_the_socket_does_not_inherit_the_group_of_a_setgid_directory(socket_dir: Path) -> None:
+    os.chown(socket_dir, 0, SOCKET_GROUP)
+    socket_dir.chmod(0o2755)
+    with listen(ControlSocket(socket_dir / "agent.sock")):
+        assert (socket_dir / "agent.sock").stat().st_gid == os.getegid()
 
 
-def test_it_is_never_more_open_than_it_will_be(place: Path) -> None:
-    path, seen, is_watching = place / "agent.sock", [], True
+def test_it_is_never_more_open_than_it_will_be(socket_dir: Path) -> None:
+    path, seen, is_watching = socket_dir / "agent.sock", [], True
 
     def watch(event: str, arguments: tuple[object, ...]) -> None:
         if is_watching and event in ("os.chown", "os.chmod") and str(arguments[0]) == str(path):
@@ -109,40 +110,40 @@ def test_it_is_never_more_open_than_it_will_be(place: Path) -> None:
     assert seen == [("os.chown", 0, True), ("os.chmod", 0, True)]
 
 
-def test_its_directory_is_made_for_all_to_enter_whatever_the_umask(place: Path) -> None:
+def test_the_socket_directory_is_created_with_mode_755_under_any_umask(socket_dir: Path) -> None:
     before = os.umask(0o077)
     try:
-        with listen(ControlSocket(place / "run" / "agent.sock")):
-            assert stat.S_IMODE((place / "run").stat().st_mode) == 0o755
+        with listen(ControlSocket(socket_dir / "run" / "agent.sock")):
+            assert stat.S_IMODE((socket_dir / "run").stat().st_mode) == 0o755
     finally:
         os.umask(before)
 
 
-def test_a_directory_in_which_anybody_could_replace_it_is_refused(place: Path) -> None:
-    place.chmod(0o777)
+def test_a_directory_in_which_any_user_could_replace_the_socket_is_refused(socket_dir: Path) -> None:
+    socket_dir.chmod(0o777)
     with pytest.raises(SocketUnusable, match="chmod o-w"):
-        listen(ControlSocket(place / "agent.sock"))
-    place.chmod(0o1777)
-    listen(ControlSocket(place / "agent.sock")).close()
+        listen(ControlSocket(socket_dir / "agent.sock"))
+    socket_dir.chmod(0o1777)
+    listen(ControlSocket(socket_dir / "agent.sock")).close()
 
 
-def test_a_directory_that_cannot_be_made_is_named(place: Path) -> None:
-    (place / "file").write_text("")
+def test_a_directory_that_cannot_be_created_is_named_in_the_error(socket_dir: Path) -> None:
+    (socket_dir / "file").write_text("")
     with pytest.raises(SocketUnusable, match="file/run for the agent's socket"):
-        listen(ControlSocket(place / "file" / "run" / "agent.sock"))
+        listen(ControlSocket(socket_dir / "file" / "run" / "agent.sock"))
 
 
 @as_root
-def test_whoever_may_not_give_it_away_is_told_to_whom_and_leaves_nothing(place: Path) -> None:
-    path = place / "agent.sock"
-    place.chmod(0o1777)
+def test_a_failed_chown_names_the_owner_and_leaves_no_socket(socket_dir: Path) -> None:
+    path = socket_dir / "agent.sock"
+    socket_dir.chmod(0o1777)
     os.setegid(NOBODY)
     os.seteuid(NOBODY)
     try:
         with pytest.raises(
-            SocketUnusable, match=f"change the owner .* to user {NOBODY} and group {FRIENDS}: .*only root"
+            SocketUnusable, match=f"change the owner .* to user {NOBODY} and group {SOCKET_GROUP}: .*only root"
         ):
-            listen(ControlSocket(path, group=FRIENDS))
+            listen(ControlSocket(path, group=SOCKET_GROUP))
     finally:
         os.seteuid(0)
         os.setegid(0)

@@ -1,4 +1,4 @@
-"""An agent that answers what a test has prepared, and a file to deploy."""
+"""Fixtures for CLI tests: a fake agent that returns prepared responses, and a Compose file to deploy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Answers of an agent, and the command line in front of it."""
+"""Sample agent responses, and a helper that runs the CLI against a fake agent."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ services:
 
 
 def a_slot(slot: str, state: str, node: str = "a", **more: object) -> dict[str, object]:
-    held = {"node": node * 32, "node_name": node and f"node-{node}"}
+    placement = {"node": node * 32, "node_name": node and f"node-{node}"}
     return (
         {"slot": slot, "service": slot.split("/")[0], "state": state}
-        | held
+        | placement
         | {"generation": "g1", "current": True, "reason": "", "restarts": 0, "ports": []}
         | more
     )
@@ -61,5 +61,6 @@ WHOLE = a_status("whole", a_slot("web/1", "healthy"), a_slot("web/2", "healthy",
 
 
 def gary(agent: AgentDouble, *arguments: str | Path, text: str | None = None) -> Result:
-    words = ["--socket", str(agent.socket_path), *map(str, arguments)]
-    return CliRunner().invoke(app, words, input=text, catch_exceptions=False)
+    """Run the CLI in this process against ``agent``, with ``text`` as its standard input."""
+    argv = ["--socket", str(agent.socket_path), *map(str, arguments)]
+    return CliRunner().invoke(app, argv, input=text, catch_exceptions=False)

@@ -1,4 +1,4 @@
-"""The command line in front of an agent that answers what a test has prepared."""
+"""Tests of the CLI against a fake agent that returns prepared responses."""
 
 from __future__ import annotations
 
@@ -147,17 +147,19 @@ _SHOWN = {
 
 
 @pytest.mark.parametrize("op", list(_COMMANDS))
-def test_a_command_shows_the_answer_to_a_person(agent: AgentDouble, commands: PreparedCommands, op: str) -> None:
+def test_a_command_prints_the_response_in_readable_form(
+    agent: AgentDouble, commands: PreparedCommands, op: str
+) -> None:
     commands.answers = {op: ANSWERS[op]}
     result = gary(agent, *_COMMANDS[op])
     assert result.exit_code == 0
-    for words in _SHOWN[op]:
-        assert words in result.stdout
-    assert [asked for asked, _ in commands.given] == [op]
+    for expected in _SHOWN[op]:
+        assert expected in result.stdout
+    assert [operation for operation, _ in commands.given] == [op]
 
 
 @pytest.mark.parametrize("op", list(_COMMANDS))
-def test_json_is_exactly_the_agent_s_answer(agent: AgentDouble, commands: PreparedCommands, op: str) -> None:
+def test_json_output_is_exactly_the_agent_response(agent: AgentDouble, commands: PreparedCommands, op: str) -> None:
     commands.answers = {op: ANSWERS[op]}
     result = gary(agent, *_COMMANDS[op], "--json")
     assert result.exit_code == 0
@@ -165,17 +167,19 @@ def test_json_is_exactly_the_agent_s_answer(agent: AgentDouble, commands: Prepar
     assert result.stderr == ""
 
 
-def _seen(renderable: RenderableType, width: int) -> list[str]:
-    """The lines of a terminal that is so wide."""
+def _rendered_lines(renderable: RenderableType, width: int) -> list[str]:
+    """Render ``renderable`` for a terminal of ``width`` columns, and return the lines."""
     with io.StringIO() as screen:
         Console(file=screen, width=width).print(renderable)
         return [line.rstrip() for line in screen.getvalue().splitlines()]
 
 
 def _node(name: str, **more: object) -> dict[str, object]:
-    room = {"containers": 3, "containers_max": 100, "cpus": 2.0, "memory_bytes": 8 << 30}
+    capacity = {"containers": 3, "containers_max": 100, "cpus": 2.0, "memory_bytes": 8 << 30}
     return (
-        {"node": "a" * 32, "name": name, "address": "10.0.0.1:7946", "status": "alive", "accepting": True} | room | more
+        {"node": "a" * 32, "name": name, "address": "10.0.0.1:7946", "status": "alive", "accepting": True}
+        | capacity
+        | more
     )
 
 
@@ -183,7 +187,7 @@ def test_nodes_take_one_line_each_in_a_terminal_of_80_columns() -> None:
     dead = _node("database-2", status="dead", address="192.168.100.102:7946", missed_by=["a", "b", "c"])
     expelled = {"node": "e" * 32, "name": "old", "status": "expelled"}
     answer = {"nodes": [_node("database-1", self=True), dead, expelled]}
-    assert _seen(nodes_table(answer), 80) == [
+    assert _rendered_lines(nodes_table(answer), 80) == [
         "NAME                     STATUS              ADDRESS                CONTAINERS",
         "──────────────────────────────────────────────────────────────────────────────",
         "database-1 (this node)   alive               10.0.0.1:7946          3/100",
@@ -191,29 +195,29 @@ def test_nodes_take_one_line_each_in_a_terminal_of_80_columns() -> None:
         "old                      expelled",
         "(terminal too narrow for CPUS, MEMORY, RUNTIMES, LABELS, NODE)",
     ]
-    assert "NODE" in _seen(nodes_table(answer), 200)[0]
+    assert "NODE" in _rendered_lines(nodes_table(answer), 200)[0]
 
 
-def test_promises_say_in_a_narrow_terminal_how_many_members_hold_them_kept() -> None:
-    said = {"node-1": "kept", "node-2": "kept", "node-3": "not kept", "node-4": "unknown"}
-    promise = {"slot": "worker/1", "node_name": "node-1", "state": "failing", "claim": "1", "assessments": said}
+def test_promises_summarize_the_assessments_in_a_narrow_terminal() -> None:
+    assessments = {"node-1": "kept", "node-2": "kept", "node-3": "not kept", "node-4": "unknown"}
+    promise = {"slot": "worker/1", "node_name": "node-1", "state": "failing", "claim": "1", "assessments": assessments}
     answer = {"promises": [promise | {"reason": "the container ended with code 3"}]}
-    assert _seen(promises_table(answer), 80) == [
+    assert _rendered_lines(promises_table(answer), 80) == [
         "SLOT       PROMISED BY   STATE     CLAIM   MEMBERS SAY         REASON",
         "────────────────────────────────────────────────────────────────────────────────",
         "worker/1   node-1        failing   1       2 kept, 1 not       the container",
         "                                           kept, 1 unknown     exited with code",
         "                                                               3",
     ]
-    assert "node-4 SAYS" in _seen(promises_table(answer), 200)[0]
+    assert "node-4 SAYS" in _rendered_lines(promises_table(answer), 200)[0]
 
 
 @given(st.integers(20, 200), st.lists(st.lists(st.text("ab ", max_size=40), min_size=4, max_size=4), max_size=3))
-def test_a_table_is_never_wider_than_the_terminal_and_loses_only_what_it_may(width: int, rows: list[list[str]]) -> None:
+def test_a_table_fits_the_terminal_and_drops_only_optional_columns(width: int, rows: list[list[str]]) -> None:
     table = TextTable("NAME", "SIZE", "WORDS", "ID", prose=("WORDS",), spare=("ID", "SIZE"))
     for row in rows:
         table.add(*row)
-    lines = _seen(table, width)
+    lines = _rendered_lines(table, width)
     assert max(map(len, lines)) <= width
     shown = "".join("".join(lines).split())
     assert all(shown.count(letter) >= sum((row[0] + row[2]).count(letter) for row in rows) for letter in "ab")
@@ -232,39 +236,39 @@ def test_a_table_is_never_wider_than_the_terminal_and_loses_only_what_it_may(wid
         (ErrorCode.INTERNAL, 1),
     ],
 )
-def test_an_error_has_its_exit_code_and_says_what_to_do(
+def test_an_error_sets_its_exit_code_and_prints_its_hint(
     agent: AgentDouble, commands: PreparedCommands, code: ErrorCode, exit_code: int
 ) -> None:
-    commands.answers = {"status": CommandError(code, "it is so", "do that")}
+    commands.answers = {"status": CommandError(code, "it failed", "do that")}
     result = gary(agent, "status", "shop", "--json")
     assert result.exit_code == exit_code
-    assert result.stderr == "gary: it is so\n      do that\n"
-    assert json.loads(result.stdout) == {"error": {"code": code.value, "message": "it is so", "hint": "do that"}}
+    assert result.stderr == "gary: it failed\n      do that\n"
+    assert json.loads(result.stdout) == {"error": {"code": code.value, "message": "it failed", "hint": "do that"}}
     assert gary(agent, "status", "shop").stdout == ""
 
 
-def test_an_error_that_no_agent_has_seen_is_json_too(
+def test_errors_found_by_the_cli_itself_are_also_printed_as_json(
     agent: AgentDouble, commands: PreparedCommands, tmp_path: Path
 ) -> None:
     file = tmp_path / "typo.yaml"
     file.write_text("name: shop\nservices:\n  web:\n    image: nginx\n    prots: []\n")
-    told = {}
-    for words in (["deploy", file], ["scale", "shop", "worker=x"], ["join"]):
-        result = gary(agent, *words, "--json")
-        told[words[0]] = json.loads(result.stdout)["error"]
+    errors = {}
+    for arguments in (["deploy", file], ["scale", "shop", "worker=x"], ["join"]):
+        result = gary(agent, *arguments, "--json")
+        errors[arguments[0]] = json.loads(result.stdout)["error"]
         assert result.exit_code == 2
-        assert result.stderr.endswith(f"gary: {told[words[0]]['message']}\n" + _hint(told[words[0]]))
-    assert {error["code"] for error in told.values()} == {"bad_request"}
-    (problem,) = told["deploy"]["details"]["problems"]
+        assert result.stderr.endswith(f"gary: {errors[arguments[0]]['message']}\n" + _hint(errors[arguments[0]]))
+    assert {error["code"] for error in errors.values()} == {"bad_request"}
+    (problem,) = errors["deploy"]["details"]["problems"]
     assert problem.startswith(f"{file}:5:5: services.web.prots: ")
-    assert told["join"]["hint"] == "to create one, run 'gary invite' on a node of the cluster"
+    assert errors["join"]["hint"] == "to create one, run 'gary invite' on a node of the cluster"
 
 
 def _hint(error: Mapping[str, str]) -> str:
     return f"      {error['hint']}\n" if error["hint"] else ""
 
 
-def test_a_deployment_that_does_not_become_whole_is_an_error_after_the_answer_in_json(
+def test_a_deploy_that_does_not_converge_prints_the_response_then_an_error_in_json(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     commands.answers = {"deploy": DEPLOYED, "status": ANSWERS["status"]}
@@ -274,13 +278,13 @@ def test_a_deployment_that_does_not_become_whole_is_an_error_after_the_answer_in
     assert "web/2 unkept" in failure["error"]["message"]
 
 
-def test_a_status_that_was_told_is_a_success_whatever_it_says(agent: AgentDouble, commands: PreparedCommands) -> None:
+def test_status_exits_with_zero_for_a_degraded_application(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"status": ANSWERS["status"]}
     result = gary(agent, "status", "shop")
     assert (result.exit_code, "degraded" in result.stdout) == (0, True)
 
 
-def test_without_an_agent_the_command_says_how_to_start_one(tmp_path: Path) -> None:
+def test_without_an_agent_the_command_explains_how_to_start_one(tmp_path: Path) -> None:
     stale = tmp_path / "stale.sock"
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(stale))
@@ -292,7 +296,7 @@ def test_without_an_agent_the_command_says_how_to_start_one(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("rest", [b"", b"4", b'40\r\n{"at": 1'], ids=["between", "size", "inside"])
-def test_an_agent_that_dies_while_it_is_followed_has_not_ended_its_answer(tmp_path: Path, rest: bytes) -> None:
+def test_a_stream_that_is_cut_off_by_an_agent_crash_is_an_error(tmp_path: Path, rest: bytes) -> None:
     line = json.dumps({"at": 0, "node_name": "node-a", "kind": "started", "message": "it runs"}).encode() + b"\n"
     head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
@@ -314,13 +318,13 @@ def test_an_agent_that_dies_while_it_is_followed_has_not_ended_its_answer(tmp_pa
     assert "closed the connection before its response was complete" in result.stderr
 
 
-def test_version_tells_its_own_even_without_an_agent(tmp_path: Path) -> None:
+def test_version_prints_the_cli_version_without_an_agent(tmp_path: Path) -> None:
     result = CliRunner().invoke(app, ["--socket", str(tmp_path / "s"), "version", "--json"])
     assert (result.exit_code, json.loads(result.stdout)) == (0, {"version": __version__})
     assert CliRunner().invoke(app, ["--version"]).stdout == f"gary {__version__}\n"
 
 
-def test_deploy_tells_the_changes_and_waits_until_all_is_whole(
+def test_deploy_prints_the_changes_and_waits_until_the_application_converges(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     converging = a_status("converging", a_slot("web/1", "healthy"), a_slot("web/2", "starting", "b"))
@@ -355,7 +359,7 @@ def test_an_unchanged_file_changes_nothing(agent: AgentDouble, commands: Prepare
     assert gary(agent, "deploy", compose_file).stdout.startswith("shop: nothing to change\n")
 
 
-def test_a_change_that_stops_no_container_is_told_like_the_others(
+def test_deploy_also_prints_changes_that_stop_no_container(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     changes = [
@@ -368,7 +372,7 @@ def test_a_change_that_stops_no_container_is_told_like_the_others(
     assert result.stdout == "shop: would be changed\n  ~ resilience 3 -> 2\n  ~ web: restart policy changed\n"
 
 
-def test_deploy_says_for_whose_upgrade_it_waits(
+def test_deploy_names_the_nodes_whose_upgrade_it_waits_for(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     commands.answers["deploy"] = DEPLOYED | {"waits_for": ["node-b", "node-c"], "needs": ["services.web.shm_size"]}
@@ -379,9 +383,7 @@ def test_deploy_says_for_whose_upgrade_it_waits(
     assert gary(agent, "deploy", compose_file, "--detach").exit_code == 0
 
 
-def test_status_shows_what_waits_and_reminds_of_an_upgrade_that_has_not_ended(
-    agent: AgentDouble, commands: PreparedCommands
-) -> None:
+def test_status_shows_waiting_deploys_and_an_unfinished_upgrade(agent: AgentDouble, commands: PreparedCommands) -> None:
     waiting = {"node_name": "node-a", "nodes": ["node-b"], "needs": ["services.web.shm_size"]}
     commands.answers["status"] = WHOLE | {"waiting": [waiting], "cannot_read": ["node-c"], "upgrade_has_ended": False}
     shown = gary(agent, "status", "shop")
@@ -394,19 +396,19 @@ def test_status_shows_what_waits_and_reminds_of_an_upgrade_that_has_not_ended(
 
 
 @pytest.mark.parametrize(
-    ("upgraded", "has_ended", "step"),
+    ("upgraded", "is_finished", "step"),
     [
         (False, False, "1 of 2 nodes are upgraded; still to upgrade: node-b"),
         (True, False, "'gary upgrade --finish'"),
         (True, True, "the upgrade is finished"),
     ],
 )
-def test_upgrade_says_what_comes_next(
-    agent: AgentDouble, commands: PreparedCommands, upgraded: bool, has_ended: bool, step: str
+def test_upgrade_prints_the_next_step(
+    agent: AgentDouble, commands: PreparedCommands, upgraded: bool, is_finished: bool, step: str
 ) -> None:
     nodes = [{"name": "node-a", "status": "alive", "version": "0.2.0", "is_upgraded": True}]
     nodes.append({"name": "node-b", "status": "dead", "version": "", "is_upgraded": upgraded})
-    commands.answers["upgrade"] = {"nodes": nodes, "has_ended": has_ended}
+    commands.answers["upgrade"] = {"nodes": nodes, "has_ended": is_finished}
     shown = gary(agent, "upgrade")
     assert step in shown.stderr
     assert "node-b" in shown.stdout
@@ -426,7 +428,7 @@ def test_deploy_takes_names_variables_and_standard_input(
     assert "from-file" in json.dumps(spec)
 
 
-def test_every_error_of_a_file_is_told_with_its_line_and_nothing_is_deployed(
+def test_deploy_reports_every_compose_error_with_its_line_and_deploys_nothing(
     agent: AgentDouble, commands: PreparedCommands, tmp_path: Path
 ) -> None:
     file = tmp_path / "bad.yaml"
@@ -472,7 +474,7 @@ def test_scale_waits_like_deploy(agent: AgentDouble, commands: PreparedCommands)
         ["demo", "--runtime", "memory"],
     ],
 )
-def test_arguments_that_cannot_be_meant_are_refused_before_anything_is_asked(
+def test_invalid_arguments_are_rejected_before_any_request_is_sent(
     agent: AgentDouble, commands: PreparedCommands, arguments: list[str]
 ) -> None:
     result = gary(agent, *arguments)
@@ -484,12 +486,12 @@ def test_arguments_that_cannot_be_meant_are_refused_before_anything_is_asked(
 @pytest.mark.parametrize(
     ("typed", "peer"), [("10.0.0.11", "10.0.0.11:7946"), ("[fd00::1]", "[fd00::1]:7946"), ("node-1:8", "node-1:8")]
 )
-def test_join_knows_the_port(agent: AgentDouble, commands: PreparedCommands, typed: str, peer: str) -> None:
+def test_join_adds_the_default_port(agent: AgentDouble, commands: PreparedCommands, typed: str, peer: str) -> None:
     gary(agent, "join", typed)
     assert commands.given == [("join", {"peer": peer, "token": None})]
 
 
-def test_logs_of_several_slots_are_merged_with_their_names_before_them(
+def test_logs_of_several_slots_are_merged_and_prefixed_with_the_slot_name(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
     lines = [
@@ -502,12 +504,12 @@ def test_logs_of_several_slots_are_merged_with_their_names_before_them(
     result = gary(agent, "logs", "shop/web", "--tail", "5")
     assert result.stdout == "web/1 | one\nworker/10 | two [bold]\nweb/1     | \n"
     assert result.stderr == "(3 log lines were dropped in transit)\n"
-    asked = {"app": SHOP, "service": "web", "index": None, "follow": False, "tail": 5, "previous": False}
-    assert commands.given == [("logs", asked)]
+    expected_arguments = {"app": SHOP, "service": "web", "index": None, "follow": False, "tail": 5, "previous": False}
+    assert commands.given == [("logs", expected_arguments)]
     assert [json.loads(line) for line in gary(agent, "logs", "shop", "--json").stdout.splitlines()] == lines
 
 
-def test_each_slot_has_its_own_colour_where_a_person_looks() -> None:
+def test_each_slot_keeps_its_own_log_prefix_colour() -> None:
     prefixes = Prefixes(coloured=True)
     assert prefixes.of("web/1") == "\x1b[36mweb/1 | \x1b[0m"
     assert prefixes.of("web/2") == "\x1b[33mweb/2 | \x1b[0m"
@@ -522,7 +524,7 @@ def test_events_are_one_line_each(agent: AgentDouble, commands: PreparedCommands
     assert second == "(2 events were dropped in transit)"
 
 
-def test_leave_tells_its_progress_and_fails_if_it_ends_before_the_end(
+def test_leave_prints_its_progress_and_fails_if_the_stream_ends_early(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
     commands.answers = {"leave": [{"message": "moving web/1"}, {"left": True}]}
@@ -535,10 +537,10 @@ def test_leave_tells_its_progress_and_fails_if_it_ends_before_the_end(
     assert "not all moved" in gary(agent, "leave").stderr
 
 
-# Waiting, in a time of its own.
+# Waiting for convergence, with a fake clock.
 
 
-def test_waiting_goes_on_while_something_is_under_way_and_ends_when_nothing_is() -> None:
+def test_waiting_continues_while_there_is_progress_and_stops_after_a_stall() -> None:
     watch = DeployWatch("g1", 300.0, 0.0)
     pulling = a_status("converging", a_slot("web/1", "starting"))
     failing = a_status("degraded", a_slot("web/1", "failing", reason="image is missing"))
@@ -549,15 +551,15 @@ def test_waiting_goes_on_while_something_is_under_way_and_ends_when_nothing_is()
     assert watch.judge(failing, 101.0 + STALL_TIMEOUT_S) is Progress.STUCK
 
 
-def test_waiting_ends_at_the_time_limit_and_at_the_asked_generation_only() -> None:
+def test_waiting_ends_at_the_timeout_or_when_the_requested_generation_converges() -> None:
     watch = DeployWatch("g2", 10.0, 0.0)
     assert watch.judge(WHOLE, 1.0) is Progress.GOING_ON
     assert watch.judge(WHOLE | {"generation": "g2"}, 2.0) is Progress.WHOLE
     assert watch.judge(a_status("converging", a_slot("web/1", "starting")), 10.0) is Progress.LATE
 
 
-class _Answers:
-    """In place of a client."""
+class _FakeClient:
+    """A fake client that returns or raises the given responses in order, and then repeats the last one."""
 
     def __init__(self, *answers: object) -> None:
         self._answers = list(answers)
@@ -575,11 +577,11 @@ def _wait(*answers: object, timeout_s: float = 60.0) -> Mapping[str, Any]:
     def sleep(seconds: float) -> None:
         now[0] += seconds
 
-    client: Any = _Answers(*answers)
+    client: Any = _FakeClient(*answers)
     return wait_until_converged(client, "shop", "g1", timeout_s, clock=lambda: now[0], sleep=sleep)
 
 
-def test_what_is_missing_is_said_with_every_reason() -> None:
+def test_a_convergence_failure_lists_every_reason() -> None:
     stuck = a_status(
         "degraded",
         a_slot("web/1", "failing", reason="the image 'ngix' is not on this host"),
@@ -600,24 +602,24 @@ def test_what_is_missing_is_said_with_every_reason() -> None:
     ]
 
 
-def test_a_reason_that_is_known_from_two_sides_is_said_once() -> None:
-    why = "the container ended with code 3"
-    asked = {"slot": "web/1", "asked": 0, "declined": {}, "detail": why}
-    assert problem_lines(a_status("degraded", a_slot("web/1", "failing", reason=why), missing=[asked])) == [
+def test_a_reason_reported_by_both_the_slot_and_the_placement_is_printed_once() -> None:
+    reason = "the container ended with code 3"
+    missing = {"slot": "web/1", "asked": 0, "declined": {}, "detail": reason}
+    assert problem_lines(a_status("degraded", a_slot("web/1", "failing", reason=reason), missing=[missing])) == [
         "web/1 failing on node-a: the container exited with code 3"
     ]
 
 
-def test_a_deployment_that_nobody_answers_for_is_waited_for_until_the_limit() -> None:
+def test_an_unavailable_deployment_is_polled_until_the_timeout() -> None:
     with pytest.raises(NotConverged, match="none of the deployment's nodes responded"):
-        _wait(CommandError(ErrorCode.UNAVAILABLE, "away"), timeout_s=5.0)
-    assert _wait(CommandError(ErrorCode.UNAVAILABLE, "away"), WHOLE) == WHOLE
+        _wait(CommandError(ErrorCode.UNAVAILABLE, "unreachable"), timeout_s=5.0)
+    assert _wait(CommandError(ErrorCode.UNAVAILABLE, "unreachable"), WHOLE) == WHOLE
     with pytest.raises(CommandError):
         _wait(CommandError(ErrorCode.INTERNAL, "fault"))
 
 
-def test_waiting_ends_soon_when_the_agent_here_is_gone_but_not_when_it_is_only_started_again() -> None:
-    gone = AgentUnreachable("no agent runs here", "start one")
+def test_waiting_fails_soon_if_the_local_agent_stays_down_but_survives_its_restart() -> None:
+    gone = AgentUnreachable("no agent is running", "start one")
     converging = a_status("converging", a_slot("web/1", "starting"))
     with pytest.raises(AgentUnreachable) as caught:
         _wait(converging, gone, timeout_s=AGENT_DOWN_TIMEOUT_S + 1.0)
@@ -626,17 +628,17 @@ def test_waiting_ends_soon_when_the_agent_here_is_gone_but_not_when_it_is_only_s
     assert _wait(converging, gone, gone, gone, WHOLE) == WHOLE
 
 
-def test_of_what_nobody_answers_for_any_more_is_not_said_that_nothing_is_under_way() -> None:
+def test_an_unavailable_or_removed_deployment_is_not_reported_as_stalled() -> None:
     failing = a_status("degraded", a_slot("web/1", "failing", reason="image is missing"))
     with pytest.raises(
         NotConverged, match=f"shop: none of the deployment's nodes responded for {STALL_TIMEOUT_S:.0f} s"
     ):
-        _wait(failing, CommandError(ErrorCode.UNAVAILABLE, "away"))
-    with pytest.raises(CommandError, match="there is no deployment 'shop'"):
-        _wait(failing, CommandError(ErrorCode.NOT_FOUND, "there is no deployment 'shop'"))
+        _wait(failing, CommandError(ErrorCode.UNAVAILABLE, "unreachable"))
+    with pytest.raises(CommandError, match="no such deployment"):
+        _wait(failing, CommandError(ErrorCode.NOT_FOUND, "no such deployment"))
 
 
-def test_nothing_stays_of_the_table_of_slots_whatever_the_terminal_writes_behind_it() -> None:
+def test_the_progress_table_is_erased_when_it_is_closed() -> None:
     from rich.console import Console
 
     terminal = io.StringIO()
@@ -657,7 +659,7 @@ _JSON = st.recursive(
 
 
 @given(st.data())
-def test_an_answer_of_any_other_version_can_be_shown(data: st.DataObject) -> None:
+def test_a_response_with_unexpected_values_can_still_be_rendered(data: st.DataObject) -> None:
     op = data.draw(st.sampled_from(["nodes", "ps", "status", "promises", "endpoints"]))
     show = {
         "nodes": nodes_table,
@@ -676,35 +678,35 @@ def test_an_answer_of_any_other_version_can_be_shown(data: st.DataObject) -> Non
     problem_lines(answer)
 
 
-# Real processes.
+# Tests that run the CLI as a subprocess.
 
 
 def _spawn(*arguments: str, **environment: str) -> subprocess.Popen[str]:
-    kept = {key: value for key, value in os.environ.items() if not key.startswith("GARY_") or key == VARIABLE}
+    inherited = {key: value for key, value in os.environ.items() if not key.startswith("GARY_") or key == VARIABLE}
     return subprocess.Popen(
         [sys.executable, "-m", "gary", *arguments],
         cwd=REPOSITORY,
-        env=kept | environment,
+        env=inherited | environment,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        # Who runs the tests in the background may have made all of them deaf to Ctrl-C.
+        # A test run that was started in the background may ignore SIGINT, and child processes would inherit that.
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     )
 
 
-def test_ctrl_c_ends_a_followed_log_without_a_word(agent: AgentDouble, commands: PreparedCommands) -> None:
+def test_ctrl_c_stops_following_logs_silently(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"logs": [{"slot": "web/1", "line": "one"}]}
     commands.endless = frozenset({"logs"})
     with _spawn("--socket", str(agent.socket_path), "logs", "shop", "-f") as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "web/1 | one\n"
         process.send_signal(signal.SIGINT)
-        output, talk = process.communicate(timeout=10)
-    assert (process.returncode, output, talk) == (130, "", "")
+        output, stderr = process.communicate(timeout=10)
+    assert (process.returncode, output, stderr) == (130, "", "")
 
 
-def test_ctrl_c_ends_waiting_for_a_deployment_and_says_what_becomes_of_it(
+def test_ctrl_c_while_waiting_reports_that_the_deploy_continues(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     commands.answers = {"deploy": DEPLOYED, "status": a_status("converging", a_slot("web/1", "starting"))}
@@ -713,12 +715,12 @@ def test_ctrl_c_ends_waiting_for_a_deployment_and_says_what_becomes_of_it(
         while process.stderr.readline() != "web/1 starting on node-a\n":
             assert process.poll() is None
         process.send_signal(signal.SIGINT)
-        _, talk = process.communicate(timeout=10)
+        _, stderr = process.communicate(timeout=10)
     assert process.returncode == 130
-    assert talk == "interrupted; the deploy continues in the cluster; check with: gary status shop\n"
+    assert stderr == "interrupted; the deploy continues in the cluster; check with: gary status shop\n"
 
 
-def test_ctrl_c_before_a_deploy_is_answered_says_that_it_may_have_been_done(
+def test_ctrl_c_before_the_deploy_response_reports_that_it_may_have_been_applied(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     commands.endless = frozenset({"deploy"})
@@ -726,12 +728,12 @@ def test_ctrl_c_before_a_deploy_is_answered_says_that_it_may_have_been_done(
         assert process.stderr is not None
         assert process.stderr.readline() == "deploying shop …\n"
         process.send_signal(signal.SIGINT)
-        _, talk = process.communicate(timeout=10)
+        _, stderr = process.communicate(timeout=10)
     assert process.returncode == 130
-    assert talk == "interrupted; the change may have been applied anyway; check with: gary status shop\n"
+    assert stderr == "interrupted; the change may have been applied anyway; check with: gary status shop\n"
 
 
-def test_ctrl_c_before_the_command_has_begun_ends_it_without_a_word() -> None:
+def test_ctrl_c_during_imports_exits_silently() -> None:
     code = (
         "import os, signal, sys; from importlib.abc import MetaPathFinder\n"
         "class Impatient(MetaPathFinder):\n"
@@ -740,69 +742,67 @@ def test_ctrl_c_before_the_command_has_begun_ends_it_without_a_word() -> None:
         "sys.meta_path.insert(0, Impatient()); sys.argv = ['gary', '--version']\n"
         "from gary.cli import main; main()"
     )
-    ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, cwd=REPOSITORY, timeout=30)
-    assert (ended.returncode, ended.stdout, ended.stderr) == (-signal.SIGINT, "", "")
+    result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, cwd=REPOSITORY, timeout=30)
+    assert (result.returncode, result.stdout, result.stderr) == (-signal.SIGINT, "", "")
 
 
-def test_a_reader_that_has_enough_ends_the_command_without_a_word(
-    agent: AgentDouble, commands: PreparedCommands
-) -> None:
+def test_a_closed_output_pipe_ends_the_command_silently(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"logs": [{"slot": "web/1", "line": "x" * 1000}] * 500}
     with _spawn("logs", "shop", GARY_SOCKET=str(agent.socket_path)) as process:
         assert process.stdout is not None
         process.stdout.readline()
         process.stdout.close()
         assert process.stderr is not None
-        talk = process.stderr.read()
+        stderr = process.stderr.read()
         process.wait(10)
-    assert (process.returncode, talk) == (141, "")
+    assert (process.returncode, stderr) == (141, "")
 
 
-def test_the_agent_s_process_has_nothing_of_the_command_line_in_it(tmp_path: Path) -> None:
+def test_gary_agent_replaces_the_cli_process_with_the_daemon(tmp_path: Path) -> None:
     code = (
         "import os, sys; from gary.cli import main; "
         "os.execv = lambda program, words: print(*words[1:], sep='\\n'); "
         f"sys.argv = ['gary', 'agent', '--state-dir', {str(tmp_path)!r}, '--label', 'zone=a']; main()"
     )
-    ended = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, cwd=REPOSITORY, timeout=30, check=True
     )
-    *_, flag, module, config = ended.stdout.splitlines()
+    *_, flag, module, config = result.stdout.splitlines()
     assert (flag, module) == ("-m", "gary.daemon.launch")
     assert decode(config).labels == (("zone", "a"),)
 
 
-def test_a_wrong_setting_keeps_the_agent_from_starting() -> None:
+def test_invalid_settings_prevent_the_agent_from_starting() -> None:
     result = CliRunner().invoke(app, ["agent", "--bind", "nowhere", "--log-level", "loud"])
     assert result.exit_code == 2
     assert "--bind: invalid address 'nowhere': expected HOST:PORT" in result.stderr
     assert "--log-level: invalid value 'loud': expected one of debug, info, warning, error" in result.stderr
 
 
-def test_an_agent_does_not_start_on_a_directory_that_others_use(tmp_path: Path) -> None:
+def test_an_agent_rejects_a_state_directory_that_other_users_can_access(tmp_path: Path) -> None:
     tmp_path.chmod(0o1777)
-    (tmp_path / "somebody else's").touch()
+    (tmp_path / "foreign-file").touch()
     with _spawn("agent", "--state-dir", str(tmp_path), "--transport", "none") as process:
-        _, talk = process.communicate(timeout=30)
+        _, stderr = process.communicate(timeout=30)
     assert process.returncode == 1
-    assert talk.startswith(f"error: cannot use state directory {tmp_path}: other users have access")
+    assert stderr.startswith(f"error: cannot use state directory {tmp_path}: other users have access")
     assert tmp_path.stat().st_mode & 0o7777 == 0o1777
-    assert [entry.name for entry in tmp_path.iterdir()] == ["somebody else's"]
+    assert [entry.name for entry in tmp_path.iterdir()] == ["foreign-file"]
 
 
-def test_the_command_starts_without_what_it_does_not_need() -> None:
+def test_the_cli_starts_without_importing_heavy_modules() -> None:
     code = (
         "import sys, gary.cli.app; "
         "heavy = {'rich', 'aiohttp', 'asyncio', 'pynng', 'automerge', 'yaml', 'msgpack', 'pydantic', 'nacl'}; "
         "print(sorted(heavy & set(sys.modules)))"
     )
-    ended = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, cwd=REPOSITORY, timeout=30, check=True
     )
-    assert ended.stdout == "[]\n"
+    assert result.stdout == "[]\n"
 
 
-def test_every_command_has_help_with_an_example_and_speaks_json() -> None:
+def test_every_command_has_help_with_an_example_and_supports_json() -> None:
     _, *sections = reference().split("\n## `gary ")
     assert len(sections) == 35
     for section in sections:
@@ -815,32 +815,32 @@ def test_the_reference_of_the_command_line_is_current() -> None:
     assert (REPOSITORY / "docs/reference/cli.md").read_text() == reference(), "run: make docs"
 
 
-def test_something_that_takes_long_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    said: list[str] = []
-    has_spoken = threading.Event()
+def test_a_progress_message_is_printed_only_for_a_slow_operation(monkeypatch: pytest.MonkeyPatch) -> None:
+    printed: list[str] = []
+    has_printed = threading.Event()
 
-    def say(text: str) -> None:
-        said.append(text)
-        has_spoken.set()
+    def record(text: str) -> None:
+        printed.append(text)
+        has_printed.set()
 
-    monkeypatch.setattr(terminal, "print_stderr", say)
+    monkeypatch.setattr(terminal, "print_stderr", record)
     with terminal.progress_message("asking 10.0.0.1"):
         pass
     monkeypatch.setattr(terminal, "PROGRESS_DELAY_S", 0.01)
     with terminal.progress_message("asking 10.0.0.2"):
-        assert has_spoken.wait(10)
-    assert said == ["asking 10.0.0.2 …"]
+        assert has_printed.wait(10)
+    assert printed == ["asking 10.0.0.2 …"]
 
 
-def test_deploy_and_status_warn_once_of_hosts_without_private_networks(
+def test_deploy_and_status_warn_once_about_hosts_without_private_networks(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     lacking = {"without_network": ["node-b"]}
-    for status, words in (
+    for status, arguments in (
         (WHOLE, ("status", "shop")),
         (WHOLE, ("deploy", compose_file)),
         (WHOLE, ("deploy", compose_file, "--detach")),
         (WHOLE | {"state": "degraded"}, ("deploy", compose_file, "--timeout", "0")),
     ):
         commands.answers = {"deploy": DEPLOYED | lacking, "status": status | lacking}
-        assert gary(agent, *words).stderr.count("warning: no private networks on node-b") == 1
+        assert gary(agent, *arguments).stderr.count("warning: no private networks on node-b") == 1

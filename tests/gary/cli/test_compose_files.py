@@ -1,4 +1,4 @@
-"""``gary deploy`` chooses files, profiles and the name as ``docker compose`` does."""
+"""``gary deploy`` selects files, profiles and the project name as ``docker compose`` does."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def deployed(commands: PreparedCommands) -> list[Spec]:
 
 
 @pytest.mark.parametrize(
-    ("directory", "words", "variables"),
+    ("directory", "flags", "variables"),
     [
         (".", "", {}),
         ("below", "", {}),
@@ -48,32 +48,36 @@ def deployed(commands: PreparedCommands) -> list[Spec]:
         (".", "", {"COMPOSE_FILE": "compose.yaml,more.yaml", "COMPOSE_PATH_SEPARATOR": ","}),
     ],
 )
-def test_deploy_takes_what_compose_would_take(
-    agent: AgentDouble, commands: PreparedCommands, directory: str, words: str, variables: dict[str, str]
+def test_deploy_selects_the_same_files_and_profiles_as_compose(
+    agent: AgentDouble, commands: PreparedCommands, directory: str, flags: str, variables: dict[str, str]
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(directory)
         for name, value in variables.items():
             patch.setenv(name, value)
-        result = gary(agent, "deploy", "-d", *words.split())
+        result = gary(agent, "deploy", "-d", *flags.split())
         assert result.exit_code == 0, result.stderr
-        assert ours(*deployed(commands)) == theirs(config(Path.cwd(), *words.split(), environment=variables))
+        assert ours(*deployed(commands)) == theirs(config(Path.cwd(), *flags.split(), environment=variables))
 
 
-def test_standard_input_is_laid_over_a_file_once(agent: AgentDouble, commands: PreparedCommands) -> None:
+def test_standard_input_overrides_a_file_and_can_be_given_only_once(
+    agent: AgentDouble, commands: PreparedCommands
+) -> None:
     gary(agent, "deploy", "-d", "compose.yaml", "-f", "-", text="services: {web: {user: piped}}")
     assert deployed(commands)[0].services[0].user == "piped"
     assert "only once" in gary(agent, "deploy", "-", "-f", "-").stderr
 
 
-def test_without_any_file_deploy_says_what_it_looked_for(agent: AgentDouble, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_compose_file_deploy_lists_the_names_it_looked_for(
+    agent: AgentDouble, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir("/")
     result = gary(agent, "deploy")
     assert result.exit_code == 2
     assert "looked for compose.yaml, compose.yml" in result.stderr
 
 
-def test_what_runs_under_its_own_name_is_not_started_again_for_a_variable(
+def test_compose_project_name_does_not_duplicate_an_application_deployed_under_its_old_name(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
     Path(".env").write_text("COMPOSE_PROJECT_NAME=named")
@@ -88,11 +92,11 @@ def test_what_runs_under_its_own_name_is_not_started_again_for_a_variable(
     assert [spec.name for spec in deployed(commands)] == ["shop", "named", "named"]
 
 
-def test_the_way_back_names_all_files_and_profiles() -> None:
+def test_the_rollback_command_names_all_files_and_profiles() -> None:
     assert " ".join(ComposeSelection([Path("a"), Path("b")], [], ["p"], None).arguments()) == "-f a -f b --profile p"
 
 
-def test_commands_take_a_service_as_its_file_calls_it() -> None:
+def test_commands_accept_a_service_name_as_written_in_the_compose_file() -> None:
     assert split_source("shop/Shop.Api") == ("shop", "shop-api", None)
     assert split_slot("shop/Shop.Api/1") == ("shop", "shop-api/1")
     assert split_replicas(["Shop.Api=2"]) == {"shop-api": 2}

@@ -1,4 +1,4 @@
-"""``gary demo`` as a user runs it, on the process runtime: real agents, a real death, and nothing left behind."""
+"""Runs ``gary demo`` on the process runtime, with real agents, and checks that it cleans up after itself."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ REPOSITORY = Path(__file__).parents[3]
 
 @pytest.fixture
 def scratch() -> Iterator[Path]:
-    """Where the demo makes its files; short, because the agents' sockets are in it."""
+    """A directory for the demo's files. The path is short because it holds the agents' Unix sockets."""
     with tempfile.TemporaryDirectory(prefix="g-") as directory:
         yield Path(directory)
 
@@ -31,7 +31,7 @@ def _demo(scratch: Path) -> subprocess.Popen[str]:
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        # What is started in the background is born deaf to it.
+        # A process that was started in the background inherits an ignored SIGINT.
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     )
 
@@ -40,11 +40,11 @@ def _processes_with(text: str) -> list[str]:
     found = []
     for entry in Path("/proc").glob("[0-9]*"):
         try:
-            words = (entry / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
+            command_line = (entry / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
         except (FileNotFoundError, ProcessLookupError):
             continue
-        if text in words:
-            found.append(words)
+        if text in command_line:
+            found.append(command_line)
     return found
 
 
@@ -53,10 +53,10 @@ def _assert_nothing_is_left_in(scratch: Path) -> None:
     assert _processes_with(str(scratch)) == []
 
 
-def test_the_demo_shows_a_death_and_leaves_nothing_behind(scratch: Path) -> None:
+def test_the_demo_shows_a_failover_and_leaves_nothing_behind(scratch: Path) -> None:
     with _demo(scratch) as demo:
-        output, talk = demo.communicate(timeout=120)
-    assert demo.returncode == 0, talk
+        output, stderr = demo.communicate(timeout=120)
+    assert demo.returncode == 0, stderr
     answer = json.loads(output)
     assert answer["runtime"] == "process"
     assert list(answer["times_s"]) == [
@@ -67,18 +67,18 @@ def test_the_demo_shows_a_death_and_leaves_nothing_behind(scratch: Path) -> None
         "whole again without it",
         "removed everywhere",
     ]
-    assert "8 replicas are healthy again" in talk
+    assert "8 replicas are healthy again" in stderr
     _assert_nothing_is_left_in(scratch)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("chapter", "number"), [("Starting", signal.SIGTERM), ("Killing", signal.SIGINT)])
-def test_an_interrupted_demo_leaves_nothing_behind(scratch: Path, chapter: str, number: signal.Signals) -> None:
+@pytest.mark.parametrize(("stage", "number"), [("Starting", signal.SIGTERM), ("Killing", signal.SIGINT)])
+def test_an_interrupted_demo_leaves_nothing_behind(scratch: Path, stage: str, number: signal.Signals) -> None:
     with _demo(scratch) as demo:
         assert demo.stderr is not None
-        while not demo.stderr.readline().startswith(chapter):
+        while not demo.stderr.readline().startswith(stage):
             assert demo.poll() is None
         demo.send_signal(number)
-        _, talk = demo.communicate(timeout=60)
-    assert demo.returncode == 130, talk
+        _, stderr = demo.communicate(timeout=60)
+    assert demo.returncode == 130, stderr
     _assert_nothing_is_left_in(scratch)

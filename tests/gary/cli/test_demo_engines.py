@@ -1,4 +1,4 @@
-"""What the demo asks of a container engine, on one that only answers."""
+"""Tests of the demo's Docker API requests, against a fake engine."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LABELS = engine_labels("web", Labels("d", "web/0", "1", "a", "n"))
 
 
 class FakeEngine(socketserver.UnixStreamServer):
-    """It lists the same containers whatever the filter, and notes which ones are to be removed."""
+    """A fake Docker API that lists the same containers for any filter, and records removal requests."""
 
     def __init__(self, path: Path, *names: str) -> None:
         super().__init__(str(path), _Handler)
@@ -47,7 +47,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(json.dumps(body).encode())
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nobody reads it."""
+        """Suppress the request log."""
 
 
 @pytest.fixture
@@ -60,10 +60,10 @@ def engine(tmp_path: Path) -> Iterator[FakeEngine]:
         thread.join()
 
 
-def test_what_somebody_runs_from_an_image_that_was_made_of_a_container_outlives_the_demo(
+def test_the_demo_does_not_remove_a_container_started_from_a_commit_of_a_demo_container(
     engine: FakeEngine, tmp_path: Path
 ) -> None:
-    """It has the labels of that container, but not its name."""
+    """Such a container inherits the demo container's labels through the image, but has a different name."""
     demo = DockerEngine(tmp_path / "engine.sock")
     assert demo.count("n", tmp_path) == 1
     demo.destroy("n", tmp_path)

@@ -1,4 +1,4 @@
-"""What messages advise can be typed, and does not lead to a loss that they do not name."""
+"""Checks that the commands and flags in Gary's messages exist, and that hints warn before they drop a restriction."""
 
 from __future__ import annotations
 
@@ -22,22 +22,22 @@ from tests.gary.compose.test_errors import errors_of
 REPOSITORY = Path(__file__).parents[3]
 COMMAND = re.compile(r"(?<![\w./-])gary ((?:--socket \S+ )?[a-z-][^'`;,:()|\n]*)")
 FLAG = re.compile(r"(?<![\w-])--?[a-z][a-z-]*")
-OF_OTHER_PROGRAMS = re.compile(
+OTHER_PROGRAM_COMMAND = re.compile(
     r"\b(?:docker|usermod|chmod|RUN|nft|iptables|conntrack|ufw|firewall-cmd|journalctl|python) [^';\n]*"
 )
 NOT_COMMANDS = ("table ip gary", "map ip gary", "gary root ", "complete -c gary")
-"""Names in nftables, in certificates and in the completion of fish."""
+"""Strings in which "gary" is not a command: nftables names, certificate names and the fish completion script."""
 
 
-def _texts(node: ast.AST) -> Iterator[tuple[int, str]]:
-    """The strings of a module, with ``X`` for each field of an f-string."""
+def _strings(node: ast.AST) -> Iterator[tuple[int, str]]:
+    """Yield each string under ``node`` except docstrings, with its line number. ``X`` replaces each f-string field."""
     if isinstance(node, ast.JoinedStr):
-        yield node.lineno, "".join(str(one.value) if isinstance(one, ast.Constant) else "X" for one in node.values)
+        yield node.lineno, "".join(str(part.value) if isinstance(part, ast.Constant) else "X" for part in node.values)
     elif isinstance(node, ast.Constant) and isinstance(node.value, str):
         yield node.lineno, node.value
     elif not (isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)):
         for child in ast.iter_child_nodes(node):
-            yield from _texts(child)
+            yield from _strings(child)
 
 
 @cache
@@ -46,7 +46,7 @@ def _messages() -> list[tuple[str, str]]:
         (f"{file.relative_to(REPOSITORY)}:{line}", text)
         for package in ("gary", "simulations")
         for file in sorted((REPOSITORY / package).rglob("*.py"))
-        for line, text in _texts(ast.parse(file.read_text()))
+        for line, text in _strings(ast.parse(file.read_text()))
         if " " in text and not any(other in text for other in NOT_COMMANDS)
     ]
 
@@ -54,7 +54,13 @@ def _messages() -> list[tuple[str, str]]:
 @cache
 def _flags_by_command() -> dict[str, set[str]]:
     def walk(name: str, command: Any) -> Iterator[tuple[str, set[str]]]:
-        yield name, {"--help", *(flag for one in command.params for flag in (*one.opts, *one.secondary_opts))}
+        yield (
+            name,
+            {
+                "--help",
+                *(flag for parameter in command.params for flag in (*parameter.opts, *parameter.secondary_opts)),
+            },
+        )
         for inner, subcommand in getattr(command, "commands", {}).items():
             yield from walk(f"{name} {inner}".strip(), subcommand)
 
@@ -65,7 +71,7 @@ def _flags_by_command() -> dict[str, set[str]]:
     return found
 
 
-def _can_be_typed(line: str) -> bool:
+def _is_valid_command(line: str) -> bool:
     known, words = _flags_by_command(), line.split()
     name = next((name for name in (" ".join(words[:2]), words[0]) if name in known), "")
     has_only_subcommands = name != "simulate" and any(other.startswith(f"{name} ") for other in known)
@@ -75,14 +81,14 @@ def _can_be_typed(line: str) -> bool:
 
 
 @pytest.mark.parametrize("line", ["rollback APP", "deploy --force", "secret delete", "simulate replay --nodes 3"])
-def test_a_command_that_does_not_exist_is_noticed(line: str) -> None:
-    assert not _can_be_typed(line)
+def test_a_command_that_does_not_exist_is_detected(line: str) -> None:
+    assert not _is_valid_command(line)
 
 
-def test_every_command_that_a_message_quotes_can_be_typed() -> None:
+def test_every_command_that_a_message_quotes_is_valid() -> None:
     quoted = [(place, line) for place, text in _messages() for line in COMMAND.findall(text)]
     assert len(quoted) > 200
-    assert [(place, line) for place, line in quoted if not _can_be_typed(line)] == []
+    assert [(place, line) for place, line in quoted if not _is_valid_command(line)] == []
 
 
 def test_every_flag_that_a_message_names_exists() -> None:
@@ -90,7 +96,7 @@ def test_every_flag_that_a_message_names_exists() -> None:
     named = [
         (place, flag)
         for place, text in _messages()
-        for flag in FLAG.findall(OF_OTHER_PROGRAMS.sub("", text))
+        for flag in FLAG.findall(OTHER_PROGRAM_COMMAND.sub("", text))
         if flag.startswith("--") and place.startswith("gary/")
     ]
     assert [(place, flag) for place, flag in named if flag not in known] == []
@@ -102,9 +108,9 @@ def _hint_without_agent(socket: Path) -> str:
     return raised.value.hint
 
 
-def test_the_hint_to_start_an_agent_names_only_a_state_directory_and_can_be_pasted(tmp_path: Path) -> None:
-    words = shlex.split(_hint_without_agent(tmp_path / "a b;c" / "agent.sock"))
-    assert words[words.index("--state-dir") + 1] == str(tmp_path / "a b;c")
+def test_the_hint_to_start_an_agent_quotes_the_state_directory_and_omits_it_for_other_sockets(tmp_path: Path) -> None:
+    arguments = shlex.split(_hint_without_agent(tmp_path / "a b;c" / "agent.sock"))
+    assert arguments[arguments.index("--state-dir") + 1] == str(tmp_path / "a b;c")
     assert "--state-dir" not in _hint_without_agent(tmp_path / "other.sock")
 
 
@@ -120,7 +126,7 @@ def test_the_hint_to_start_an_agent_names_only_a_state_directory_and_can_be_past
         ("", "{com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}", "each published port"),
     ],
 )
-def test_a_hint_keeps_a_restriction_or_says_that_it_is_lost(service: str, rest: str, hint: str) -> None:
+def test_a_hint_keeps_a_restriction_or_warns_that_it_is_lost(service: str, rest: str, hint: str) -> None:
     networks = f"networks: {{default: {{driver_opts: {rest}}}}}" if rest else ""
     (error,) = errors_of(f"services: {{a: {{image: x, {service}}}}}\n{networks}")
     assert hint in error.hint

@@ -1,4 +1,4 @@
-"""What a deploy does about images where it is typed, without an engine."""
+"""Tests of how the CLI builds images, reads registry credentials and waits for image copies. Docker is faked."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.gary.compose.test_builds import application
 
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Has all programs that can be found, Docker's configuration, and a Dockerfile."""
+    """A directory with a Dockerfile, which is also the only ``PATH`` entry and Docker's configuration directory."""
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
     (tmp_path / "Dockerfile").write_text("FROM scratch\n")
@@ -37,15 +37,18 @@ def program(path: Path, script: str) -> None:
     path.chmod(0o755)
 
 
-@pytest.mark.parametrize(("asked", "built"), [(None, "abcf"), (True, "abcdef"), (False, "")])
-def test_flags_go_before_the_pull_policy(asked: bool | None, built: str) -> None:
+@pytest.mark.parametrize(("build_flag", "built"), [(None, "abcf"), (True, "abcdef"), (False, "")])
+def test_build_flags_take_precedence_over_the_pull_policy(build_flag: bool | None, built: str) -> None:
     found = application("""a: {build: .}, b: {build: ., pull_policy: build}, c: {build: ., pull_policy: missing},
         d: {build: ., pull_policy: never}, e: {build: ., image: e, pull_policy: always},
         f: {build: ., pull_policy: always}""")
-    assert "".join(one.service for one in build_plans.due(found, {"shop-a", "shop-b", "shop-d"}, asked=asked)) == built
+    assert (
+        "".join(build.service for build in build_plans.due(found, {"shop-a", "shop-b", "shop-d"}, asked=build_flag))
+        == built
+    )
 
 
-def test_two_services_share_a_name_only_for_the_same_build() -> None:
+def test_two_services_share_an_image_name_only_if_their_builds_are_equal() -> None:
     assert build_plans.due(application("a: {build: ., image: x}, b: {build: {context: .}, image: x}"), (), asked=None)
     with pytest.raises(BadInput):
         build_plans.due(application("a: {build: a, image: x}, b: {build: b, image: x}"), (), asked=None)
@@ -60,14 +63,16 @@ def test_two_services_share_a_name_only_for_the_same_build() -> None:
         ("build: ., deploy: {placement: {constraints: [node.hostname == arm64]}}", ["linux/arm64"]),
     ],
 )
-def test_it_is_built_for_the_nodes_that_may_run_it(service: str, wanted: list[str]) -> None:
+def test_an_image_is_built_for_the_platforms_of_eligible_nodes(service: str, wanted: list[str]) -> None:
     states = {"amd64": "alive", "arm64": "alive", "s390x": "dead"}
     nodes = [{"name": name, "platform": f"linux/{name}", "status": status} for name, status in states.items()]
     found = application(f"web: {{{service}}}")
     assert build_plans.platforms(found.builds[0], found.spec, nodes) == wanted
 
 
-def test_a_context_is_too_large_only_by_what_is_not_ignored(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_build_context_limit_counts_only_files_that_are_not_ignored(
+    home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv(build_contexts.LIMIT_VARIABLE, "1k")
     (home / "data/deep").mkdir(parents=True)
     (home / "data/deep/big.db").write_bytes(bytes(2048))
@@ -85,7 +90,7 @@ def test_a_context_is_too_large_only_by_what_is_not_ignored(home: Path, monkeypa
 
 
 @pytest.mark.parametrize(
-    ("build", "docker", "exit_code", "told"),
+    ("build", "docker", "exit_code", "message"),
     [
         (".", "", 1, "the docker command is not installed"),
         (".", "echo it is off >&2; exit 1", 1, "Docker is not available: it is off"),
@@ -94,18 +99,18 @@ def test_a_context_is_too_large_only_by_what_is_not_ignored(home: Path, monkeypa
         ("Dockerfile", "", 2, "is not a directory"),
     ],
 )
-def test_what_cannot_be_built_is_not_deployed(
-    agent: AgentDouble, commands: PreparedCommands, home: Path, build: str, docker: str, exit_code: int, told: str
+def test_nothing_is_deployed_if_an_image_cannot_be_built(
+    agent: AgentDouble, commands: PreparedCommands, home: Path, build: str, docker: str, exit_code: int, message: str
 ) -> None:
     if docker:
         program(home / "docker", docker)
     (home / "app.yaml").write_text(f"name: shop\nservices:\n  web:\n    build: {build}\n")
     result = gary(agent, "deploy", home / "app.yaml")
-    assert (result.exit_code, told in result.stderr) == (exit_code, True), result.stderr
+    assert (result.exit_code, message in result.stderr) == (exit_code, True), result.stderr
     assert "deploy" not in dict(commands.asked)
 
 
-def test_a_tool_that_builds_for_another_platform_is_found_out(home: Path) -> None:
+def test_an_image_built_for_the_wrong_platform_is_an_error(home: Path) -> None:
     inspected = json.dumps([{"Id": "0" * 64, "Os": "linux", "Architecture": "amd64"}])
     program(home / "docker", f"case $1 in version) echo linux/amd64;; image) echo '{inspected}';; esac")
     found = application("web: {build: .}", home)
@@ -113,7 +118,7 @@ def test_a_tool_that_builds_for_another_platform_is_found_out(home: Path) -> Non
         building.build_all({found.builds[0]: ["linux/arm64"]}, found.spec, Docker())
 
 
-def test_a_build_whose_name_another_has_taken_is_not_deployed(home: Path) -> None:
+def test_a_build_is_rejected_if_its_tag_now_refers_to_another_image(home: Path) -> None:
     inspected = json.dumps([{"Id": "0" * 64, "Os": "linux", "Architecture": "amd64"}])
     builds = 'for word; do case $word in --iidfile=*) echo sha256:1 > "${word#*=}";; esac; done'
     program(home / "docker", f"case $1 in version) echo linux/amd64;; image) echo '{inspected}';; *) {builds};; esac")
@@ -122,30 +127,35 @@ def test_a_build_whose_name_another_has_taken_is_not_deployed(home: Path) -> Non
         building.build_all({found.builds[0]: []}, found.spec, Docker())
 
 
-def test_a_newer_docker_is_read_in_the_newest_tested_api(home: Path) -> None:
+def test_a_newer_docker_is_queried_with_the_newest_tested_api_version(home: Path) -> None:
     inspected = json.dumps([{"Id": "0" * 64, "Os": "linux", "Architecture": "amd64"}])
     answer = f"[ $DOCKER_API_VERSION = {NEWEST_TESTED} ] && echo '{inspected}'"
     program(home / "docker", f"case $1 in version) echo 1.99 1.44;; image) {answer};; esac")
     assert Docker().look("web")
 
 
-def test_each_image_gets_the_login_of_its_own_registry(home: Path) -> None:
+def test_each_image_gets_the_credentials_of_its_own_registry(home: Path) -> None:
     auth = {"auth": base64.b64encode(b"me:a:b").decode()}
     auths = {DEFAULT_REGISTRY: auth, "https://a.test:5000/v2/": {"identitytoken": "t"}, "unused.test": auth}
     (home / "config.json").write_text(json.dumps({"auths": auths}))
-    assert {name: one.fields for name, one in read_credentials(["me/x:1.2", "a.test:5000/x", "a.test/x"]).items()} == {
+    assert {
+        name: credentials.fields
+        for name, credentials in read_credentials(["me/x:1.2", "a.test:5000/x", "a.test/x"]).items()
+    } == {
         "me/x:1.2": {"username": "me", "password": "a:b", "serveraddress": DEFAULT_REGISTRY},
         "a.test:5000/x": {"identitytoken": "t", "serveraddress": "a.test:5000"},
     }
 
 
-def test_a_registry_s_helper_goes_before_the_store(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_registry_credential_helper_takes_precedence_over_the_default_store(
+    home: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     program(home / "docker-credential-store", """read at; printf '{"Username": "me", "Secret": "%s"}' $at""")
     program(home / "docker-credential-own", """echo '{"Username": "<token>", "Secret": "t"}'""")
     program(home / "docker-credential-empty", "echo credentials not found in native keychain; exit 1")
     helpers = {"b.test": "own", "c.test": "empty"}
     (home / "config.json").write_text(json.dumps({"credsStore": "store", "credHelpers": helpers}))
-    assert [one.fields for one in read_credentials(["a.test/x", "b.test/x", "c.test/x"]).values()] == [
+    assert [credentials.fields for credentials in read_credentials(["a.test/x", "b.test/x", "c.test/x"]).values()] == [
         {"username": "me", "password": "a.test", "serveraddress": "a.test"},
         {"identitytoken": "t", "serveraddress": "b.test"},
     ]
@@ -153,7 +163,7 @@ def test_a_registry_s_helper_goes_before_the_store(home: Path, capsys: pytest.Ca
 
 
 @pytest.mark.parametrize("config", ["{", "[]", '{"credsStore": "absent"}', '{"auths": {"a.test": {"auth": "?"}}}'])
-def test_a_login_that_cannot_be_had_is_a_warning(home: Path, capsys: pytest.CaptureFixture[str], config: str) -> None:
+def test_unreadable_credentials_cause_a_warning(home: Path, capsys: pytest.CaptureFixture[str], config: str) -> None:
     (home / "config.json").write_text(config)
     assert not read_credentials(["a.test/x"])
     assert "cannot get the credentials for registry a.test" in capsys.readouterr().err
@@ -163,7 +173,7 @@ def held_by(*names: str, reason: str = "") -> dict[str, object]:
     return WHOLE | {"images": [{"name": "nginx", "origin": "local", "held_by": names, "wanted": 2, "reason": reason}]}
 
 
-def test_status_shows_the_id_that_each_members_engine_has(agent: AgentDouble, commands: PreparedCommands) -> None:
+def test_status_shows_the_image_id_on_each_member(agent: AgentDouble, commands: PreparedCommands) -> None:
     pin = {"variants": [{"platform": "linux/amd64", "id": "sha256:" + "0" * 64}]}
     ids = {name: {"linux/amd64": "sha256:" + digit * 64} for name, digit in {"a": "1", "b": "2", "c": "2"}.items()}
     image = {"name": "nginx", "origin": "local", "held_by": ["a", "b", "c", "older"], "engine_ids": ids}
@@ -172,7 +182,7 @@ def test_status_shows_the_id_that_each_members_engine_has(agent: AgentDouble, co
     assert [(row[1], row[4:]) for row in rows] == [("1" * 12, ["a"]), ("2" * 12, ["b,", "c"]), ("0" * 12, ["older"])]
 
 
-def test_copies_are_waited_for_while_they_travel_and_not_when_they_cannot(
+def test_waiting_for_image_copies_continues_during_transfers_and_stops_on_a_lasting_error(
     agent: AgentDouble, commands: PreparedCommands, operator_key: Path
 ) -> None:
     def wait(*statuses: object) -> None:
@@ -186,14 +196,14 @@ def test_copies_are_waited_for_while_they_travel_and_not_when_they_cannot(
         wait(held_by("a", reason="b: the disk is full"))
 
 
-@pytest.mark.parametrize("what", ["image nginx", "path site"])
-def test_an_update_that_waits_for_its_image_is_not_stuck(what: str) -> None:
-    slot = a_slot("web/1", "healthy", current=False, reason=f"before its update it waits for the {what}")
+@pytest.mark.parametrize("content", ["image nginx", "path site"])
+def test_an_update_that_waits_for_its_image_is_not_stuck(content: str) -> None:
+    slot = a_slot("web/1", "healthy", current=False, reason=f"before its update it waits for the {content}")
     watch = DeployWatch("g1", 300, 0)
     assert {watch.judge(a_status("updating", slot), now) for now in (0, 100)} == {Progress.GOING_ON}
 
 
-def test_a_whole_application_with_too_few_copies_is_no_success(
+def test_deploy_fails_if_a_converged_application_has_too_few_image_copies(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     deployed = DEPLOYED | {"images": [{"name": "nginx", "origin": "local"}]}

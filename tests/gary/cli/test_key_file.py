@@ -1,4 +1,4 @@
-"""The file with the operator's key: made once, for its owner's eyes only."""
+"""Tests of the operator key file, which is created once and is readable only by its owner."""
 
 from __future__ import annotations
 
@@ -14,22 +14,22 @@ from gary.cli.app import app
 from gary.cli.key_file import VARIABLE, UnusableKey, default_key_file, load_key
 
 
-def test_it_lies_where_the_environment_says() -> None:
+def test_the_key_file_path_comes_from_the_environment() -> None:
     assert default_key_file({VARIABLE: "/keys/mine"}) == Path("/keys/mine")
     assert default_key_file({"XDG_CONFIG_HOME": "/x", "HOME": "/h"}) == Path("/x/gary/operator.key")
     assert default_key_file({"HOME": "/h"}) == Path("/h/.config/gary/operator.key")
 
 
-def test_a_key_is_made_when_there_is_none_and_stays(tmp_path: Path) -> None:
+def test_a_missing_key_is_created_and_then_reused(tmp_path: Path) -> None:
     file = tmp_path / "new" / "gary" / "operator.key"
-    made = load_key(file)
-    assert load_key(file).public == made.public
+    created = load_key(file)
+    assert load_key(file).public == created.public
     assert file.stat().st_mode & 0o777 == 0o600
     assert file.parent.stat().st_mode & 0o777 == 0o700
     assert list(file.parent.iterdir()) == [file]
 
 
-def test_many_commands_at_once_make_one_key(tmp_path: Path) -> None:
+def test_concurrent_commands_create_a_single_key(tmp_path: Path) -> None:
     with ThreadPoolExecutor(16) as pool:
         keys = {key.public for key in pool.map(load_key, [tmp_path / "gary" / "operator.key"] * 50)}
     assert len(keys) == 1
@@ -45,7 +45,7 @@ def test_a_key_that_others_can_read_is_refused(tmp_path: Path, mode: int) -> Non
 
 
 @pytest.mark.parametrize("content", [b"", b"00", b"g" * 64, b"\xff\xfe", b"0" * 66])
-def test_anything_else_in_the_file_is_refused_and_left_there(tmp_path: Path, content: bytes) -> None:
+def test_an_invalid_key_file_is_rejected_and_left_unchanged(tmp_path: Path, content: bytes) -> None:
     file = tmp_path / "operator.key"
     file.write_bytes(content)
     file.chmod(0o600)
@@ -54,13 +54,13 @@ def test_anything_else_in_the_file_is_refused_and_left_there(tmp_path: Path, con
     assert file.read_bytes() == content
 
 
-def test_a_place_that_cannot_be_used_is_named(tmp_path: Path) -> None:
+def test_an_unusable_key_path_is_named_in_the_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(UnusableKey, match=r"file/operator\.key"):
         load_key(tmp_path / "file" / "operator.key")
 
 
-def test_only_the_public_half_is_printed(tmp_path: Path) -> None:
+def test_only_the_public_key_is_printed(tmp_path: Path) -> None:
     environment = {**os.environ, VARIABLE: str(tmp_path / "operator.key")}
     printed = CliRunner().invoke(app, ["key"], env=environment)
     as_json = CliRunner().invoke(app, ["key", "--json"], env=environment)

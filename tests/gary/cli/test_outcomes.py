@@ -1,4 +1,4 @@
-"""What a deploy and a status leave on the screen."""
+"""Tests of the output of ``gary deploy`` and ``gary status``."""
 
 from __future__ import annotations
 
@@ -34,23 +34,22 @@ def test_a_deploy_warns_first_and_ends_with_the_addresses(
     assert gary(agent, "deploy", compose_file).exit_code == 0
 
 
-def test_a_failed_update_says_why_what_runs_and_how_to_go_back(
+def test_a_failed_update_prints_the_cause_the_running_replicas_and_how_to_roll_back(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path
 ) -> None:
     slots = a_slot("web/1", "healthy", current=False, reason=LONG), a_slot("web/2", "healthy", current=False)
     scaled = UPDATED | {"replicas_before": {"db": 1, "web": 2}}
     commands.answers = {"deploy": UPDATED, "scale": scaled, "status": a_status("converging", *slots)}
-    said = gary(agent, "deploy", compose_file, "--name", "shop", "--timeout", "0").stderr.partition("did not converge")[
-        2
-    ]
-    assert LONG in said
-    assert "web: 2 of 2 healthy, 2 still on the old version" in said
-    assert said.endswith(f"restore the previous file and run: gary deploy {compose_file} --name shop\n")
+    result = gary(agent, "deploy", compose_file, "--name", "shop", "--timeout", "0")
+    report = result.stderr.partition("did not converge")[2]
+    assert LONG in report
+    assert "web: 2 of 2 healthy, 2 still on the old version" in report
+    assert report.endswith(f"restore the previous file and run: gary deploy {compose_file} --name shop\n")
     assert gary(agent, "scale", "shop", "web=9", "--timeout", "0").stderr.endswith("gary scale shop web=2\n")
 
 
 @pytest.mark.parametrize(("later", "is_replaced"), [({}, True), ({"stamp": "b"}, True), ({"stamp": "a"}, False)])
-def test_who_waits_for_what_was_replaced_is_told_at_once(
+def test_waiting_stops_at_once_if_a_later_change_replaces_the_deploy(
     agent: AgentDouble, commands: PreparedCommands, compose_file: Path, later: Mapping[str, str], is_replaced: bool
 ) -> None:
     commands.answers = {
@@ -63,14 +62,14 @@ def test_who_waits_for_what_was_replaced_is_told_at_once(
     assert "did not converge" not in result.stderr
 
 
-def test_a_long_error_is_said_once(agent: AgentDouble, commands: PreparedCommands) -> None:
+def test_a_long_error_is_printed_once(agent: AgentDouble, commands: PreparedCommands) -> None:
     slots = [a_slot(f"web/{index}", "failing", reason=LONG) for index in range(6)]
-    asked = [{"slot": slot["slot"], "detail": f"{LONG}; its data is there"} for slot in slots]
-    commands.answers = {"status": a_status("degraded", *slots, missing=asked)}
+    missing = [{"slot": slot["slot"], "detail": f"{LONG}; its data is there"} for slot in slots]
+    commands.answers = {"status": a_status("degraded", *slots, missing=missing)}
     assert gary(agent, "status", "shop").stdout.count(LONG) == 1
 
 
-def test_thousands_of_unkept_slots_take_a_few_lines_also_from_an_older_agent(
+def test_thousands_of_unassigned_slots_take_a_few_lines_even_from_an_older_agent(
     agent: AgentDouble, commands: PreparedCommands
 ) -> None:
     status = a_status("degraded", *(a_slot(f"web/{index}", "unkept", "") for index in range(2000)))
@@ -89,11 +88,14 @@ def test_the_live_table_fits_the_screen_and_shows_what_a_starting_slot_waits_for
     assert len(screen.getvalue().splitlines()) < 24
 
 
-def test_watching_shows_changes_and_outages_until_the_application_is_gone(
+def test_status_watch_shows_changes_and_outages_until_the_application_is_removed(
     agent: AgentDouble, commands: PreparedCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("gary.cli.output.status_watch.INTERVAL_S", 0.0)
-    away, gone = CommandError(ErrorCode.UNAVAILABLE, "away"), CommandError(ErrorCode.NOT_FOUND, "gone")
-    commands.answers = {"status": [WHOLE, WHOLE, away, away, WHOLE, gone]}
+    unavailable, not_found = (
+        CommandError(ErrorCode.UNAVAILABLE, "unreachable"),
+        CommandError(ErrorCode.NOT_FOUND, "gone"),
+    )
+    commands.answers = {"status": [WHOLE, WHOLE, unavailable, unavailable, WHOLE, not_found]}
     result = gary(agent, "status", "shop", "--watch")
     assert (result.exit_code, result.stdout.count("shop  whole"), result.stdout.count("retrying")) == (4, 2, 1)

@@ -1,4 +1,4 @@
-"""Docker's own files, as Windows saves them."""
+"""Tests of reading ``config.json`` and ``.dockerignore`` with Windows encodings and line endings."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ from gary.compose import Source, read
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16-le", "utf-16-be"])
-def test_a_login_is_found_in_any_encoding(encoding: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_registry_credentials_are_found_in_any_encoding(
+    encoding: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     text = '\ufeff{"auths": {"r.example": {"username": "me"}}}\r\n'
     (tmp_path / "config.json").write_bytes(text.encode(encoding))
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))

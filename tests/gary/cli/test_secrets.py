@@ -1,4 +1,4 @@
-"""What ``gary secret`` takes, and what it says."""
+"""Tests of the input and output of ``gary secret``."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ from tests.gary.cli.support import gary
 
 
 @pytest.mark.parametrize(
-    ("answer", "words"),
+    ("answer", "message"),
     [
         ({"created": True}, "created"),
         ({"durable_on": ["a"]}, "updated"),
         ({"durable_on": []}, "already has this value"),
     ],
 )
-def test_set_sends_its_input_as_it_is_and_says_what_came_of_it(
-    agent: AgentDouble, commands: PreparedCommands, answer: object, words: str
+def test_set_sends_its_input_unchanged_and_reports_the_result(
+    agent: AgentDouble, commands: PreparedCommands, answer: object, message: str
 ) -> None:
     commands.answers = {"deploy": answer}
-    assert words in gary(agent, "secret", "set", "DB.key", text="hunter2\r\n").output
+    assert message in gary(agent, "secret", "set", "DB.key", text="hunter2\r\n").output
     assert from_json(commands.given[-1][1]["spec"]) == secret("DB.key", b"hunter2\r\n")
 
 
 @pytest.mark.parametrize(
     ("typed", "size"), [("key hunter2", 1), ("key=hunter2", 1), ("k" * 65, 1), ("key", 0), ("key", VALUE_BYTES_MAX + 1)]
 )
-def test_bad_input_is_refused_and_not_repeated(
+def test_invalid_input_is_rejected_and_not_echoed(
     agent: AgentDouble, commands: PreparedCommands, typed: str, size: int
 ) -> None:
     result = gary(agent, "secret", "set", *typed.split(), text="x" * size)
@@ -41,12 +41,14 @@ def test_bad_input_is_refused_and_not_repeated(
 
 
 @pytest.mark.parametrize("more", [{"name": "shop"}, {"value": None}, {"services": {"web": {"image": "nginx"}}}])
-def test_nothing_is_both_a_secret_and_an_application(more: dict[str, Any]) -> None:
+def test_a_spec_cannot_be_both_a_secret_and_an_application(more: dict[str, Any]) -> None:
     with pytest.raises(SpecError, match="value"):
         from_json(to_json(secret("key", b"x")) | more)
 
 
-def test_ls_names_the_users_in_view_and_ps_shows_no_secret(agent: AgentDouble, commands: PreparedCommands) -> None:
+def test_ls_lists_the_applications_that_use_a_secret_and_ps_hides_secrets(
+    agent: AgentDouble, commands: PreparedCommands
+) -> None:
     users = [{"id": "1", "current": False}, {"id": "abcdef0123", "current": True}]
     row = {"name": "secret.token", "generation": 2, "members": ["a"], "secret": {"name": "token", "users": users}}
     commands.answers = {"ps": {"deployments": [row, {"name": "shop", "id": "1"}]}}
@@ -54,8 +56,8 @@ def test_ls_names_the_users_in_view_and_ps_shows_no_secret(agent: AgentDouble, c
     assert "token" not in gary(agent, "ps").output
 
 
-def test_rm_says_that_there_is_no_such_secret(agent: AgentDouble, commands: PreparedCommands) -> None:
-    commands.answers = {"remove": CommandError(ErrorCode.NOT_FOUND, "there is no deployment of that name")}
+def test_rm_reports_a_secret_that_does_not_exist(agent: AgentDouble, commands: PreparedCommands) -> None:
+    commands.answers = {"remove": CommandError(ErrorCode.NOT_FOUND, "no such deployment")}
     result = gary(agent, "secret", "rm", "key")
     assert result.exit_code == 4
     assert "no such secret: 'key'" in result.output

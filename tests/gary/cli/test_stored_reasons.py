@@ -1,4 +1,4 @@
-"""The fixed sentences that agents store as reasons are reworded for people, and unchanged in JSON."""
+"""The fixed sentences that agents store as reasons are reworded for display, and are unchanged in JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people type from habit, by mistake, or with Tab."""
+"""Tests of Docker-style aliases, suggestions for mistyped commands, confirmation prompts and shell completion."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.gary.agent_double import AgentDouble, PreparedCommands
 from tests.gary.cli.support import SHOP, WHOLE, gary
 
 ONE = {"deployments": [{"name": "shop"}, {"name": "proxy", "network": {"internal": False}}]}
-NO_SUCH = CommandError(ErrorCode.NOT_FOUND, "there is none")
+NO_SUCH = CommandError(ErrorCode.NOT_FOUND, "not found")
 TOKEN = "gary1." + "Ab-_" * 200
 
 
@@ -35,10 +35,10 @@ TOKEN = "gary1." + "Ab-_" * 200
         ("stack deploy -c a.yaml shop", "gary deploy"),
         ("service rm web", "from the Compose file"),
         ("service", "gary ps"),
-        *((slip, "gary --help") for slip in ("expell", "rotat", "remov", "leav", "releas")),
+        *((typo, "gary --help") for typo in ("expell", "rotat", "remov", "leav", "releas")),
     ],
 )
-def test_what_is_no_command_names_one_and_never_guesses_at_what_cannot_be_undone(
+def test_an_unknown_command_gets_a_suggestion_but_a_typo_never_suggests_an_irreversible_one(
     agent: AgentDouble, commands: PreparedCommands, typed: str, named: str
 ) -> None:
     result = gary(agent, *typed.split())
@@ -56,26 +56,26 @@ def test_what_is_no_command_names_one_and_never_guesses_at_what_cannot_be_undone
         ("restart shop/web -d", "restart"),
     ],
 )
-def test_what_can_mean_one_thing_only_is_done(
+def test_unambiguous_aliases_and_omitted_arguments_are_accepted(
     agent: AgentDouble, commands: PreparedCommands, typed: str, operation: str
 ) -> None:
     commands.answers = {"ps": ONE, "status": WHOLE}
     assert gary(agent, *typed.split()).exit_code == 0
-    asked, arguments = commands.given[-1]
-    assert (asked, arguments.get("app", SHOP)) == (operation, SHOP)
+    requested, arguments = commands.given[-1]
+    assert (requested, arguments.get("app", SHOP)) == (operation, SHOP)
 
 
-def test_of_several_applications_none_is_guessed(agent: AgentDouble, commands: PreparedCommands) -> None:
+def test_the_application_name_is_required_if_there_are_several(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"ps": {"deployments": [{"name": "blog"}, {"name": "shop"}]}}
     result = gary(agent, "status")
     assert (result.exit_code, "blog, shop" in result.stderr) == (2, True)
 
 
-def test_a_service_alone_is_enough_to_read_and_not_to_change(agent: AgentDouble, commands: PreparedCommands) -> None:
+def test_a_bare_service_name_works_for_logs_but_not_for_restart(agent: AgentDouble, commands: PreparedCommands) -> None:
     commands.answers = {"ps": ONE, "status": WHOLE, "logs": [NO_SUCH], "restart": NO_SUCH}
     gary(agent, "logs", "web/2")
-    asked = {"app": SHOP, "service": "web", "index": "2", "follow": False, "tail": None, "previous": False}
-    assert commands.given[-1] == ("logs", asked)
+    expected_arguments = {"app": SHOP, "service": "web", "index": "2", "follow": False, "tail": None, "previous": False}
+    assert commands.given[-1] == ("logs", expected_arguments)
     result = gary(agent, "restart", "web")
     assert (result.exit_code, "gary restart shop/web" in result.stderr) == (4, True)
 
@@ -87,7 +87,7 @@ def test_a_token_in_the_wrong_place_is_not_echoed(agent: AgentDouble, commands: 
     assert "gary join --token TOKEN" in result.stderr
 
 
-def test_join_and_nodes_tell_of_namesakes(agent: AgentDouble, commands: PreparedCommands) -> None:
+def test_join_and_nodes_warn_about_duplicate_node_names(agent: AgentDouble, commands: PreparedCommands) -> None:
     joined = {"nodes": 2, "already": True, "name": "debian", "namesakes": ["10.0.0.1:7946"]}
     commands.answers = {"join": joined, "nodes": {"nodes": [{"name": "debian", "status": "alive"}] * 2}}
     result = gary(agent, "join", "--token", TOKEN)
@@ -106,33 +106,33 @@ def test_join_and_nodes_tell_of_namesakes(agent: AgentDouble, commands: Prepared
         ("release shop/db/1 --yes", "", 0),
     ],
 )
-def test_what_cannot_be_undone_asks_at_a_terminal(
+def test_irreversible_commands_ask_for_confirmation_at_a_terminal(
     agent: AgentDouble, commands: PreparedCommands, typed: str, reply: str, code: int
 ) -> None:
     keyboard, line = pty.openpty()
     try:
         os.write(keyboard, f"{reply}\n".encode())
-        words = [sys.executable, "-m", "gary", "--socket", str(agent.socket_path), *typed.split()]
-        ended = subprocess.run(words, stdin=line, stdout=line, stderr=line, timeout=120)
+        command = [sys.executable, "-m", "gary", "--socket", str(agent.socket_path), *typed.split()]
+        result = subprocess.run(command, stdin=line, stdout=line, stderr=line, timeout=120)
     finally:
         os.close(keyboard)
         os.close(line)
-    assert (ended.returncode, bool(commands.given)) == (code, code == 0)
+    assert (result.returncode, bool(commands.given)) == (code, code == 0)
 
 
-def test_an_agent_that_is_closed_to_the_user_is_found_and_named(
+def test_an_agent_socket_without_permission_is_found_and_named_in_the_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(_: object) -> None:
         raise PermissionError
 
-    closed, access = tmp_path / "agent.sock", os.access
-    # Nothing is closed to root, who may run this.
+    forbidden, access = tmp_path / "agent.sock", os.access
+    # Fake the permission errors, because the tests may run as root.
     monkeypatch.setattr(os, "access", lambda path, mode: mode == os.F_OK and access(path, mode))
     monkeypatch.setattr(UnixConnection, "connect", refuse)
-    assert nearest_socket(tmp_path / "own" / "agent.sock", closed) == closed
+    assert nearest_socket(tmp_path / "own" / "agent.sock", forbidden) == forbidden
     with pytest.raises(AgentUnreachable, match=r"permission denied for .* which belongs to") as caught:
-        Client(closed, tmp_path / "key").call("ps")
+        Client(forbidden, tmp_path / "key").call("ps")
     assert "sudo" in caught.value.hint
 
 
@@ -155,7 +155,7 @@ def test_an_agent_that_is_closed_to_the_user_is_found_and_named(
         ("deploy a", ":files"),
     ],
 )
-def test_tab_offers_what_fits_there(
+def test_tab_completion_offers_the_values_that_fit_the_argument(
     agent: AgentDouble, commands: PreparedCommands, monkeypatch: pytest.MonkeyPatch, typed: str, offered: str
 ) -> None:
     monkeypatch.setattr("gary.cli.commands.completion.REQUEST_TIMEOUT_S", 120.0)

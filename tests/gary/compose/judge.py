@@ -1,4 +1,4 @@
-"""What Docker Compose makes of files, and what Gary does, in one form."""
+"""Converts the output of ``docker compose config`` and Gary's spec to one form, so that tests can compare them."""
 
 from __future__ import annotations
 
@@ -19,19 +19,22 @@ def write(directory: Path, files: Mapping[str, str]) -> None:
 
 
 def config(directory: Path, *arguments: str, environment: Mapping[str, str] = {}) -> Any:
+    """Run ``docker compose config`` in ``directory`` and return the parsed project."""
     command = [docker_compose(), *arguments, "config", "--format", "json"]
     variables = {"HOME": str(directory), **environment}
     done = subprocess.run(command, cwd=directory, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-    # What Compose prints is a Compose file again, so each "$" is doubled.
+    # Compose prints a valid Compose file, so each "$" is escaped as "$$".
     return json.loads(done.stdout.replace("$$", "$"))
 
 
 def ours(spec: Spec) -> dict[str, Any]:
+    """Return the comparable fields of each service in Gary's ``spec``."""
     return {f"{spec.name}/{service.name}": _ours(service) for service in spec.services}
 
 
 def theirs(project: Any) -> dict[str, Any]:
+    """Return the comparable fields of each service in a project that Docker Compose printed."""
     return {f"{project['name']}/{name}": _theirs(service) for name, service in project["services"].items()}
 
 
@@ -44,13 +47,13 @@ def _ours(service: Service) -> dict[str, Any]:
         "environment": dict(service.environment),
         "labels": dict(service.labels),
         "ports": {(p.host_ip, str(p.host or ""), p.container, p.protocol) for p in (*service.ports, *service.ingress)},
-        "mounts": {one.target: (one.source, one.read_only) for one in service.mounts},
+        "mounts": {mount.target: (mount.source, mount.read_only) for mount in service.mounts},
         "test": list(service.healthcheck.test) if service.healthcheck else [],
         "logging": (service.log_driver, dict(service.log_options)),
         "dns": list(service.dns),
         "cap_add": set(service.cap_add),
         "networks": set(service.networks) - {"default"},
-        "depends_on": {one.service: (one.condition, one.required) for one in service.depends_on},
+        "depends_on": {entry.service: (entry.condition, entry.required) for entry in service.depends_on},
     }
 
 
@@ -64,11 +67,13 @@ def _theirs(service: Any) -> dict[str, Any]:
         "environment": {name: value for name, value in get("environment", {}).items() if value is not None},
         "labels": get("labels", {}),
         "ports": {(p.get("host_ip", ""), p.get("published", ""), p["target"], p["protocol"]) for p in get("ports", ())},
-        "mounts": {one["target"]: (one.get("source", ""), one.get("read_only", False)) for one in get("volumes", ())},
+        "mounts": {
+            entry["target"]: (entry.get("source", ""), entry.get("read_only", False)) for entry in get("volumes", ())
+        },
         "test": get("healthcheck", {}).get("test", []),
         "logging": (get("logging", {}).get("driver", ""), get("logging", {}).get("options", {})),
         "dns": get("dns", []),
         "cap_add": set(get("cap_add", ())),
         "networks": set(get("networks", ())) - {"default"},
-        "depends_on": {name: (one["condition"], one["required"]) for name, one in get("depends_on", {}).items()},
+        "depends_on": {name: (entry["condition"], entry["required"]) for name, entry in get("depends_on", {}).items()},
     }

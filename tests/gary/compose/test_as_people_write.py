@@ -1,4 +1,4 @@
-"""Names, networks and slips in the files that people have, and what they are told of them."""
+"""Tests of the names, network options and common mistakes in real Compose files, and of the resulting messages."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def with_warnings(text: str) -> tuple[Spec, list[ComposeError]]:
     return load(HERE, {}, text=text, warn=warnings.append), warnings
 
 
-def test_names_with_capitals_and_dots_are_made_plain_and_still_found() -> None:
+def test_names_with_capitals_and_dots_are_normalized_and_still_resolve() -> None:
     spec, warnings = with_warnings("""
 services:
   1A: {image: x, depends_on: [Shop.Api], links: ["Shop.Api:api"], networks: [My.Net]}
@@ -31,7 +31,7 @@ networks: {My.Net: {external: true}}
     assert [warning.line for warning in warnings] == [3, 4, 6]
 
 
-def test_two_names_never_become_one() -> None:
+def test_two_names_that_normalize_to_the_same_name_are_an_error() -> None:
     (error,) = errors_of("services: {Web: {image: x}, web: {image: y}}")
     assert error.reason == "this name and web both normalize to web"
 
@@ -48,14 +48,14 @@ def test_two_names_never_become_one() -> None:
         "ipam: {config: [{ip_range: 10.0.0.0/25}]}",
     ],
 )
-def test_what_has_no_effect_on_a_network_is_taken_with_a_warning(written: str) -> None:
+def test_a_network_option_without_effect_is_accepted_with_a_warning(written: str) -> None:
     service = "services: {web: {image: x}}\n"
     spec, (warning,) = with_warnings(f"{service}networks: {{default: {{{written}}}}}")
     assert spec == load(HERE, {}, text=service)
     assert warning.line == 2
 
 
-def test_an_option_that_would_keep_ports_private_is_not_passed_over() -> None:
+def test_an_unsupported_option_that_would_keep_ports_private_is_an_error() -> None:
     options = "{com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}"
     assert errors_of(f"services: {{web: {{image: x}}}}\nnetworks: {{default: {{driver_opts: {options}}}}}")
 
@@ -77,24 +77,24 @@ def test_of_two_merge_keys_the_first_wins_with_a_warning() -> None:
         ("services:\n  web:\n    image: x\n```\n", 4, "Markdown code fence"),
     ],
 )
-def test_a_slip_of_copying_is_one_error_that_names_it(text: str, line: int, cause: str) -> None:
+def test_a_copy_and_paste_mistake_is_one_error_that_names_the_cause(text: str, line: int, cause: str) -> None:
     (error,) = errors_of(text)
     assert error.line == line
     assert cause in error.reason
 
 
 @pytest.mark.parametrize("wrong", ["colour: red", "init: maybe", "user: '${NONE:?}'"])
-def test_what_an_anchor_brings_into_twenty_services_is_one_error(wrong: str) -> None:
+def test_a_mistake_in_an_anchor_used_by_twenty_services_is_one_error(wrong: str) -> None:
     services = "".join(f"\n  s{index}: {{<<: *all}}" for index in range(20))
     (error,) = errors_of(f"x-all: &all {{image: x, {wrong}}}\nservices:{services}")
     assert error.line == 1
     assert "(used in 2" in error.reason
 
 
-def test_a_long_list_begins_with_what_is_not_supported_and_ends_with_repetitions() -> None:
+def test_a_long_error_list_starts_with_unsupported_keys_and_ends_with_repetitions() -> None:
     services = "".join(f"\n  s{index}: {{image: x, colour: red}}" for index in range(12))
-    told = ComposeErrors(errors_of(f"services:{services}\n  z: {{image: x, init: maybe}}\nmodels: {{}}")).as_told
-    assert [error.key for error in told[:4]] == [
+    shown = ComposeErrors(errors_of(f"services:{services}\n  z: {{image: x, init: maybe}}\nmodels: {{}}")).as_told
+    assert [error.key for error in shown[:4]] == [
         "models",
         "services.s0.colour",
         "services.z.init",

@@ -1,4 +1,4 @@
-"""Containers get the variables that Docker Compose would give them: the real program reads the same files."""
+"""Checks that containers get the same environment variables from Gary as from the real Docker Compose."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PIECES = [
 
 
 def both(service: str, files: dict[str, str], encoding: str = "utf-8") -> tuple[dict[str, str], dict[str, str]]:
-    """The service's variables by Gary, and by Compose."""
+    """Return the service's environment variables as Gary reads them, and as Docker Compose reads them."""
     with TemporaryDirectory() as directory:
         file = Path(directory, "compose.yaml")
         file.write_text(SERVICE + service, encoding)
@@ -34,18 +34,18 @@ def both(service: str, files: dict[str, str], encoding: str = "utf-8") -> tuple[
         assert done.returncode == 0, done.stderr
         theirs = json.loads(done.stdout)["services"]["web"]["environment"]
         ours = dict(load(file, OUTSIDE).services[0].environment)
-    # What Compose prints is a Compose file again, so each "$" is doubled.
+    # Compose prints a valid Compose file, so each "$" is escaped as "$$".
     return ours, {name: value.replace("$$", "$") for name, value in theirs.items() if value is not None}
 
 
-def test_passwords_colours_and_odd_names_arrive_as_they_do_with_compose() -> None:
+def test_passwords_colours_and_unusual_names_are_read_as_compose_reads_them() -> None:
     lines = ["PW=#secret", "B= # c", "C=a\t#b", r'D="a\$b\a"', "E=$2a$14$x", "1A=pa$&x", "a[0]=$(id -g)", "F=5$", "A"]
     ours, theirs = both("    env_file: one\n", {"one": "\n".join([*lines, ""])})
     assert ours == theirs
     assert ours["PW"] == "#secret"
 
 
-def test_files_of_variables_see_those_before_them_and_the_services_own() -> None:
+def test_env_files_can_refer_to_earlier_env_files_and_the_service_environment() -> None:
     service = "    env_file: [one, two]\n    environment: {OWN: own, BOTH: own, A: own, GONE: }\n"
     files = {
         ".env": "DOT=dot\n",
@@ -56,7 +56,7 @@ def test_files_of_variables_see_those_before_them_and_the_services_own() -> None
     assert ours == theirs
 
 
-def test_a_file_that_powershell_has_written_is_read() -> None:
+def test_a_utf_16_file_written_by_powershell_is_read() -> None:
     ours, theirs = both("    environment: [NAME=Grüße, HASH=$2a$14]\n", {}, "utf-16")
     assert ours == theirs == {"NAME": "Grüße", "HASH": "$2a$14"}
 
@@ -64,9 +64,9 @@ def test_a_file_that_powershell_has_written_is_read() -> None:
 @pytest.mark.long
 @settings(max_examples=15, derandomize=True, deadline=None)
 @given(st.lists(st.lists(st.sampled_from(PIECES), max_size=6).map("".join), min_size=40, max_size=40))
-def test_any_values_arrive_as_they_do_with_compose(values: list[str]) -> None:
+def test_any_values_are_read_as_compose_reads_them(values: list[str]) -> None:
     quoted = [f"{quote}{value}{quote}" for value in values for quote in ("", "'", '"')]
-    # Outside of double quotes the backslash stays, and its "$" would pair with the next one.
+    # Outside double quotes the backslash is literal, so the "$" after it would pair with the next "$".
     lines = "".join(f"V{number}={value}\n" for number, value in enumerate(quoted) if r"\$$" not in value)
     ours, theirs = both("    env_file: one\n", {"one": lines})
     assert ours == theirs

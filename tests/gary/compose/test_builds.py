@@ -1,4 +1,4 @@
-"""What ``build`` means, by its text alone."""
+"""Tests of parsing the ``build`` key. Nothing is built."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ def application(services: str, directory: Path = Path("/shop")) -> Application:
     return read([Source(directory / "compose.yaml", f"name: shop\nservices: {{{services}}}")], {"GIVEN": "1"}.get)
 
 
-def test_an_image_without_a_name_is_called_as_in_compose() -> None:
+def test_an_image_without_a_name_gets_the_compose_default_name() -> None:
     found = application("my.web: {build: absent}, own: {image: 'x:1', build: 'git@example.org:x.git#main'}")
     assert [service.image for service in found.spec.services] == ["shop-my.web", "x:1"]
     assert [build.context for build in found.builds] == ["/shop/absent", "git@example.org:x.git#main"]
 
 
-def test_every_key_reaches_the_tool_and_a_base_is_built_first() -> None:
+def test_every_build_key_is_passed_to_docker_and_a_base_image_is_built_first() -> None:
     _, build = application("""web: {build: {
         context: web, dockerfile: other, args: [A=b, GIVEN, UNSET], cache_from: [c], cache_to: [d], isolation: default,
         entitlements: [network.host], extra_hosts: {h: 10.0.0.1}, labels: {l: m}, network: host, no_cache: true,
@@ -48,7 +48,7 @@ def test_every_key_reaches_the_tool_and_a_base_is_built_first() -> None:
         ("build: ., command: a, x-gary: {runtime: process}", "a process has no image"),
     ],
 )
-def test_a_mistake_is_told_once(service: str, reason: str) -> None:
+def test_a_mistake_is_reported_once(service: str, reason: str) -> None:
     with pytest.raises(ComposeErrors, match=reason) as raised:
         application(f"web: {{{service}}}")
     assert len(raised.value.errors) == 1

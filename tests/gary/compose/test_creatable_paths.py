@@ -1,4 +1,4 @@
-"""Which absolute paths Compose would create."""
+"""Tests of which absolute bind mount sources are created if they are missing, as Docker Compose does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a file says of the order of its services, and of Swarm's roles."""
+"""Tests of ``depends_on``, and of Swarm's ``node.role`` constraints."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ services:
 """
 
 
-def test_both_forms_are_read_and_who_is_to_complete_is_not_started_again() -> None:
+def test_both_syntaxes_are_read_and_a_service_that_must_complete_is_not_restarted() -> None:
     db, migrate, web = load(HERE, {}, text=FILE).services
     assert migrate.depends_on == (Dependency("db"),)
     assert set(web.depends_on) == {Dependency("db", Condition.HEALTHY), Dependency("migrate", Condition.COMPLETED)}
     assert (db.restart.condition, migrate.restart.condition) == (RestartCondition.ANY, RestartCondition.NONE)
 
 
-def test_an_update_replaces_those_that_ask_for_a_restart_and_no_others() -> None:
+def test_an_update_replaces_only_the_dependents_with_restart_true() -> None:
     pairs = zip(load(HERE, {}, text=FILE).services, load(HERE, {"DB": "2"}, text=FILE).services, strict=True)
     assert [old.name for old, new in pairs if fingerprint(old) != fingerprint(new)] == ["db", "web"]
 
 
-def test_what_would_wait_for_ever_is_refused_at_each_of_its_lines() -> None:
+def test_dependencies_that_can_never_be_met_are_rejected_at_each_of_their_lines() -> None:
     errors = errors_of("""
 services:
   a: {image: x, depends_on: [b]}
@@ -49,13 +49,16 @@ services:
     ]
 
 
-def test_every_node_has_every_role_and_that_is_told_once() -> None:
+def test_role_constraints_are_ignored_with_one_warning() -> None:
     text = """
 services:
   a: {image: x, deploy: {placement: {constraints: [node.role == manager, node.hostname == one]}}}
   b: {image: x, deploy: {placement: {constraints: [node.role!=manager]}}}
 """
-    told = []
-    spec = load(HERE, {}, text=text, warn=told.append)
-    assert [[one.attribute for one in service.constraints] for service in spec.services] == [["node.hostname"], []]
-    assert [(one.line, "node.role" in one.reason) for one in told] == [(3, True)]
+    warnings = []
+    spec = load(HERE, {}, text=text, warn=warnings.append)
+    assert [[constraint.attribute for constraint in service.constraints] for service in spec.services] == [
+        ["node.hostname"],
+        [],
+    ]
+    assert [(warning.line, "node.role" in warning.reason) for warning in warnings] == [(3, True)]

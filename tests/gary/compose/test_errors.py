@@ -1,4 +1,7 @@
-"""Bad Compose files: every error at once, each with its line, its key and a reason; and any bytes whatever."""
+"""Tests of invalid Compose files: all errors are reported at once, each with its line, key and reason.
+
+Property tests check that any input gives either a spec or such errors.
+"""
 
 from __future__ import annotations
 
@@ -27,12 +30,12 @@ def errors_of(text: str | bytes) -> tuple[ComposeError, ...]:
 
 
 def errors_in_service(lines: str) -> list[tuple[int, str, str]]:
-    """Line within ``lines``, key within the service, reason."""
+    """Return each error as its line within ``lines``, its key within the service, and its reason."""
     text = f"services:\n  web:\n    image: nginx\n{indent(dedent(lines), '    ')}\nvolumes: {{data: }}\n"
     return [(error.line - 3, error.key.removeprefix("services.web."), error.reason) for error in errors_of(text)]
 
 
-def test_everything_that_is_wrong_is_told_at_once_in_the_order_of_lines() -> None:
+def test_all_errors_are_reported_at_once_in_line_order() -> None:
     errors = errors_of(
         dedent("""\
             name: (?)
@@ -209,7 +212,7 @@ def test_everything_that_is_wrong_is_told_at_once_in_the_order_of_lines() -> Non
         ("<<: [text]", "<<", "needs a mapping"),
     ],
 )
-def test_a_wrong_value_is_refused_where_it_stands(lines: str, key: str, reason: str) -> None:
+def test_an_invalid_value_is_rejected_at_its_key(lines: str, key: str, reason: str) -> None:
     ((_, found_key, found_reason),) = errors_in_service(lines)
     assert found_key == key
     assert reason in found_reason
@@ -237,13 +240,13 @@ def test_a_wrong_value_is_refused_where_it_stands(lines: str, key: str, reason: 
         ("a: {ipam: {config: [{subnet: 192.0.2.0/24}]}}", "a.ipam.config[0].subnet", "must be within one of"),
     ],
 )
-def test_a_network_that_cannot_be_is_refused_where_it_stands(lines: str, key: str, reason: str) -> None:
+def test_an_invalid_network_is_rejected_at_its_key(lines: str, key: str, reason: str) -> None:
     (error,) = errors_of(f"services: {{web: {{image: x}}}}\nnetworks:\n  {lines}\n")
     assert (error.line, error.key) == (3, f"networks.{key}")
     assert reason in error.reason
 
 
-def test_ranges_addresses_and_sidecars_that_do_not_fit_together_are_refused_where_they_stand() -> None:
+def test_conflicting_subnets_addresses_and_sidecar_ports_are_rejected_at_their_keys() -> None:
     errors = errors_of("""
 services:
   a: {image: x, networks: {front: {ipv4_address: 172.21.0.2}}}
@@ -266,7 +269,7 @@ networks:
     ]
 
 
-def test_a_port_at_which_every_node_answers_belongs_to_one_service() -> None:
+def test_an_ingress_port_belongs_to_one_service() -> None:
     (error,) = errors_of("""
 services:
   api: {image: x, ports: ['80:8080']}
@@ -308,7 +311,7 @@ def test_an_application_has_a_limited_number_of_networks() -> None:
         ("x-gary: {runtime: process}\ncommand: x\nenvironment: {a.b: c}", ["environment"]),
     ],
 )
-def test_what_only_a_container_can_have_is_refused_for_a_process(lines: str, keys: list[str]) -> None:
+def test_container_only_keys_are_rejected_for_a_process(lines: str, keys: list[str]) -> None:
     assert [key for _, key, _ in errors_in_service(lines)] == keys
 
 
@@ -351,7 +354,7 @@ def test_a_process_needs_no_image_and_has_its_own_ports() -> None:
     ],
     ids=lambda value: str(value)[:40],
 )
-def test_what_is_no_compose_file_gets_one_clean_error(text: str | bytes, line: int, reason: str) -> None:
+def test_input_that_is_not_a_compose_file_gives_one_clear_error(text: str | bytes, line: int, reason: str) -> None:
     (error,) = errors_of(text)
     assert reason in error.reason
     assert error.line == line
@@ -364,7 +367,7 @@ def test_an_alias_bomb_is_refused() -> None:
     assert "too large" in error.reason
 
 
-def test_a_bomb_of_merge_keys_is_refused() -> None:
+def test_a_merge_key_bomb_is_refused() -> None:
     lines = ["a0: &a0 {k: v}"]
     lines += [f"a{i}: &a{i} {{<<: [{', '.join([f'*a{i - 1}'] * 10)}]}}" for i in range(1, 12)]
     assert "too large" in errors_of("\n".join(lines))[0].reason
@@ -376,7 +379,7 @@ def test_a_file_that_is_too_large_once_variables_are_replaced_is_refused() -> No
         load(HERE, {"BIG": "x" * 100_000}, text=text)
 
 
-def test_limits_that_only_the_whole_spec_shows_are_told_at_the_service() -> None:
+def test_limits_checked_on_the_finished_spec_are_reported_at_the_service() -> None:
     variables = "".join(f"\n      V{i}: x" for i in range(5000))
     (error,) = errors_of(f"services:\n  web:\n    image: x\n    environment:{variables}")
     assert (error.line, error.key) == (2, "services.web.environment")
@@ -389,14 +392,14 @@ def test_a_missing_file_and_a_directory_are_clean_errors(tmp_path: Path) -> None
             load(path, {})
 
 
-def test_a_name_that_cannot_be_is_refused(tmp_path: Path) -> None:
+def test_an_invalid_application_name_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ComposeErrors, match="--name"):
         load(HERE, {}, text="services: {web: {image: x}}", name="No Name")
     with pytest.raises(ComposeErrors, match="none can be derived"):
         load(tmp_path / "..." / "x.yaml", {}, text="services: {web: {image: x}}")
 
 
-def test_a_bad_dotenv_file_is_told_with_its_own_line(tmp_path: Path) -> None:
+def test_an_error_in_the_dotenv_file_is_reported_with_its_own_line(tmp_path: Path) -> None:
     (tmp_path / ".env").write_text("A=1\nnot a variable\n")
     with pytest.raises(ComposeErrors) as raised:
         load(tmp_path / "app.yaml", {}, text="services: {web: {image: x}}")
@@ -411,7 +414,7 @@ SCOPES = {TOP: "{key}: x\nservices: {{web: {{image: x}}}}", SERVICE: "services:\
     ("scope", "key"),
     [(scope, key) for scope in SCOPES for key, rule in KEYS[scope].items() if isinstance(rule, Rejected)],
 )
-def test_every_refused_key_is_refused_by_name_with_a_way_out(scope: str, key: str) -> None:
+def test_every_rejected_key_is_reported_by_name_with_a_hint(scope: str, key: str) -> None:
     (error,) = errors_of(SCOPES[scope].format(key=key))
     assert error.key.rpartition(".")[2] == key
     assert error.line >= 1
@@ -419,7 +422,7 @@ def test_every_refused_key_is_refused_by_name_with_a_way_out(scope: str, key: st
     assert error.hint
 
 
-def test_each_honoured_key_of_a_service_is_read_and_nothing_else() -> None:
+def test_each_supported_service_key_is_validated() -> None:
     text = "services:\n web:\n  image: x\n  {key}: {{unknown: [x]}}"
     for key, rule in KEYS[SERVICE].items():
         if not isinstance(rule, Rejected) and key not in ("image", "environment", "labels", "develop"):
@@ -430,7 +433,7 @@ def test_the_reference_is_what_the_table_says() -> None:
     assert REFERENCE.read_text() == reference(), "run: python -m gary.compose reference > docs/reference/compose.md"
 
 
-def test_a_spec_needs_neither_yaml_nor_this_package() -> None:
+def test_importing_gary_spec_loads_neither_yaml_nor_the_compose_package() -> None:
     code = "import sys, gary.spec; sys.exit(any(name in sys.modules for name in ('yaml', 'gary.compose', 'pydantic')))"
     assert subprocess.run([sys.executable, "-c", code], check=False, cwd=REFERENCE.parents[2]).returncode == 0
 
@@ -493,5 +496,5 @@ PIECES = st.sampled_from(
 
 
 @given(st.integers(0, len(GOOD)), st.integers(0, 8), PIECES | st.text(max_size=3))
-def test_a_file_with_a_piece_torn_out_or_put_in_gives_a_spec_or_errors(at: int, length: int, piece: str) -> None:
+def test_a_mutated_file_gives_a_spec_or_errors(at: int, length: int, piece: str) -> None:
     spec_or_errors(GOOD[:at] + piece + GOOD[at + length :])

@@ -1,4 +1,4 @@
-"""One mistake is one error: nothing that only follows from it is told."""
+"""Checks that one mistake in a Compose file causes one error, without follow-up errors."""
 
 from __future__ import annotations
 
@@ -61,12 +61,12 @@ def _errors(document: object) -> list[str]:
 
 
 @pytest.mark.parametrize("wrong", ["?!", [["x"]], "${UNSET:?}"])
-def test_one_wrong_value_is_at_most_one_error_wherever_it_stands(wrong: object) -> None:
+def test_one_invalid_value_causes_at_most_one_error_at_any_key(wrong: object) -> None:
     assert not _errors(INTERLOCKED)
     assert [errors for errors in map(_errors, with_each_value_replaced(INTERLOCKED, wrong)) if errors[1:]] == []
 
 
-def test_a_public_subnet_is_not_also_called_missing() -> None:
+def test_a_public_subnet_is_not_also_reported_as_missing() -> None:
     (error,) = errors_of("""
 services: {app: {image: x, networks: {inner: {ipv4_address: 172.40.0.5}}}}
 networks: {inner: {ipam: {config: [{subnet: 172.40.0.0/24}]}}}
@@ -78,7 +78,7 @@ def test_a_range_that_overlaps_another_is_one_error() -> None:
     assert len(errors_of("services: {app: {image: x, ports: ['1-50:1-50', '1-50:101-150']}}")) == 1
 
 
-def test_variables_of_a_broken_env_file_are_not_also_called_missing_nor_quoted(tmp_path: Path) -> None:
+def test_variables_of_a_broken_env_file_are_neither_reported_as_missing_nor_quoted(tmp_path: Path) -> None:
     write(
         tmp_path, {".env": "TAG=x${7hunter2}", "compose.yaml": "services: {app: {image: 'x:${TAG}', user: '${TAG:?}'}}"}
     )

@@ -1,4 +1,4 @@
-"""A health check without a test changes that of the image in part."""
+"""A ``healthcheck`` without ``test`` overrides only the given settings of the image's health check."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ def spec_with(check: str) -> Spec:
     return decode(encode(load(None, {}, text=text.encode(), name="shop")))
 
 
-def test_the_engine_gets_what_was_written_even_if_that_is_the_default() -> None:
+def test_the_engine_gets_an_explicit_value_even_if_it_is_the_default() -> None:
     (service,) = spec_with("{interval: 30s, retries: 5, start_period: 0s}").services
     request = StartRequest("web", "shop", Labels("d", "web/1", "g", "f", "n"), service, "1")
     assert configuration(request, (1, 41))["Healthcheck"] == {"Interval": 30 * 10**9, "Retries": 5}
 
 
-def test_a_written_default_replaces_no_container_of_the_first_format_and_can_be_deployed_in_it() -> None:
-    written, unsaid = spec_with("{interval: 30s, retries: 5}"), spec_with("{retries: 5}")
-    assert fingerprint(written.services[0]) == fingerprint(unsaid.services[0])
-    assert within(written, FIRST) == unsaid
+def test_an_explicit_default_keeps_the_fingerprint_and_can_be_deployed_in_the_first_format() -> None:
+    explicit, omitted = spec_with("{interval: 30s, retries: 5}"), spec_with("{retries: 5}")
+    assert fingerprint(explicit.services[0]) == fingerprint(omitted.services[0])
+    assert within(explicit, FIRST) == omitted

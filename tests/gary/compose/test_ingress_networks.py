@@ -1,4 +1,4 @@
-"""An ingress port leads through a network of the application, so each service that has one is in such a network."""
+"""Ingress traffic uses one of the application's own networks, so each service with an ingress port must have one."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def read(warnings: list[ComposeError], **networks_of: list[str]) -> Spec:
     return load(HERE, {}, text=json.dumps({"services": services, "networks": NETWORKS}), warn=warnings.append)
 
 
-def test_a_service_with_only_shared_networks_gets_an_internal_one_that_no_other_is_in() -> None:
+def test_a_service_with_only_shared_networks_gets_its_own_internal_network() -> None:
     spec = read([], api=["proxy"], web=["proxy"], both=["proxy", "ingress-web"], plain=[])
     assert {service.name: service.networks for service in spec.services} == {
         "api": ("ingress-api", "proxy"),
@@ -35,7 +35,7 @@ def test_services_with_the_longest_names_get_a_network_each() -> None:
     assert len({service.networks for service in spec.services}) == 2
 
 
-def test_an_ingress_port_into_internal_networks_alone_is_warned_of() -> None:
+def test_an_ingress_port_of_a_service_with_only_internal_networks_causes_a_warning() -> None:
     warnings: list[ComposeError] = []
     read(warnings, db=["back"], web=["proxy"], api=["back", "proxy"])
     (warning,) = warnings

@@ -1,4 +1,4 @@
-"""Keys that take more than one value to tell: updates, jobs, devices, volumes, and what services take of each other."""
+"""Tests of the more complex Compose keys: updates, jobs, devices, volumes, and references between services."""
 
 from __future__ import annotations
 
@@ -81,12 +81,12 @@ def test_a_key_becomes_its_field(keys: str, field: str, value: object) -> None:
     assert getattr(spec_of(keys).services[0], field) == value
 
 
-def test_what_has_no_effect_leaves_no_trace() -> None:
+def test_keys_without_effect_do_not_change_the_spec() -> None:
     assert spec_of("deploy: , attach: false, develop: {watch: []}, init: false").services[0] == Service("a", "x")
 
 
 @pytest.mark.parametrize(
-    ("keys", "words"),
+    ("keys", "message"),
     [
         ("hostname: '{{.Colour}}'", "expected one of .Node.Hostname"),
         ("pull_policy: often", "always, never, missing"),
@@ -105,8 +105,8 @@ def test_what_has_no_effect_leaves_no_trace() -> None:
         ("cpu_shares: 2, command: x, x-gary: {runtime: process}", "does not run in a container engine"),
     ],
 )
-def test_what_cannot_be_is_refused_with_its_cause(keys: str, words: str) -> None:
-    with pytest.raises(ComposeErrors, match=words):
+def test_an_invalid_value_is_rejected_with_its_cause(keys: str, message: str) -> None:
+    with pytest.raises(ComposeErrors, match=message):
         spec_of(keys)
 
 
@@ -120,7 +120,7 @@ def test_what_cannot_be_is_refused_with_its_cause(keys: str, words: str) -> None
         ("external: {name: old}", True),
     ],
 )
-def test_only_a_volume_of_a_file_server_binds_to_no_host(volume: str, is_bound: bool) -> None:
+def test_only_a_network_file_system_volume_has_no_home_node(volume: str, is_bound: bool) -> None:
     assert has_home(spec_of("volumes: ['data:/x']", volume=volume).services[0]) is is_bound
 
 
@@ -129,17 +129,17 @@ def test_a_plan_does_not_show_the_options_of_a_volume() -> None:
     assert changes(old, new)[0].detail == "volumes with different options"
 
 
-def test_a_container_of_the_file_stands_for_its_service() -> None:
+def test_a_container_name_in_network_mode_refers_to_its_service() -> None:
     assert spec_of("network_mode: 'container:vpn'", other="container_name: vpn").services[0].network_of == "b"
 
 
-def test_a_service_runs_beside_the_one_whose_volumes_it_takes() -> None:
+def test_a_service_with_volumes_from_runs_on_the_same_host_as_its_source() -> None:
     spec = spec_of("volumes_from: ['b:ro']", other="volumes: ['data:/x'], tmpfs: /run")
     assert spec.services[0].mounts == (Mount(MountType.VOLUME, "data", "/x", read_only=True),)
     assert sharing(spec)["a"] == {"a", "b"}
 
 
-def test_a_template_gives_each_container_a_host_name_and_the_service_none() -> None:
+def test_a_hostname_template_is_expanded_per_container_and_adds_no_alias() -> None:
     service = spec_of("hostname: '{{.Node.Hostname}}-{{ .Service.Name }}-{{.Task.Slot}}'").services[0]
     assert (on_host(service, "app", "1", "0123abcd", "ant").hostname, service.aliases) == ("ant-app_a-1", ())
 

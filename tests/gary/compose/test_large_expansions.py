@@ -81,7 +81,7 @@ def test_a_large_real_application_is_within_the_limits(tmp_path: Path) -> None:
     assert len(load(tmp_path / "compose.yaml", {}).services) == 62
 
 
-def test_reading_stops_in_a_file_that_is_wrong_in_every_line(tmp_path: Path) -> None:
+def test_reading_stops_early_in_a_file_with_an_error_on_every_line(tmp_path: Path) -> None:
     write(tmp_path, {".env": "no variable\n" * 80_000, "compose.yaml": _services("", 1)})
     with pytest.raises(ComposeErrors, match="too many errors: stopped reading after 1000"):
         load(tmp_path / "compose.yaml", {})

@@ -1,4 +1,4 @@
-"""What Compose files mean: each key that is honoured, in each of its syntaxes, and files that mean the same."""
+"""Tests of the spec that each supported Compose key gives in each of its syntaxes, and of equivalent files."""
 
 from __future__ import annotations
 
@@ -287,7 +287,7 @@ PLAIN = Service("web", image="nginx")
         ("x-own: {anything: [goes]}\ndeploy: {x-more: 1}", {}),
     ],
 )  # fmt: skip
-def test_a_key_means_what_compose_says(lines: str, fields: dict[str, Any]) -> None:
+def test_a_key_has_the_meaning_that_compose_defines(lines: str, fields: dict[str, Any]) -> None:
     expected = replace(PLAIN, **fields)
     read = service_of(lines)
     assert replace(read, ports=expected.ports, expose=expected.expose) == expected
@@ -306,7 +306,7 @@ def test_a_key_means_what_compose_says(lines: str, fields: dict[str, Any]) -> No
         "[::1]:5000/x",
     ],
 )
-def test_names_of_images(image: str) -> None:
+def test_valid_image_names_are_accepted(image: str) -> None:
     (service,) = spec_of(f"services: {{web: {{image: '{image}'}}}}").services
     assert service.image == image
 
@@ -323,14 +323,14 @@ def test_variables_come_from_the_environment_first_and_the_dotenv_file_next(tmp_
     assert service.image == "x:from-file"
 
 
-def test_other_files_of_variables_take_the_place_of_dotenv(tmp_path: Path) -> None:
+def test_explicit_env_files_replace_the_dotenv_file(tmp_path: Path) -> None:
     (tmp_path / ".env").write_text("TAG=unused\n")
     (tmp_path / "production").write_text("TAG=2\n")
     (service,) = load(HERE, {}, text="services: {web: {image: 'x:$TAG'}}", env_files=[tmp_path / "production"]).services
     assert service.image == "x:2"
 
 
-def test_files_of_a_services_variables_are_read_beside_the_compose_file(tmp_path: Path) -> None:
+def test_service_env_files_are_read_relative_to_the_compose_file(tmp_path: Path) -> None:
     (tmp_path / "a.env").write_text("A=1\nB=${OUTSIDE}\n")
     (tmp_path / "b.env").write_text("B=2\nC=3\n")
     file = tmp_path / "app.yaml"
@@ -345,7 +345,7 @@ def test_files_of_a_services_variables_are_read_beside_the_compose_file(tmp_path
     assert service.environment == (("A", "1"), ("B", "x"))
 
 
-def test_a_home_is_the_callers() -> None:
+def test_a_tilde_expands_to_the_home_directory_of_the_current_user() -> None:
     (service,) = spec_of("services: {web: {image: x, volumes: ['~/data:/data']}}").services
     assert service.mounts[0].source == str(Path("~/data").expanduser())
 
@@ -354,11 +354,11 @@ def test_a_home_is_the_callers() -> None:
     ("directory", "name"),
     [("/srv/app", "app"), ("/srv/My App.2", "myapp2"), ("/srv/_-x", "x"), ("/srv/...", ""), ("/", "")],
 )
-def test_the_name_of_the_directory_becomes_the_applications(directory: str, name: str) -> None:
+def test_the_directory_name_is_the_default_application_name(directory: str, name: str) -> None:
     assert default_name(Path(directory)) == name
 
 
-def test_names_in_order_of_weight() -> None:
+def test_the_given_name_overrides_the_name_key_which_overrides_the_directory() -> None:
     assert spec_of("services: {web: {image: x}}").name == "app"
     assert spec_of("name: own-${TAG-}x\nservices: {web: {image: x}}".replace("${TAG-}", "")).name == "own-x"
     assert spec_of("name: own\nservices: {web: {image: x}}", name="given").name == "given"
@@ -390,7 +390,7 @@ def test_storage_that_is_the_same_everywhere_binds_no_service_to_a_node() -> Non
     assert web.partition is Partition.HEAL
 
 
-def test_only_networks_that_are_used_and_not_plain_ones_are_in_the_spec() -> None:
+def test_the_spec_has_only_networks_that_are_used_and_have_settings() -> None:
     spec = spec_of(
         """
         services:
@@ -413,8 +413,8 @@ def test_only_networks_that_are_used_and_not_plain_ones_are_in_the_spec() -> Non
     )
 
 
-def test_a_service_names_the_default_network_when_that_is_no_plain_one() -> None:
-    """Else it could run where there is none, and an internal one is there to keep it from the world outside."""
+def test_a_service_lists_the_default_network_if_that_network_has_settings() -> None:
+    """Otherwise the service could run on a host without private networks, where ``internal`` would not isolate it."""
     services = "services: {web: {image: x}, own: {image: x, network_mode: host}}"
     spec = spec_of(f"{services}\nnetworks: {{default: {{internal: true}}}}")
     assert [service.networks for service in spec.services] == [(), ("default",)]
@@ -423,9 +423,11 @@ def test_a_service_names_the_default_network_when_that_is_no_plain_one() -> None
 
 
 @pytest.mark.parametrize(
-    ("asked", "found"), [("", ["db"]), ("debug", ["db", "shell"]), ("x, tools", ["db", "shell", "web"]), ("*", None)]
+    ("profiles", "found"), [("", ["db"]), ("debug", ["db", "shell"]), ("x, tools", ["db", "shell", "web"]), ("*", None)]
 )
-def test_services_with_profiles_are_there_when_one_is_asked_for(asked: str, found: list[str] | None) -> None:
+def test_services_with_profiles_are_included_only_if_a_profile_is_active(
+    profiles: str, found: list[str] | None
+) -> None:
     warnings: list[ComposeError] = []
     text = """
 x-gary: {same_everywhere: [/mnt]}
@@ -435,13 +437,13 @@ services:
   web: {image: x, profiles: [tools], volumes: ["/mnt:/mnt"]}
   own: {profiles: [own], image: x}
 """
-    spec = load(HERE, {"COMPOSE_PROFILES": asked}, text=text, warn=warnings.append)
+    spec = load(HERE, {"COMPOSE_PROFILES": profiles}, text=text, warn=warnings.append)
     names = [service.name for service in spec.services]
     assert names == (found or ["db", "own", "shell", "web"])
     assert {warning.key for warning in warnings} == {f"services.{name}" for name in {"own", "shell", "web"} - {*names}}
 
 
-def test_files_that_mean_the_same_are_the_same() -> None:
+def test_equivalent_files_give_the_same_spec() -> None:
     short = """
         name: app
         services:
@@ -486,7 +488,7 @@ def test_files_that_mean_the_same_are_the_same() -> None:
     assert encode(spec_of(short)) == encode(spec_of(long))
 
 
-def test_merge_keys_yield_to_own_keys_and_earlier_ones_win() -> None:
+def test_explicit_keys_override_merge_keys_and_earlier_merges_win() -> None:
     text = """
         services:
           a: &a {image: one, user: a}

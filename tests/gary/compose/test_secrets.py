@@ -43,24 +43,26 @@ def application(service: str, top: str = "") -> Application:
     return read([Source(Path("/shop/compose.yaml"), text)], {"WORD": "hunter2"}.get)
 
 
-def test_they_mean_what_they_mean_to_compose(tmp_path: Path) -> None:
+def test_secrets_and_configs_are_read_as_compose_reads_them(tmp_path: Path) -> None:
     write(tmp_path, FILES)
     theirs = config(tmp_path, environment={"WORD": "w"})
     ours = read([Source(tmp_path / name) for name in list(FILES)[:2]], {"WORD": "w"}.get)
-    assert {one.target: (one.name, one.uid, one.gid, one.mode) for one in ours.spec.services[0].files} == {
-        posixpath.join(directory, one.get("target", one["source"])): (
-            one["source"],
-            int(one.get("uid", 0)),
-            int(one.get("gid", 0)),
-            int(one.get("mode", "444"), 8),
+    assert {entry.target: (entry.name, entry.uid, entry.gid, entry.mode) for entry in ours.spec.services[0].files} == {
+        posixpath.join(directory, entry.get("target", entry["source"])): (
+            entry["source"],
+            int(entry.get("uid", 0)),
+            int(entry.get("gid", 0)),
+            int(entry.get("mode", "444"), 8),
         )
         for key, directory in (("secrets", "/run/secrets"), ("configs", "/"))
-        for one in theirs["services"]["web"][key]
+        for entry in theirs["services"]["web"][key]
     }
-    assert {key: one.path or one.variable or one.external or one.value for key, one in ours.declarations.items()} == {
-        (kind, name): one.get("file") or one.get("environment") or one.get("content") or one["name"]
+    assert {
+        key: entry.path or entry.variable or entry.external or entry.value for key, entry in ours.declarations.items()
+    } == {
+        (kind, name): entry.get("file") or entry.get("environment") or entry.get("content") or entry["name"]
         for kind in ("secret", "config")
-        for name, one in theirs[f"{kind}s"].items()
+        for name, entry in theirs[f"{kind}s"].items()
     }
 
 
@@ -85,7 +87,7 @@ def test_they_mean_what_they_mean_to_compose(tmp_path: Path) -> None:
         ("", "{content: 'hunter2}", "invalid YAML"),
     ],
 )
-def test_a_mistake_is_told_without_the_value(service: str, declared: str, reason: str) -> None:
+def test_an_error_does_not_reveal_the_secret_value(service: str, declared: str, reason: str) -> None:
     with pytest.raises(ComposeErrors, match=reason) as caught:
         application(service, f"secrets: {{a: {declared}}}")
     assert "hunter" not in str(caught.value)
@@ -99,22 +101,22 @@ def test_a_warning_does_not_quote_the_rest_of_a_password() -> None:
     assert "hunter" not in str(warnings)
 
 
-def test_a_mount_goes_before_a_secret_at_its_target() -> None:
+def test_a_mount_takes_precedence_over_a_secret_with_the_same_target() -> None:
     found = application("secrets: [a], volumes: ['/a:/run/secrets/a']", "secrets: {a: {file: a}}")
     assert not found.spec.services[0].files
 
 
-def test_only_relative_paths_that_are_not_said_to_be_the_hosts_lie_beside() -> None:
-    never_made = "{type: bind, source: f, target: /f, bind: {create_host_path: false}}"
-    volumes = f"volumes: ['.:/a', '../b/:/b', '/shop/c:/c', '~/d:/d', './nfs/e:/e', {never_made}]"
+def test_only_relative_paths_not_marked_as_host_paths_are_uploaded() -> None:
+    never_created = "{type: bind, source: f, target: /f, bind: {create_host_path: false}}"
+    volumes = f"volumes: ['.:/a', '../b/:/b', '/shop/c:/c', '~/d:/d', './nfs/e:/e', {never_created}]"
     (web,) = application(volumes, "x-gary: {same_everywhere: [./nfs]}").spec.services
-    assert [one.beside for one in web.mounts] == [".", "../b", "", "", "", ""]
+    assert [mount.beside for mount in web.mounts] == [".", "../b", "", "", "", ""]
 
 
-def test_the_secrets_of_a_build_are_in_no_argument_and_not_in_the_spec() -> None:
+def test_build_secret_values_appear_neither_in_arguments_nor_in_the_spec() -> None:
     top = "secrets: {a: {file: 'x,y'}, b: {environment: WORD}}"
     found = application("build: {secrets: [a, {source: b, target: token}]}", top)
-    words = command(found.builds[0], "linux/amd64", "x", {}, has_buildx=True)
-    assert words[-3:-1] == ['--secret=id=a,"src=/shop/x,y"', "--secret=id=token,env=GARY_BUILD_SECRET_1"]
+    arguments = command(found.builds[0], "linux/amd64", "x", {}, has_buildx=True)
+    assert arguments[-3:-1] == ['--secret=id=a,"src=/shop/x,y"', "--secret=id=token,env=GARY_BUILD_SECRET_1"]
     assert not found.spec.services[0].files
     assert "hunter" not in repr(found)

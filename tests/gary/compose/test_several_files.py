@@ -1,4 +1,4 @@
-"""Files that are merged, extended and included mean what they mean to Docker Compose, which reads them too."""
+"""Checks that merged, extended and included files mean the same to Gary as to the real Docker Compose."""
 
 from __future__ import annotations
 
@@ -40,23 +40,23 @@ LAYER = st.fixed_dictionaries(
 ).map(lambda keys: "".join(f", {key}: {value}" for key, value in keys.items()))
 
 
-def agree(directory: Path, files: dict[str, str], *named: str) -> None:
+def assert_same_as_compose(directory: Path, files: dict[str, str], *named: str) -> None:
     write(directory, files)
     spec = read([Source(directory / name) for name in named], lambda name: None).spec
     assert ours(spec) == theirs(config(directory, *(f"--file={name}" for name in named)))
 
 
-def test_paths_of_an_override_begin_at_the_first_file(tmp_path: Path) -> None:
+def test_paths_in_an_override_are_relative_to_the_first_file(tmp_path: Path) -> None:
     files = {
         "a.yaml": "name: one\nservices: {web: {image: x, user: $COMPOSE_PROJECT_NAME}, gone: {image: x}}",
         "sub/b.yaml": f"services: {{web: {{{PATHS}}}}}\n---\nname: My.Shop\nservices: {{gone: !reset null}}",
         "vars": "A=top",
         "empty.yaml": "# nothing yet",
     }
-    agree(tmp_path, files, "a.yaml", "sub/b.yaml", "empty.yaml")
+    assert_same_as_compose(tmp_path, files, "a.yaml", "sub/b.yaml", "empty.yaml")
 
 
-def test_what_is_extended_keeps_the_paths_of_its_own_file(tmp_path: Path) -> None:
+def test_paths_in_an_extended_service_are_relative_to_its_own_file(tmp_path: Path) -> None:
     files = {
         "a.yaml": "services: {web: {extends: {file: sub/b.yaml, service: b}, env_file: vars}, two: {extends: web}}",
         "sub/b.yaml": "services: {b: {extends: {file: deep/c.yaml, service: c}, volumes: ['.:/b']}, not: {build: .}}",
@@ -64,10 +64,10 @@ def test_what_is_extended_keeps_the_paths_of_its_own_file(tmp_path: Path) -> Non
         "sub/deep/vars": "A=deep\nB=deep",
         "vars": "A=top",
     }
-    agree(tmp_path, files, "a.yaml")
+    assert_same_as_compose(tmp_path, files, "a.yaml")
 
 
-def test_what_is_included_has_its_own_directory_and_variables(tmp_path: Path) -> None:
+def test_an_included_file_has_its_own_directory_and_variables(tmp_path: Path) -> None:
     files = {
         "a.yaml": "include: [sub/b.yaml, {path: [c.yaml, d.yaml], project_directory: sub, env_file: other}, db.yaml]",
         "over.yaml": "services: {b: {volumes: ['./more:/more']}}",
@@ -80,12 +80,12 @@ def test_what_is_included_has_its_own_directory_and_variables(tmp_path: Path) ->
         "sub/vars": "C=1",
         "other": "B=other",
     }
-    agree(tmp_path, files, "a.yaml", "over.yaml")
+    assert_same_as_compose(tmp_path, files, "a.yaml", "over.yaml")
 
 
 def test_a_default_may_have_braces_and_a_line_two_variables(tmp_path: Path) -> None:
     lines = """A="1" B=2\nC=${A:-{"a":{"b":1}}} z\nD=${A:-{}}\nE=${NONE:-{x}}\nF=${NONE:+{x}}\nG=${A:-{x}\n"""
-    agree(tmp_path, {"a.yaml": f"services: {{web: {{{PATHS}}}}}", "vars": lines}, "a.yaml")
+    assert_same_as_compose(tmp_path, {"a.yaml": f"services: {{web: {{{PATHS}}}}}", "vars": lines}, "a.yaml")
 
 
 @settings(
@@ -100,7 +100,9 @@ def test_any_layers_are_merged_as_compose_merges_them(layers: list[tuple[str, st
         main += f"  s{index}: {{extends: {{file: sub/base.yaml, service: b{index}}}{second}}}\n"
         over += f"  s{index}: {{image: z{third}}}\n"
     with TemporaryDirectory() as directory:
-        agree(Path(directory).resolve(), {"sub/base.yaml": base, "a.yaml": main, "b.yaml": over}, "a.yaml", "b.yaml")
+        assert_same_as_compose(
+            Path(directory).resolve(), {"sub/base.yaml": base, "a.yaml": main, "b.yaml": over}, "a.yaml", "b.yaml"
+        )
 
 
 @given(st.sampled_from([*FORMS, "build", "secrets", "env_file", "extends"]), VALUES, VALUES)
@@ -108,7 +110,7 @@ def test_any_two_values_of_a_key_give_a_spec_or_errors(key: str, first: str, sec
     spec_or_errors("\n---\n".join(f"services:\n web:\n  image: x\n  {key}: {value}" for value in (first, second)))
 
 
-def test_build_secrets_and_configs_are_merged_and_know_their_directory(tmp_path: Path) -> None:
+def test_build_secrets_and_configs_are_merged_and_keep_their_directory(tmp_path: Path) -> None:
     write(tmp_path, {"sub/b.yaml": "services: {web: {build: ./app, secrets: [a, b], configs: [c]}}"})
     over = "build: {target: last}, secrets: [{source: d, target: /run/secrets/a}], configs: [{source: c}]"
     source = Source(None, f"include: [sub/b.yaml]\n---\nservices: {{web: {{{over}}}}}")
@@ -122,15 +124,17 @@ def test_build_secrets_and_configs_are_merged_and_know_their_directory(tmp_path:
     context = at("build", "context")
     assert host_path(text(context), tmp_path, context.place) == str(tmp_path / "sub/app")
     assert text(at("build", "target")) == "last"
-    assert [text(under(one, "source") or one) for one in items(at("secrets"))] == ["d", "b"]
+    assert [text(under(item, "source") or item) for item in items(at("secrets"))] == ["d", "b"]
     assert len(items(at("configs"))) == 1
 
 
-def test_a_reset_that_takes_nothing_away_is_told() -> None:
+def test_a_reset_without_effect_causes_a_warning() -> None:
     warnings: list[ComposeError] = []
     written = "services: {web: {image: x, labels: [a=1]}}\n---\nservices: {web: {labels: {a: !reset null}}}"
     load(HERE, {}, text=written, warn=warnings.append)
-    assert [(one.line, one.reason.partition(":")[0]) for one in warnings] == [(3, "!reset of a has no effect")]
+    assert [(warning.line, warning.reason.partition(":")[0]) for warning in warnings] == [
+        (3, "!reset of a has no effect")
+    ]
 
 
 @pytest.mark.parametrize(
@@ -160,7 +164,7 @@ def test_an_error_names_its_own_file_and_line(tmp_path: Path, main: str, other: 
     assert reason in error.reason
 
 
-def test_includes_that_multiply_come_to_an_end(tmp_path: Path) -> None:
+def test_the_number_of_included_files_is_limited(tmp_path: Path) -> None:
     write(tmp_path, {f"f{i}": f"include: [f{i + 1}, f{i + 1}]" for i in range(12)} | {"f12": ""})
     with pytest.raises(ComposeErrors, match="too many Compose files"):
         load(tmp_path / "f0", {})

@@ -1,4 +1,4 @@
-"""Each spelling under ``deploy`` that Swarm accepts means what its plain form means."""
+"""Checks that each alternative spelling that Swarm accepts under ``deploy`` equals its plain form."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ READ_BY_THE_CLIENT = [
         "resources: {limits: {}, reservations: {}}",
     ),
 ]
-"""``docker stack config`` prints the same for both of a pair."""
+"""Pairs for which ``docker stack config`` prints the same output."""
 
 READ_WHEN_DEPLOYED = [
     *_each("endpoint_mode: %s", "dnsrr", "DNSRR", "DnsRR"),
@@ -71,15 +71,16 @@ READ_WHEN_DEPLOYED = [
     *_each("labels: [%s]", "a=1", "a=1, '${UNSET:-}'"),
     ("mode: global, placement: {max_replicas_per_node: 1}", "mode: global"),
 ]
-"""The client passes these on as they are written, and the conversion to a service or the manager reads them."""
+"""Pairs that the Docker CLI loads unchanged. They are interpreted later, on conversion to a service or by the manager.
+"""
 
 
 def _file(*deploys: str) -> str:
-    return "services:" + "".join(f"\n  s{n}: {{image: x, deploy: {{{one}}}}}" for n, one in enumerate(deploys))
+    return "services:" + "".join(f"\n  s{n}: {{image: x, deploy: {{{deploy}}}}}" for n, deploy in enumerate(deploys))
 
 
 @pytest.mark.parametrize(("spelling", "plain"), READ_BY_THE_CLIENT + READ_WHEN_DEPLOYED)
-def test_a_spelling_of_swarm_means_what_its_plain_form_means(spelling: str, plain: str) -> None:
+def test_a_swarm_spelling_equals_its_plain_form(spelling: str, plain: str) -> None:
     assert load(HERE, {}, text=_file(spelling)) == load(HERE, {}, text=_file(plain))
 
 
@@ -94,14 +95,16 @@ def test_docker_reads_these_spellings_in_the_same_way() -> None:
         services = yaml.safe_load(done.stdout)["services"]
         return [services[f"s{n}"] for n in range(len(deploys))]
 
-    assert printed([one for one, _ in READ_BY_THE_CLIENT]) == printed([plain for _, plain in READ_BY_THE_CLIENT])
-    assert printed([one for one, _ in READ_WHEN_DEPLOYED])
+    assert printed([spelling for spelling, _ in READ_BY_THE_CLIENT]) == printed(
+        [plain for _, plain in READ_BY_THE_CLIENT]
+    )
+    assert printed([spelling for spelling, _ in READ_WHEN_DEPLOYED])
 
 
 @pytest.mark.parametrize(
     "deploy", ["placement: {preferences: [{spread: zone}]}", "mode: global, placement: {max_replicas_per_node: 2}"]
 )
-def test_what_swarm_ignores_gets_a_warning(deploy: str) -> None:
+def test_a_setting_that_swarm_ignores_causes_a_warning(deploy: str) -> None:
     _, (warning,) = with_warnings(_file(deploy))
     assert "is ignored" in warning.reason
 
@@ -120,6 +123,6 @@ def test_a_number_that_swarm_refuses_is_one_error(deploy: str) -> None:
 
 
 @given(st.text("0123456789_+-./eExXpPbo ", max_size=12))
-def test_any_text_is_a_number_or_none(text: str) -> None:
+def test_any_string_parses_to_a_number_or_none(text: str) -> None:
     number = values.number(text)
     assert number is None or number.denominator > 0

@@ -1,4 +1,4 @@
-"""Variables in Compose files and in files of variables, by Compose's rules."""
+"""Tests of variable interpolation in Compose files and env files, which follows Docker Compose's rules."""
 
 from __future__ import annotations
 
@@ -70,25 +70,25 @@ def test_variables_are_replaced_as_compose_does(text: str, value: str) -> None:
         ("${X:-" * 40 + "}" * 40, "deep"),
     ],
 )
-def test_what_is_no_variable_or_missing_is_an_error(text: str, reason: str) -> None:
+def test_invalid_syntax_or_a_missing_required_variable_is_an_error(text: str, reason: str) -> None:
     with pytest.raises(InterpolationError) as raised:
         replaced(text)
     assert reason in raised.value.reason
 
 
-def test_an_unset_variable_is_told() -> None:
-    told: list[str] = []
-    interpolate("$NOT ${THERE} ${BUT-d} $A", SET.get, told.append)
-    assert told == ["NOT", "THERE"]
+def test_an_unset_variable_is_reported() -> None:
+    reported: list[str] = []
+    interpolate("$NOT ${THERE} ${BUT-d} $A", SET.get, reported.append)
+    assert reported == ["NOT", "THERE"]
 
 
-def test_replacing_cannot_grow_without_bounds() -> None:
+def test_the_length_of_an_interpolated_string_is_limited() -> None:
     with pytest.raises(InterpolationError, match="longer"):
         interpolate("$A" * 20, {"A": "x" * 10_000}.get, lambda name: None)
 
 
 @given(st.text(alphabet="${}:-?+AB_ 1", max_size=40))
-def test_any_text_is_replaced_or_an_error(text: str) -> None:
+def test_any_string_is_interpolated_or_an_error(text: str) -> None:
     try:
         replaced(text)
     except InterpolationError as error:
@@ -133,7 +133,7 @@ def variables(text: str) -> dict[str, str]:
         ('X=say "hi"', {"X": 'say "hi"'}),
     ],
 )
-def test_a_file_of_variables_is_read_by_composes_rules(text: str, found: dict[str, str]) -> None:
+def test_an_env_file_is_parsed_by_the_compose_rules(text: str, found: dict[str, str]) -> None:
     assert variables(text) == found
 
 
@@ -147,7 +147,7 @@ def test_a_file_of_variables_is_read_by_composes_rules(text: str, found: dict[st
         ("X='two\nlines'\nY=${", 3, 'has no closing "}"'),
     ],
 )
-def test_a_bad_line_is_told_with_its_number(text: str, line: int, reason: str) -> None:
+def test_an_invalid_line_is_reported_with_its_number(text: str, line: int, reason: str) -> None:
     problems = Problems()
     parse_dotenv(text, ".env", NOTHING.get, problems)
     (error,) = problems.errors
@@ -155,13 +155,13 @@ def test_a_bad_line_is_told_with_its_number(text: str, line: int, reason: str) -
     assert reason in error.reason
 
 
-def test_good_lines_count_beside_bad_ones_and_all_bad_ones_are_told() -> None:
+def test_valid_lines_are_read_and_all_invalid_lines_are_reported() -> None:
     problems = Problems()
     assert parse_dotenv("bad line\nX=1\nworse line\nY=2", ".env", NOTHING.get, problems) == {"X": "1", "Y": "2"}
     assert [error.line for error in problems.errors] == [1, 3]
 
 
-def test_a_file_that_cannot_be_read_blames_who_asked(tmp_path: Path) -> None:
+def test_an_unreadable_env_file_is_reported_at_the_key_that_refers_to_it(tmp_path: Path) -> None:
     for content, reason in ((None, "cannot be read"), (b"\xff", "not UTF-8"), (b"#" * (1 << 21), "larger")):
         path = tmp_path / "variables"
         if content is not None:
@@ -174,7 +174,7 @@ def test_a_file_that_cannot_be_read_blames_who_asked(tmp_path: Path) -> None:
 
 
 @given(st.text(alphabet="AX='\"#$\\\n {}:", max_size=60))
-def test_any_text_gives_variables_or_errors(text: str) -> None:
+def test_any_string_gives_variables_or_errors(text: str) -> None:
     problems = Problems()
     parse_dotenv(text, ".env", NOTHING.get, problems)
     assert all(1 <= error.line <= text.count("\n") + 1 for error in problems.errors)

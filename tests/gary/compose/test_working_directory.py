@@ -18,7 +18,7 @@ def mounted(directory: Path, volume: str, environment: dict[str, str]) -> Mount:
 
 @pytest.mark.parametrize("variable", ["$PWD", "${PWD}", "${PWD:-.}", "${PWD?}"])
 @pytest.mark.parametrize("volume", ["@/a.conf:/a:ro", "@/data:/a", "@:/a", "{type: bind, source: '@/a', target: /a}"])
-def test_a_path_from_pwd_beside_the_file_is_as_a_relative_one(tmp_path: Path, variable: str, volume: str) -> None:
+def test_a_pwd_path_in_the_project_directory_is_treated_as_relative(tmp_path: Path, variable: str, volume: str) -> None:
     relative = mounted(tmp_path, volume.replace("@", "."), {})
     assert mounted(tmp_path, volume.replace("@", variable), {"PWD": str(tmp_path)}) == relative
 
@@ -26,6 +26,6 @@ def test_a_path_from_pwd_beside_the_file_is_as_a_relative_one(tmp_path: Path, va
 @pytest.mark.parametrize(
     ("source", "pwd"), [("$PWD/a", ""), ("$PWD/a", "@-other"), ("$PWD/../a", "@"), ("$PWD_2/a", "@"), ("@/a", "@")]
 )
-def test_other_absolute_paths_stay_those_of_the_host(tmp_path: Path, source: str, pwd: str) -> None:
+def test_other_absolute_paths_remain_host_paths(tmp_path: Path, source: str, pwd: str) -> None:
     environment = {"PWD": pwd.replace("@", str(tmp_path)), "PWD_2": str(tmp_path)}
     assert not mounted(tmp_path, source.replace("@", str(tmp_path)) + ":/a:ro", environment).beside

@@ -1,4 +1,4 @@
-"""The daemon's answers about content, with couriers that are processes, and the tunnel to them."""
+"""Tests of how the daemon stores and transfers images and blobs, with real transfer workers and the upload tunnel."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ async def ticket_of(content: HostContent, *, to_upload: bool = False) -> Ticket:
     return ticket
 
 
-def engine_with_all() -> Any:
+def engine_with_all_images() -> Any:
     return AsyncMock(ImageRuntime, engine_url="", has_image=AsyncMock(return_value=True))
 
 
@@ -69,14 +69,14 @@ def children() -> set[int]:
     return {int(pid) for pid in Path("/proc/thread-self/children").read_text().split()}
 
 
-async def test_a_blob_is_uploaded_through_an_agent_fetched_and_kept_until_nobody_needs_it(
+async def test_a_blob_is_uploaded_through_an_agent_fetched_and_kept_until_it_is_unused(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with node(tmp_path / "1") as first, node(tmp_path / "2") as second, api() as path:
         ticket = await ticket_of(first, to_upload=True)
         sock = await asyncio.to_thread(open_tunnel, path, "member", ticket)
         await asyncio.to_thread(upload, sock, ticket, BLOB, io.BytesIO(DATA), Mock())
-        await first.answer(Keep({APP: ()}))  # The deploy that names it is yet to come.
+        await first.answer(Keep({APP: ()}))  # The deploy that refers to the blob has not arrived yet.
         assert await second.answer(Fetch(APP, BLOB, (Source("first", "127.0.0.1", await ticket_of(first)),))) is None
         assert second.counters["received_bytes"] == len(DATA)
         assert await second.answer(Find(OTHER, BLOB)) == Presence()
@@ -107,27 +107,27 @@ async def test_a_tunnel_leads_to_couriers_of_live_nodes_alone() -> None:
                     await asyncio.to_thread(open_tunnel, path, name, Ticket(port, "", ""))
 
 
-async def test_a_courier_that_dies_fails_its_fetch_and_the_next_goes_on_and_ends_when_idle(tmp_path: Path) -> None:
+async def test_a_killed_worker_fails_its_fetch_and_the_next_worker_resumes_and_exits_when_idle(tmp_path: Path) -> None:
     first, before = Host(tmp_path / "1"), children()
-    question = Fetch(APP, BLOB, (first.source(BLOB),))
+    request = Fetch(APP, BLOB, (first.source(BLOB),))
     async with node(tmp_path / "2") as second, asyncio.timeout(120):
         with first.halfway(DATA):
-            fetch = asyncio.create_task(second.answer(question))
+            fetch = asyncio.create_task(second.answer(request))
             while await second.answer(Find(APP, BLOB)) != Presence(stored_bytes=len(DATA) // 2):
                 await asyncio.wait({fetch}, timeout=0.01)
             (worker,) = children() - before
             os.kill(worker, signal.SIGKILL)
             assert isinstance(await fetch, IoFailure)
         first.holding(DATA)
-        assert await second.answer(question) is None
+        assert await second.answer(request) is None
         assert first.counters["sent_bytes"] == len(DATA)
         await asyncio.to_thread(until, lambda: not second.gauges()["couriers"])
     first.server.keep(())
     assert children() <= before
 
 
-async def test_where_nothing_was_brought_nothing_is_written_started_or_removed(tmp_path: Path) -> None:
-    engine = engine_with_all()
+async def test_a_node_without_transfers_writes_starts_and_removes_nothing(tmp_path: Path) -> None:
+    engine = engine_with_all_images()
     async with node(tmp_path / "1", engine) as content:
         assert await content.answer(Find(APP, Built(b"").image)) == Presence(is_loaded=True)
         await content.answer(Keep({}))
@@ -136,8 +136,8 @@ async def test_where_nothing_was_brought_nothing_is_written_started_or_removed(t
     engine.keep_images.assert_not_called()
 
 
-async def test_the_engine_loses_no_image_while_a_need_is_unknown_or_a_deploy_is_to_name_it(tmp_path: Path) -> None:
-    engine, image = engine_with_all(), Built(b"").image
+async def test_no_image_is_removed_while_needs_are_unknown_or_its_deploy_is_pending(tmp_path: Path) -> None:
+    engine, image = engine_with_all_images(), Built(b"").image
     async with node(tmp_path, engine) as content:
         await content.answer(Pull(APP, image))
         await content.answer(Keep({APP: (), OTHER: None}))
@@ -158,10 +158,10 @@ async def test_the_engine_loses_no_image_while_a_need_is_unknown_or_a_deploy_is_
         (Origin.LOCAL, 2**40, False, True),
     ],
 )
-async def test_the_store_lets_go_of_a_loaded_image_if_that_is_public_or_room_is_short(
+async def test_the_store_drops_a_loaded_image_if_it_is_public_or_disk_space_is_low(
     tmp_path: Path, origin: Origin, free_mb: int, is_loaded: bool, stays: bool
 ) -> None:
-    built, engine = Built(b"", origin=origin), engine_with_all()
+    built, engine = Built(b"", origin=origin), engine_with_all_images()
     engine.has_image.return_value = is_loaded
     host = Host(tmp_path / "content").holding(*built.blobs.values())
     async with node(tmp_path, engine, disk_free_mb=free_mb) as content:
@@ -170,7 +170,7 @@ async def test_the_store_lets_go_of_a_loaded_image_if_that_is_public_or_room_is_
     assert len(host.files()) == (2 if stays else 0)
 
 
-async def test_a_port_that_is_taken_is_an_error_only_if_it_was_asked_for(tmp_path: Path) -> None:
+async def test_a_port_in_use_is_an_error_only_if_it_was_configured(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as neighbour:
         port = neighbour.getsockname()[1]
         async with node(tmp_path, content_port=port) as content:
@@ -182,5 +182,5 @@ async def test_a_port_that_is_taken_is_an_error_only_if_it_was_asked_for(tmp_pat
 @pytest.mark.parametrize(
     ("bind", "ports"), [("0.0.0.0:7946", (7948, 0)), ("127.0.0.1:7946", (0,)), ("[::]:65534", (0,))]
 )
-def test_the_port_follows_those_of_gossip_but_not_on_loopback(bind: str, ports: tuple[int, ...]) -> None:
+def test_the_content_port_follows_the_gossip_ports_except_on_loopback(bind: str, ports: tuple[int, ...]) -> None:
     assert content_ports(AgentConfig(Path(), bind=bind)) == ports

@@ -1,4 +1,4 @@
-"""The daemon: what it makes of its settings, and an agent in it that has an error of ours."""
+"""Tests of how the daemon applies its settings, and of how it survives an internal error in the agent."""
 
 from __future__ import annotations
 
@@ -47,28 +47,28 @@ async def answer(started: Daemon, operation: str, arguments: dict[str, object]) 
         return await anext(answers)
 
 
-async def slot_after(started: Daemon, service: Service, is_there: Callable[[Any], bool]) -> Any:
-    """Deploy ``service``, and wait until its only slot is as it should be."""
+async def slot_after(started: Daemon, service: Service, is_expected: Callable[[Any], bool]) -> Any:
+    """Deploy ``service``, wait until its only slot satisfies ``is_expected``, and return that slot."""
     await answer(started, "deploy", {"spec": to_json(Spec("shop", (service,)))})
     async with asyncio.timeout(60):
-        while not is_there(slot := (await answer(started, "status", {"app": "shop"}))["slots"][0]):  # noqa: ASYNC110 - as a client asks
+        while not is_expected(slot := (await answer(started, "status", {"app": "shop"}))["slots"][0]):  # noqa: ASYNC110 - polls like a client
             await asyncio.sleep(0.05)
     return slot
 
 
-def program(*words: str, **more: Any) -> Service:
-    command = (sys.executable, "-c", *words)
+def program(*arguments: str, **more: Any) -> Service:
+    command = (sys.executable, "-c", *arguments)
     return Service("web", runtime=RuntimeName.PROCESS, command=command, stop_grace_period_s=0.0, **more)
 
 
-async def test_constraints_know_a_node_by_the_name_that_its_operator_gave_it() -> None:
+async def test_constraints_match_a_node_by_its_configured_name() -> None:
     async with daemon(name="node-2") as started:
         service = program("import signal; signal.pause()", constraints=(Constraint("node.hostname", True, "node-2"),))
         slot = await slot_after(started, service, lambda slot: slot["state"] == "healthy")
         assert slot["node_name"] == "node-2"
 
 
-async def test_who_asks_for_an_engine_that_is_not_there_hears_of_it() -> None:
+async def test_an_unreachable_engine_is_reported_as_an_event() -> None:
     async with daemon(runtimes=("docker",), docker_host="unix:///nowhere") as started, asyncio.timeout(10):
         async with aclosing(started.stream("events", {"follow": True})) as events:
             event = await anext(events)
@@ -76,7 +76,7 @@ async def test_who_asks_for_an_engine_that_is_not_there_hears_of_it() -> None:
         assert "cannot reach the docker runtime" in str(event["message"])
 
 
-async def test_the_network_of_the_settings_is_used_with_their_range_and_its_counts_are_metrics(
+async def test_the_configured_network_and_range_are_used_and_dns_counters_become_metrics(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     network = MemoryNetwork(b"", MemoryWire())
@@ -91,22 +91,22 @@ async def test_the_network_of_the_settings_is_used_with_their_range_and_its_coun
 LISTENER = "import signal, socket, sys; it = socket.create_server(('127.0.0.1', int(sys.argv[1]))); signal.pause()"
 
 
-async def test_a_process_is_updated_to_a_port_that_it_has_itself_and_not_to_that_of_a_stranger() -> None:
+async def test_a_process_can_be_updated_to_a_port_it_holds_but_not_to_one_that_another_program_holds() -> None:
     async with daemon() as started:
-        mine, strangers = free_ports(2)
+        own_port, foreign_port = free_ports(2)
 
         def web(*ports: int) -> Service:
-            return program(LISTENER, str(mine), ports=tuple(Port(port, host=port) for port in ports))
+            return program(LISTENER, str(own_port), ports=tuple(Port(port, host=port) for port in ports))
 
-        with socket.create_server(("127.0.0.1", strangers)):
+        with socket.create_server(("127.0.0.1", foreign_port)):
             first = await slot_after(started, web(), lambda slot: slot["state"] == "healthy")
-            kept = await slot_after(started, web(mine, strangers), lambda slot: slot["reason"])
+            kept = await slot_after(started, web(own_port, foreign_port), lambda slot: slot["reason"])
             assert kept["container"] == first["container"]
-            assert kept["reason"] == f"it runs on, not updated: host port {strangers}/tcp is taken"
-            await slot_after(started, web(mine), lambda slot: slot["current"] and slot["state"] == "healthy")
+            assert kept["reason"] == f"it runs on, not updated: host port {foreign_port}/tcp is taken"
+            await slot_after(started, web(own_port), lambda slot: slot["current"] and slot["state"] == "healthy")
 
 
-async def test_an_error_in_what_follows_from_one_write_does_not_end_all_writing(
+async def test_an_exception_after_one_write_does_not_stop_later_writes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     failed, persisted = asyncio.Event(), Agent.persisted
@@ -115,7 +115,7 @@ async def test_an_error_in_what_follows_from_one_write_does_not_end_all_writing(
         if failed.is_set():
             return persisted(agent, token, now)
         failed.set()
-        raise RuntimeError("an error of ours")
+        raise RuntimeError("an internal error")
 
     async with daemon() as started, asyncio.timeout(10), asyncio.TaskGroup() as group:
         monkeypatch.setattr(Agent, "persisted", fail_once)

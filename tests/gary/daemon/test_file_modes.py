@@ -1,4 +1,4 @@
-"""Mounted files get their modes and owners back, in place, after somebody has changed them."""
+"""The modes and owners of mounted files are restored in place after they were changed on the host."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SERVICE = Service(
     files=(File(FileKind.CONFIG, "motd", "/motd", payload=Payload.of(b"hello")), SECRET),
     mounts=(Mount(MountType.BIND, "/project/site", "/site", read_only=True, beside="site", payload=TREE),),
 )
-LAY_DOWN = PrepareMounts("shop", "f1", "docker", SERVICE)
+PREPARE_MOUNTS = PrepareMounts("shop", "f1", "docker", SERVICE)
 
 
 @contextlib.asynccontextmanager
@@ -37,11 +37,11 @@ async def agent(state_dir: Path) -> AsyncIterator[Files]:
         yield files
 
 
-def rights(files: Files) -> dict[Path, tuple[int, ...]]:
+def permissions(files: Files) -> dict[Path, tuple[int, ...]]:
     found = {
         path: path.lstat() for root in files.places.in_use() for path in root.rglob("*") if not path.match("*.uses")
     }
-    return {path: (one.st_ino, one.st_mode, one.st_uid, one.st_gid) for path, one in found.items()}
+    return {path: (status.st_ino, status.st_mode, status.st_uid, status.st_gid) for path, status in found.items()}
 
 
 def damage(files: Files) -> None:
@@ -51,30 +51,30 @@ def damage(files: Files) -> None:
         subprocess.run(["chown", "-hR", "4321:4321", *inner], check=True)
 
 
-def test_they_are_restored_before_a_start_after_a_restart_and_while_containers_run(
+def test_permissions_are_restored_before_a_start_after_a_restart_and_while_containers_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(file_modes, "SETTLE_S", 0.01)
 
-    async def play() -> None:
+    async def run() -> None:
         async with agent(tmp_path) as files:
-            mounts = await files.answer(LAY_DOWN)
-            right = rights(files)
+            mounts = await files.answer(PREPARE_MOUNTS)
+            original = permissions(files)
             damage(files)
-            assert rights(files) != right
-            assert await files.answer(LAY_DOWN) == mounts
-            assert rights(files) == right
+            assert permissions(files) != original
+            assert await files.answer(PREPARE_MOUNTS) == mounts
+            assert permissions(files) == original
         damage(files)
         async with agent(tmp_path) as files:
             assert await files.answer(GuardFiles("shop", "f1", SERVICE)) is None
-            assert rights(files) == right
+            assert permissions(files) == original
             damage(files)
             async with asyncio.timeout(30):
-                while rights(files) != right:  # noqa: ASYNC110 - nothing tells when a repair has ended
+                while permissions(files) != original:  # noqa: ASYNC110 - no event signals the end of a repair
                     await asyncio.sleep(0.01)
 
     try:
-        asyncio.run(play())
+        asyncio.run(run())
     finally:
         for root in Files(AgentConfig(tmp_path), {}, Policy()).places.in_use():
             remove(root)

@@ -1,4 +1,4 @@
-"""What an agent lays down whose engine does not see its files."""
+"""Tests of preparing mounts when the container engine cannot see the agent's file system."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from gary.runtime.memory import MemoryRuntime
 from gary.spec import File, FileKind, Mount, MountType, Payload, Service
 
 
-class Elsewhere(MemoryRuntime):
+class RemoteRuntime(MemoryRuntime):
     async def sees(self, path: str) -> bool:
         return False
 
 
-def test_an_engine_elsewhere_gets_its_own_paths_and_no_secrets(tmp_path: Path) -> None:
+def test_a_remote_engine_gets_plain_host_paths_and_no_secrets(tmp_path: Path) -> None:
     source = str(tmp_path / "data")
 
     def answer(service: Service) -> object:
-        files = Files(AgentConfig(tmp_path), {"docker": Elsewhere()}, Policy())
+        files = Files(AgentConfig(tmp_path), {"docker": RemoteRuntime()}, Policy())
         return asyncio.run(files.answer(PrepareMounts("shop", "f1", "docker", service, frozenset({source}))))
 
     plain = (Mount(MountType.BIND, source, "/a"), Mount(MountType.BIND, source, "/b", read_only=True))
-    along = tuple(replace(mount, beside="data", payload=Payload.of(b"")) for mount in plain)
-    assert answer(Service("web", mounts=along)) == plain
+    uploaded = tuple(replace(mount, beside="data", payload=Payload.of(b"")) for mount in plain)
+    assert answer(Service("web", mounts=uploaded)) == plain
     assert answer(Service("web", files=(File(FileKind.SECRET, "key", "/key"),))) == IoFailure(NO_FILES)

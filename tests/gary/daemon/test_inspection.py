@@ -1,4 +1,4 @@
-"""What the real kernel says of addresses, on loopback."""
+"""Tests of the reachability check of ``gary doctor`` against the real kernel, on loopback."""
 
 import socket
 
@@ -6,8 +6,8 @@ from gary.daemon.host_diagnostics import dial
 from gossip.transport import REFUSED
 
 
-async def test_a_host_that_is_up_refuses_in_the_words_by_which_it_is_known() -> None:
-    with socket.socket() as taken:  # Bound, and not listening: nobody else gets the port.
+async def test_a_closed_port_is_reported_as_connection_refused() -> None:
+    with socket.socket() as taken:  # Bound but not listening, which reserves the port.
         taken.bind(("127.0.0.1", 0))
         port = taken.getsockname()[1]
         assert await dial(f"127.0.0.1:{port}", 1) == [f"127.0.0.1:{port}: {REFUSED}"]

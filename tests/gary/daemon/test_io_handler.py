@@ -1,4 +1,4 @@
-"""What the daemon makes of the network that the core wants."""
+"""Tests of how the daemon applies the network configuration that the core requests."""
 
 from __future__ import annotations
 
@@ -19,17 +19,19 @@ def peer(endpoint: str) -> Peer:
     return Peer(bytes(32), endpoint, (part(SHOP, 2),))
 
 
-async def test_a_peer_is_found_by_its_host_name_and_a_bad_one_keeps_no_engine_from_tidying(tmp_path: Path) -> None:
-    made, engine, ours = MemoryNetwork(b"", MemoryWire()), Mock(DockerRuntime), network(SHOP, 1)
-    world = IoHandler(tmp_path, Mock(), Mock(), Mock(), {"docker": engine}, made)
-    answer = await world.answer(ApplyNetwork(Wanted((ours,), (peer("localhost:51820"), peer("nonsense")))))
+async def test_a_peer_is_resolved_by_host_name_and_an_invalid_peer_does_not_block_network_cleanup(
+    tmp_path: Path,
+) -> None:
+    backend, engine, ours = MemoryNetwork(b"", MemoryWire()), Mock(DockerRuntime), network(SHOP, 1)
+    handler = IoHandler(tmp_path, Mock(), Mock(), Mock(), {"docker": engine}, backend)
+    answer = await handler.answer(ApplyNetwork(Wanted((ours,), (peer("localhost:51820"), peer("nonsense")))))
     assert isinstance(answer, IoFailure)
     assert "ignoring the invalid peer at 'nonsense'" in answer.reason
-    assert made.applied.peers == (peer("127.0.0.1:51820"),)
+    assert backend.applied.peers == (peer("127.0.0.1:51820"),)
     engine.keep_networks.assert_awaited_once_with([ours.id])
 
 
-async def test_a_peer_keeps_its_address_while_name_servers_fail_or_are_silent() -> None:
+async def test_a_peer_keeps_its_address_while_dns_fails_or_does_not_respond() -> None:
     answers: asyncio.Queue[str] = asyncio.Queue()
     endpoints, peers = Endpoints(lambda endpoint: answers.get()), [peer("far:1")]
     for answer, expected in (("192.0.2.1:1", 1), ("far:1", 1), ("", 1), ("192.0.2.2:1", 2)):

@@ -1,6 +1,6 @@
-"""The process that becomes an agent: what it leaves out, and that nothing is missed.
+"""Tests of the agent's entry point, which skips some imports: the agent must still work, and report startup errors.
 
-Each test has a process of its own, because what a process has imported stays in it.
+Each test uses its own process, because imports cannot be undone.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from gary.config import AgentConfig, encode
 REPOSITORY = Path(__file__).parents[3]
 
 
-def _in_an_agent_s_process(code: str, **variables: str) -> str:
-    """What ``code`` prints in a process that has been loaded."""
+def _run_in_agent_process(code: str, **variables: str) -> str:
+    """Run ``code`` in a new process after ``launch.load()``, and return its output."""
     loading = "import sys; from gary.daemon import launch; launch.load(); "
-    ended = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-W", "error", "-c", loading + code],
         env=os.environ | variables,
         cwd=REPOSITORY,
@@ -31,8 +31,8 @@ def _in_an_agent_s_process(code: str, **variables: str) -> str:
         timeout=60,
         check=False,
     )
-    assert ended.returncode == 0, ended.stderr
-    return ended.stdout.strip()
+    assert result.returncode == 0, result.stderr
+    return result.stdout.strip()
 
 
 def test_metrics_can_be_scraped_from_a_loaded_agent() -> None:
@@ -41,17 +41,17 @@ def test_metrics_can_be_scraped_from_a_loaded_agent() -> None:
         "metrics.add_counters('api', lambda: {'requests': 3}); "
         "print([line for line in metrics.render().decode().splitlines() if line.startswith('gary_')])"
     )
-    assert _in_an_agent_s_process(code) == "['gary_api_requests_total 3.0']"
+    assert _run_in_agent_process(code) == "['gary_api_requests_total 3.0']"
 
 
 @pytest.mark.parametrize("given", [{}, {"FROZENLIST_NO_EXTENSIONS": ""}])
-def test_what_an_agent_starts_inherits_the_environment_as_it_was(given: dict[str, str]) -> None:
+def test_child_processes_of_the_agent_inherit_the_original_environment(given: dict[str, str]) -> None:
     code = "import os; print(os.environ.get('FROZENLIST_NO_EXTENSIONS', 'unset'))"
-    assert _in_an_agent_s_process(code, **given) == (given.get("FROZENLIST_NO_EXTENSIONS", "unset"))
+    assert _run_in_agent_process(code, **given) == (given.get("FROZENLIST_NO_EXTENSIONS", "unset"))
 
 
-def test_a_configuration_that_is_none_ends_it_with_a_hint() -> None:
-    ended = subprocess.run(
+def test_an_invalid_configuration_argument_exits_with_a_hint() -> None:
+    result = subprocess.run(
         [sys.executable, "-m", "gary.daemon.launch", "nonsense"],
         cwd=REPOSITORY,
         capture_output=True,
@@ -59,14 +59,14 @@ def test_a_configuration_that_is_none_ends_it_with_a_hint() -> None:
         timeout=60,
         check=False,
     )
-    assert ended.returncode == 2
-    assert "start the agent with 'gary agent'" in ended.stderr
+    assert result.returncode == 2
+    assert "start the agent with 'gary agent'" in result.stderr
 
 
 @pytest.mark.parametrize("setting", [{"runtimes": ("nomad",)}, {"transport": "pigeons"}])
-def test_an_agent_that_lacks_what_it_was_told_to_use_says_so(tmp_path: Path, setting: dict[str, Any]) -> None:
+def test_an_agent_reports_a_runtime_or_transport_that_is_not_installed(tmp_path: Path, setting: dict[str, Any]) -> None:
     config = AgentConfig(tmp_path, **setting)
-    ended = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "gary.daemon.launch", encode(config)],
         cwd=REPOSITORY,
         capture_output=True,
@@ -74,5 +74,5 @@ def test_an_agent_that_lacks_what_it_was_told_to_use_says_so(tmp_path: Path, set
         timeout=60,
         check=False,
     )
-    assert ended.returncode == 1
-    assert re.fullmatch("error: .*installed.*\n", ended.stderr)
+    assert result.returncode == 1
+    assert re.fullmatch("error: .*installed.*\n", result.stderr)

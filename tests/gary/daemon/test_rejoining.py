@@ -1,4 +1,4 @@
-"""Real agents that come back with a slow clock or at new addresses: only real certificates have dates."""
+"""Tests of real agents that restart with a slow clock or new addresses. Only real certificates have validity dates."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.long
 
 
 class AgentWithClock(RealAgent):
-    """Its wall clock can be set while it runs."""
+    """An agent whose wall clock can be changed while it runs."""
 
     def set_clock(self, ahead_days: int) -> None:
         draft = self.directory / "clock.new"
@@ -35,7 +35,7 @@ class AgentWithClock(RealAgent):
 
 @pytest.fixture
 def directory() -> Iterator[Path]:
-    """Short enough for the paths of sockets."""
+    """A temporary directory whose path is short enough for Unix sockets."""
     with tempfile.TemporaryDirectory(prefix="g-") as name:
         yield Path(name)
 
@@ -49,11 +49,11 @@ def join(one: RealAgent, other: RealAgent) -> None:
     other.client.call("join", token=one.client.call("invite")["token"])
 
 
-def has_company(agent: RealAgent) -> bool:
+def sees_its_peer(agent: RealAgent) -> bool:
     return bool(finding(agent, "members")["what"] == "the other node is alive")
 
 
-def test_an_agent_with_a_slow_clock_names_it_and_rejoins_once_it_is_set(directory: Path) -> None:
+def test_an_agent_with_a_slow_clock_reports_it_and_rejoins_once_the_clock_is_set(directory: Path) -> None:
     require_other_clocks()
     with RealAgent(directory / "one") as one:
         with RealAgent(directory / "two") as two:
@@ -61,11 +61,14 @@ def test_an_agent_with_a_slow_clock_names_it_and_rejoins_once_it_is_set(director
         slow = AgentWithClock(two.directory)
         slow.set_clock(-731)
         with slow:
-            slow.until(lambda: "clock is at least 731 days behind" in slow.log.read_text(), "the log names no clock")
+            slow.until(
+                lambda: "clock is at least 731 days behind" in slow.log.read_text(),
+                "the log does not mention the clock",
+            )
             assert "2 years behind" in finding(slow, "clock")["what"]
             assert "CA was rotated" not in slow.log.read_text()
             slow.set_clock(0)
-            slow.until(lambda: has_company(slow), "it does not rejoin")
+            slow.until(lambda: sees_its_peer(slow), "the agent did not rejoin")
 
 
 def test_agents_that_all_have_new_addresses_join_again_without_a_token(directory: Path) -> None:
@@ -77,4 +80,4 @@ def test_agents_that_all_have_new_addresses_join_again_without_a_token(directory
     with one, two:
         assert f"last seen at {former}" in finding(two, "members")["what"]
         assert two.gary("join", one.address).returncode == 0
-        two.until(lambda: has_company(one) and has_company(two), "they stay apart")
+        two.until(lambda: sees_its_peer(one) and sees_its_peer(two), "the agents did not rejoin")

@@ -1,4 +1,4 @@
-"""Real agents, and a log that is several times what one of them holds for a reader."""
+"""Tests real agents with a log that is several times larger than an agent's buffer for one reader."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.long
 
 LINES = 9000
 PAUSE_S = 3.0
-"""Enough for a keeper that does not wait to send most of them."""
+"""Long enough for the sending node to send most of the lines if it ignored backpressure."""
 APPLICATION = f"""
 name: shop
 x-gary: {{resilience: 1}}
@@ -23,21 +23,21 @@ services:
     x-gary: {{runtime: process}}
     command: sh -c 'seq -f %0999.0f {LINES}; exec sleep 1000'
     deploy:
-      placement: {{constraints: [node.hostname == keeper]}}
+      placement: {{constraints: [node.hostname == runner]}}
 """
 
 
-def test_a_reader_at_another_node_may_pause_and_loses_nothing(tmp_path: Path) -> None:
-    with RealAgent(tmp_path / "keeper") as keeper, RealAgent(tmp_path / "other") as other:
+def test_a_reader_on_another_node_can_pause_without_losing_lines(tmp_path: Path) -> None:
+    with RealAgent(tmp_path / "runner") as runner, RealAgent(tmp_path / "other") as other:
         try:
-            other.client.call("join", token=keeper.client.call("invite")["token"])
-            assert keeper.gary("deploy", "-", "--detach", given=APPLICATION).returncode == 0
-            keeper.until(lambda: f"{LINES}\n" in keeper.gary("logs", "shop", "--tail", "1").stdout, "no last line")
+            other.client.call("join", token=runner.client.call("invite")["token"])
+            assert runner.gary("deploy", "-", "--detach", given=APPLICATION).returncode == 0
+            runner.until(lambda: f"{LINES}\n" in runner.gary("logs", "shop", "--tail", "1").stdout, "no last line")
             other.until(lambda: bool(other.client.call("holders", app="shop")["holders"]), "no holder is known")
-            operator = Client(other.client.socket_path, keeper.directory / "home/.config/gary/operator.key")
+            operator = Client(other.client.socket_path, runner.directory / "home/.config/gary/operator.key")
             paused = operator.stream("logs", app="shop")
             first = next(paused)
             time.sleep(PAUSE_S)
             assert [int(item["line"]) for item in (first, *paused)] == list(range(1, LINES + 1))
         finally:
-            keeper.lose_host()
+            runner.lose_host()

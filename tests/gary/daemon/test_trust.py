@@ -1,4 +1,4 @@
-"""Real agents, each a process of its own, with real certificates on real sockets: in, out, and a new root."""
+"""Tests of joining, expelling and CA rotation, with real agent processes, certificates and sockets."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def agents(tmp_path: Path) -> Iterator[list[RealAgent]]:
         yield [running.enter_context(RealAgent(tmp_path / f"node-{number}")) for number in range(1, 5)]
 
 
-def invite(agent: RealAgent, *words: str) -> str:
-    done = agent.gary("invite", *words)
+def invite(agent: RealAgent, *flags: str) -> str:
+    done = agent.gary("invite", *flags)
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 
@@ -52,39 +52,39 @@ def metrics(agent: RealAgent) -> dict[str, float]:
     return {key: float(value) for key, _, value in (line.partition(" ") for line in lines) if key[0] != "#"}
 
 
-def form(agents: list[RealAgent]) -> None:
+def form_cluster(agents: list[RealAgent]) -> None:
     token = invite(agents[0], "--uses", str(len(agents) - 1))
     for agent in agents[1:]:
         done = agent.gary("join", "--token-file", "-", given=token)
         assert done.returncode == 0, done.stderr
     names = {name(agent) for agent in agents}
-    agents[0].until(lambda: all(alive(agent) == names for agent in agents), "not all see all")
+    agents[0].until(lambda: all(alive(agent) == names for agent in agents), "the nodes do not all see each other")
 
 
-def test_who_was_invited_is_in_and_usable_and_nobody_else_gets_a_word(agents: list[RealAgent]) -> None:
-    one, other, stranger, third = agents
+def test_only_invited_nodes_can_join(agents: list[RealAgent]) -> None:
+    one, other, outsider, third = agents
     token = invite(one)
     done = other.gary("join", "--token-file", "-", "--json", given=token)
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout) == {"joined": True, "nodes": 2}
-    agents[0].until(lambda: alive(other) == {name(one), name(other)}, "it does not know whom it joined")
+    agents[0].until(lambda: alive(other) == {name(one), name(other)}, "the new node does not see its peer")
 
-    uninvited = stranger.gary("join", one.address)
+    uninvited = outsider.gary("join", one.address)
     assert uninvited.returncode != 0
     assert "use an invitation: run 'gary invite'" in uninvited.stderr
-    used_up = stranger.gary("join", "--token", token)
+    used_up = outsider.gary("join", "--token", token)
     assert used_up.returncode == 5
     reason = "the invitation has reached its maximum number of uses"
     assert reason in used_up.stderr
-    assert f"refused the join request of {name(stranger)}: {reason}" in events(one, "invitation")
+    assert f"refused the join request of {name(outsider)}: {reason}" in events(one, "invitation")
 
-    foreign = stranger.gary("join", third.address, "--token", invite(one))
+    foreign = outsider.gary("join", third.address, "--token", invite(one))
     assert foreign.returncode == 5
     assert "not trusted" in foreign.stderr
-    elsewhere = stranger.gary("join", other.address, "--token", invite(one))
+    elsewhere = outsider.gary("join", other.address, "--token", invite(one))
     assert elsewhere.returncode == 5
     assert "only the node that created it can accept it" in elsewhere.stderr
-    assert alive(stranger) == {name(stranger)}
+    assert alive(outsider) == {name(outsider)}
     assert metrics(third)["gary_transport_handshakes_refused_total"] >= 1
 
 
@@ -103,44 +103,54 @@ def test_many_join_at_once_with_one_token(agents: list[RealAgent]) -> None:
         output, _ = process.communicate(timeout=WAIT_S)
         assert process.returncode == 0, output
     names = {name(agent) for agent in agents}
-    agents[0].until(lambda: all(alive(agent) == names for agent in agents), "not all see all")
+    agents[0].until(lambda: all(alive(agent) == names for agent in agents), "the nodes do not all see each other")
 
 
-def test_an_expelled_node_is_out_within_moments_and_is_told(agents: list[RealAgent]) -> None:
-    form(agents)
-    out = agents[3]
-    done = agents[1].gary("expel", name(out))
+def test_an_expelled_node_is_disconnected_quickly_and_notified(agents: list[RealAgent]) -> None:
+    form_cluster(agents)
+    expelled = agents[3]
+    done = agents[1].gary("expel", name(expelled))
     assert done.returncode == 0, done.stderr
-    stay = {name(agent) for agent in agents[:3]}
-    agents[0].until(lambda: all(alive(agent) == stay for agent in agents[:3]), "somebody still sees it")
-    agents[0].until(lambda: any("expelled this node" in said for said in events(out, "expelled")), "it was not told")
-    agents[0].until(lambda: alive(out) == {name(out)}, "it still sees the others")
-    again = out.gary("join", "--token", invite(agents[0]))
+    remaining = {name(agent) for agent in agents[:3]}
+    agents[0].until(
+        lambda: all(alive(agent) == remaining for agent in agents[:3]), "a node still sees the expelled node"
+    )
+    agents[0].until(
+        lambda: any("expelled this node" in message for message in events(expelled, "expelled")),
+        "the node was not notified",
+    )
+    agents[0].until(lambda: alive(expelled) == {name(expelled)}, "the expelled node still sees the others")
+    again = expelled.gary("join", "--token", invite(agents[0]))
     assert again.returncode == 5
     shown = {node["name"]: node["status"] for node in agents[2].client.call("nodes")["nodes"]}
-    assert shown[name(out)] == "expelled"
+    assert shown[name(expelled)] == "expelled"
 
-    left = out.gary("leave")
+    left = expelled.gary("leave")
     assert left.returncode == 0, left.stderr
 
 
-def test_who_was_off_when_it_was_expelled_is_told_when_it_comes_back(agents: list[RealAgent]) -> None:
-    form(agents)
-    one, out = agents[0], agents[3]
-    out.stop()
-    done = one.gary("expel", name(out))
+def test_a_node_expelled_while_down_is_notified_when_it_returns(agents: list[RealAgent]) -> None:
+    form_cluster(agents)
+    one, expelled = agents[0], agents[3]
+    expelled.stop()
+    done = one.gary("expel", name(expelled))
     assert done.returncode == 0, done.stderr
-    one.until(lambda: all(name(out) not in alive(agent) for agent in agents[:3]), "somebody still sees it")
-    out.start()
-    one.until(lambda: any("expelled this node" in said for said in events(out, "expelled")), "it was not told")
+    one.until(
+        lambda: all(name(expelled) not in alive(agent) for agent in agents[:3]), "a node still sees the expelled node"
+    )
+    expelled.start()
+    one.until(
+        lambda: any("expelled this node" in message for message in events(expelled, "expelled")),
+        "the node was not notified",
+    )
     assert sum(metrics(agent)["gary_transport_farewells_total"] for agent in agents[:3]) >= 1
-    doctor = out.gary("doctor")
+    doctor = expelled.gary("doctor")
     assert "this node was expelled" in doctor.stdout
     assert "'gary leave'" in doctor.stdout
 
 
-def test_a_new_root_reaches_everybody_and_nobody_is_lost(agents: list[RealAgent]) -> None:
-    form(agents)
+def test_a_new_root_ca_reaches_every_node_and_no_node_is_declared_dead(agents: list[RealAgent]) -> None:
+    form_cluster(agents)
     before = [metrics(agent) for agent in agents]
     done = agents[2].gary("rotate", "--overlap", "1h", "--json")
     assert done.returncode == 0, done.stderr
@@ -149,11 +159,11 @@ def test_a_new_root_reaches_everybody_and_nobody_is_lost(agents: list[RealAgent]
     def is_done() -> bool:
         return all(agent.client.call("trust")["certificate"]["root"] == root for agent in agents)
 
-    agents[0].until(is_done, "not everybody has a certificate of the new root")
+    agents[0].until(is_done, "a node has no certificate from the new root CA")
     names = {name(agent) for agent in agents}
-    # A machine that stands still for a moment makes its agents suspect each other, and then hear of it. That they do
-    # not for a new root is tested in virtual time (tests/simulations/test_trust.py).
-    agents[0].until(lambda: all(alive(agent) == names for agent in agents), "not all see all")
+    # If the machine stalls briefly, the agents suspect each other and then recover. A test in virtual time
+    # (tests/simulations/test_trust.py) checks that a CA rotation itself causes no suspicion.
+    agents[0].until(lambda: all(alive(agent) == names for agent in agents), "the nodes do not all see each other")
     for earlier, agent in zip(before, agents, strict=True):
         deaths = "gary_gossip_deaths_declared_total"
         assert metrics(agent).get(deaths, 0) == earlier.get(deaths, 0), events(agent, "member")

@@ -1,4 +1,4 @@
-"""What a new spec does to each service, told in words; and scaling."""
+"""Tests of how the changes between two specs are described for each service, and of scaling."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_resilience_concerns_the_whole_application() -> None:
     assert changes(APP, replace(APP, resilience=5))[0] == Change("", Action.UPDATE, "resilience 3 -> 5")
 
 
-def test_networks_of_the_application_are_told_with_what_is_special_about_them() -> None:
+def test_network_changes_are_described_with_their_settings() -> None:
     networks = (Network("back", internal=True), Network("front", external_name="proxy"))
     detail = "networks +back (internal) +front (shared as proxy)"
     assert changes(APP, replace(APP, networks=networks))[0] == Change("", Action.UPDATE, detail)
@@ -112,13 +112,13 @@ def test_networks_of_the_application_are_told_with_what_is_special_about_them() 
         ),
     ],
 )
-def test_a_difference_is_told_in_words(fields: dict[str, Any], action: Action, detail: str) -> None:
+def test_each_difference_has_an_action_and_a_description(fields: dict[str, Any], action: Action, detail: str) -> None:
     assert change(**fields) == Change("web", action, detail)
 
 
-def test_values_of_variables_are_never_told() -> None:
-    told = change(environment=(("NEW", "hidden"), ("TOKEN", "0ther")))
-    assert told.detail == "environment +NEW -OLD ~TOKEN"
+def test_values_of_variables_are_never_shown() -> None:
+    result = change(environment=(("NEW", "hidden"), ("TOKEN", "0ther")))
+    assert result.detail == "environment +NEW -OLD ~TOKEN"
 
 
 def test_scaling_changes_only_the_number() -> None:
@@ -127,10 +127,10 @@ def test_scaling_changes_only_the_number() -> None:
 
 
 @pytest.mark.parametrize(
-    ("replicas", "words"),
+    ("replicas", "message"),
     [({"db": 1}, "no such service"), ({"all": 1}, "global"), ({"web": -1}, "from 0"), ({"web": 10_001}, "from 0")],
 )
-def test_what_cannot_be_scaled_is_refused(replicas: dict[str, int], words: str) -> None:
+def test_invalid_scaling_is_rejected(replicas: dict[str, int], message: str) -> None:
     spec = Spec("app", (Service("all", image="x", mode=Mode.GLOBAL), WEB))
-    with pytest.raises(SpecError, match=words):
+    with pytest.raises(SpecError, match=message):
         scaled(spec, replicas)

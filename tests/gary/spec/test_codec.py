@@ -1,4 +1,4 @@
-"""The spec as bytes and as JSON: round trips, canonical form, and every kind of bad input."""
+"""Tests of encoding a spec as bytes and as JSON: round trips, canonical form and invalid input."""
 
 from __future__ import annotations
 
@@ -180,7 +180,7 @@ specs = st.builds(
 
 
 @given(specs)
-def test_what_is_encoded_is_decoded_to_the_same_and_encodes_to_the_same_bytes(spec: Spec) -> None:
+def test_a_decoded_spec_encodes_to_the_same_bytes(spec: Spec) -> None:
     data = encode(spec)
     once = decode(data)
     assert encode(once) == data
@@ -212,15 +212,15 @@ def test_every_field_survives() -> None:
     )
     assert set(service.ports) == set(EVERYTHING.ports)
     assert set(service.constraints) == set(EVERYTHING.constraints)
-    sound = replace(
+    valid = replace(
         spec,
         services=(replace(EVERYTHING, endpoint_mode=EndpointMode.VIP), Service("vpn", image="vpn", mode=Mode.GLOBAL)),
     )
-    assert from_json(to_json(sound)) == decode(encode(sound))
+    assert from_json(to_json(valid)) == decode(encode(valid))
 
 
-def test_order_that_means_nothing_does_not_change_the_bytes() -> None:
-    turned = replace(
+def test_the_order_of_unordered_fields_does_not_change_the_bytes() -> None:
+    reordered = replace(
         EVERYTHING,
         environment=tuple(reversed(EVERYTHING.environment)),
         ports=tuple(reversed(EVERYTHING.ports)),
@@ -228,12 +228,12 @@ def test_order_that_means_nothing_does_not_change_the_bytes() -> None:
         stop_grace_period_s=3.0,
     )
     other = Service(name="a", image="x")
-    assert encode(Spec("app", (EVERYTHING, other))) == encode(Spec("app", (other, turned)))
-    assert fingerprint(turned) == fingerprint(EVERYTHING)
+    assert encode(Spec("app", (EVERYTHING, other))) == encode(Spec("app", (other, reordered)))
+    assert fingerprint(reordered) == fingerprint(EVERYTHING)
 
 
-def test_what_0_1_0_knows_has_the_bytes_and_the_fingerprints_that_it_gave() -> None:
-    """Else an upgrade would replace every container. The values are what commit 2cad500 computes."""
+def test_the_fields_of_0_1_0_keep_their_bytes_and_fingerprints() -> None:
+    """Otherwise an upgrade would replace every container. The expected values were computed by commit 2cad500."""
     database = Service("db", image="postgres:16")
     process = Service("worker", runtime=RuntimeName.PROCESS, command=("sleep", "600"))
     assert [fingerprint(service) for service in (ALL_OF_0_1, database, process)] == [
@@ -275,7 +275,7 @@ def test_any_json_is_a_spec_or_an_error(value: object) -> None:
 
 
 @given(st.sampled_from(sorted(to_json(Spec("app", (EVERYTHING,)))["services"]["web"])), json_values)
-def test_any_value_under_any_key_is_taken_or_an_error_at_that_path(key: str, value: object) -> None:
+def test_any_value_under_any_key_is_accepted_or_an_error_at_that_path(key: str, value: object) -> None:
     try:
         spec = from_json({"name": "app", "services": {"web": {"image": "x", "command": ["y"], key: value}}})
     except SpecError as error:
@@ -332,32 +332,32 @@ BAD: list[tuple[object, str, str]] = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize(("value", "path", "words"), BAD, ids=lambda value: str(value)[:60])
-def test_bad_json_is_refused_with_its_path_and_a_reason(value: object, path: str, words: str) -> None:
+@pytest.mark.parametrize(("value", "path", "reason"), BAD, ids=lambda value: str(value)[:60])
+def test_bad_json_is_refused_with_its_path_and_a_reason(value: object, path: str, reason: str) -> None:
     with pytest.raises(SpecError) as raised:
         from_json(value)
     assert raised.value.path == path
-    assert words in raised.value.reason
+    assert reason in raised.value.reason
 
 
-def test_bytes_that_are_too_long_are_refused_unread() -> None:
+def test_oversized_input_is_rejected_before_parsing() -> None:
     with pytest.raises(SpecError, match=r"too large: .* the limit is"):
         decode(b"\x80" * (SIZE_BYTES_MAX + 1))
 
 
-def test_a_deep_nest_is_refused() -> None:
+def test_deep_nesting_is_rejected() -> None:
     with pytest.raises(SpecError):
         decode(b"\x91" * 100_000)
 
 
-def test_a_spec_that_could_not_be_read_back_is_not_written() -> None:
+def test_a_spec_that_could_not_be_decoded_is_not_encoded() -> None:
     with pytest.raises(SpecError, match="replicas"):
         encode(Spec("app", (Service("web", image="x", replicas=-1),)))
     with pytest.raises(SpecError, match="duplicate service name"):
         encode(Spec("app", (Service("web"), Service("web"))))
 
 
-def test_the_fingerprint_ignores_exactly_what_a_container_is_not_made_of() -> None:
+def test_the_fingerprint_ignores_exactly_the_fields_that_do_not_affect_a_container() -> None:
     plain = Service(name="web")
     for field in ("mode", "replicas", "constraints", "replicas_per_node_max", "update_parallelism", "partition"):
         assert field in NOT_IN_CONTAINER

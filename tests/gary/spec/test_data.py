@@ -1,4 +1,4 @@
-"""Which services belong to the host where their data are, and which have to run side by side."""
+"""Tests of which services are bound to the host that has their data, and which must run on the same host."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def service(name: str, *mounts: Mount, **fields: Any) -> Service:
     ],
     ids=str,
 )
-def test_data_are_volumes_with_a_name_and_directories_that_are_not_the_hosts_own(mount: Mount, is_data: bool) -> None:
+def test_named_volumes_and_non_system_bind_mounts_count_as_data(mount: Mount, is_data: bool) -> None:
     assert has_home(service("db", mount)) is is_data
 
 
@@ -50,16 +50,16 @@ def test_data_are_volumes_with_a_name_and_directories_that_are_not_the_hosts_own
     ],
     ids=["a cache", "one on every host", "network storage", "only read"],
 )
-def test_a_service_may_be_bound_to_no_host_though_it_has_volumes(fields: dict[str, Any]) -> None:
+def test_a_service_with_volumes_can_still_have_no_home_node(fields: dict[str, Any]) -> None:
     assert has_home(service("db", VOLUME))
     assert not has_home(service("db", VOLUME, **fields))
 
 
-def test_a_volume_of_another_name_in_the_engine_goes_by_that() -> None:
+def test_an_external_volume_is_identified_by_its_engine_name() -> None:
     assert sources(service("db", Mount(MountType.VOLUME, "data", "/data", external_name="old"))) == ("old",)
 
 
-def test_who_uses_what_another_service_writes_runs_beside_it() -> None:
+def test_services_that_share_a_written_volume_run_on_the_same_host() -> None:
     reads = Mount(MountType.VOLUME, "data", "/data", read_only=True)
     logs, other = Mount(MountType.VOLUME, "logs", "/logs"), Mount(MountType.VOLUME, "other", "/other")
     services = (
@@ -73,13 +73,13 @@ def test_who_uses_what_another_service_writes_runs_beside_it() -> None:
     assert sharing(Spec("shop", services)) == dict.fromkeys(together, together)
 
 
-def test_what_nobody_writes_or_every_host_has_binds_nobody_together() -> None:
+def test_read_only_or_same_everywhere_volumes_do_not_tie_services_together() -> None:
     reads = Mount(MountType.VOLUME, "data", "/data", read_only=True)
     assert sharing(Spec("shop", (service("a", reads), service("b", reads)))) == {}
     everywhere = {"same_everywhere": ("data",)}
     assert sharing(Spec("shop", (service("a", VOLUME, **everywhere), service("b", VOLUME, **everywhere)))) == {}
 
 
-def test_replicas_run_side_by_side_if_the_file_says_that_they_share() -> None:
+def test_replicas_run_on_the_same_host_only_with_share_data() -> None:
     assert sharing(Spec("shop", (service("db", VOLUME, replicas=3),))) == {}
     assert sharing(Spec("shop", (service("db", VOLUME, replicas=3, share_data=True),))) == {"db": frozenset({"db"})}

@@ -1,4 +1,4 @@
-"""Which Gary can read a spec: the table of formats knows every field that 0.1.0 does not."""
+"""Tests of the format that a spec requires. The format table must list every field that 0.1.0 cannot read."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ READ_BY_0_1 = {
 }
 
 
-def test_what_0_1_0_can_read_needs_the_first_format() -> None:
+def test_a_spec_that_0_1_0_can_read_needs_only_the_first_format() -> None:
     spec = Spec("app", (ALL_OF_0_1, PLAIN), resilience=5)
     assert (needed_format(spec), needs(spec)) == (FIRST, ())
 
@@ -61,8 +61,8 @@ def test_each_field_that_0_1_0_cannot_read_needs_a_later_format(field: str) -> N
 
 
 @pytest.mark.parametrize("part", [part for part in READ_BY_0_1 if part is not Service])
-def test_parts_of_a_service_have_no_fields_that_the_table_cannot_name(part: type) -> None:
-    """What is new in a port or a mount needs a later format as well; the table would have to grow for it."""
+def test_nested_types_have_no_fields_that_the_format_table_omits(part: type) -> None:
+    """A new field of a port or a mount also needs a later format, and must be added to the table."""
     assert [field.name for field in fields(part)] == [*READ_BY_0_1[part].split(), *LATER.get(part, ())]
 
 
@@ -75,18 +75,18 @@ def test_each_later_field_of_a_port_or_a_mount_survives_and_needs_a_later_format
         assert (decode(encode(spec)), needed_format(spec)) == (spec, 2)
 
 
-def test_the_first_format_does_without_pull_policy_missing_and_not_without_another() -> None:
-    missing, never = (Spec("app", (replace(PLAIN, pull_policy=PullPolicy(one)),)) for one in ("missing", "never"))
+def test_the_first_format_drops_pull_policy_missing_but_no_other_policy() -> None:
+    missing, never = (Spec("app", (replace(PLAIN, pull_policy=PullPolicy(policy)),)) for policy in ("missing", "never"))
     assert within(missing, FIRST) == Spec("app", (PLAIN,))
     assert (within(missing, 2), within(never, FIRST)) == (missing, never)
 
 
-def test_what_needs_a_later_format_has_the_name_that_people_know() -> None:
+def test_fields_that_need_a_later_format_are_reported_by_their_compose_names() -> None:
     web = Service("web", image="x", shm_size_bytes=1, unread=(("gpus", b"\x02"),))
     spec = Spec("app", (replace(PLAIN, shm_size_bytes=1), web), unread=(("zones", b"\x02"),))
     assert needs(spec) == ("services.db.shm_size", "services.web.shm_size", "services.web.gpus", "zones")
 
 
-def test_unread_entries_need_the_format_whose_readers_keep_them() -> None:
+def test_unread_entries_need_the_first_format_that_preserves_them() -> None:
     assert needed_format(Spec("app", (replace(PLAIN, unread=(("gpus", b"\x02"),)),))) == 2
     assert needed_format(Spec("app", (PLAIN,), unread=(("zones", b"\x02"),))) == 2

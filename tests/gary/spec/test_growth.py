@@ -1,4 +1,4 @@
-"""Specs of a later Gary: what this one cannot read of them is kept, passed on and respected."""
+"""Tests of forward compatibility: fields from a newer Gary version are preserved and included in comparisons."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ LATER = st.dictionaries(
     VALUES | st.dictionaries(texts, st.lists(VALUES, max_size=2), max_size=2),
     max_size=2,
 )
-"""Keys that nobody knows today."""
+"""Keys that this version does not know."""
 
 
 def packed(value: object) -> bytes:
-    """Canonical, as every Gary writes it: the keys of all maps are sorted."""
+    """Encode ``value`` as canonical MessagePack, as every Gary version does: the keys of all maps are sorted."""
 
     def in_order(value: object) -> object:
         if isinstance(value, dict):
@@ -56,7 +56,7 @@ def packed(value: object) -> bytes:
 
 @st.composite
 def later_specs(draw: st.DrawFn) -> dict[str, Any]:
-    """What a later Gary may write: unknown keys at every level, and new values under known ones."""
+    """Generate a spec as a newer Gary might write it: unknown keys at every level and new values for known keys."""
     spec = to_json(draw(specs)) | draw(LATER)
     for service in spec["services"].values():
         for part in (*service.get("ports", ()), service.get("healthcheck", {})):
@@ -66,7 +66,7 @@ def later_specs(draw: st.DrawFn) -> dict[str, Any]:
 
 
 @given(later_specs())
-def test_what_a_later_gary_wrote_comes_out_unharmed(written: dict[str, Any]) -> None:
+def test_a_spec_from_a_newer_gary_survives_a_round_trip(written: dict[str, Any]) -> None:
     data = packed(written)
     spec = decode(data)
     assert encode(spec) == data
@@ -76,10 +76,10 @@ def test_what_a_later_gary_wrote_comes_out_unharmed(written: dict[str, Any]) -> 
 
 
 @given(later_specs(), st.integers(0, 100))
-def test_scaling_loses_nothing_of_what_a_later_gary_wrote(written: dict[str, Any], count: int) -> None:
+def test_scaling_preserves_the_fields_from_a_newer_gary(written: dict[str, Any], count: int) -> None:
     spec = decode(packed(written))
-    able = [service for service in spec.services if service.mode is not Mode.GLOBAL]
-    for service in able:
+    scalable = [service for service in spec.services if service.mode is not Mode.GLOBAL]
+    for service in scalable:
         if {"mode", "replicas"} & dict(service.unread).keys():
             with pytest.raises(SpecError, match="newer version of Gary"):
                 scaled(spec, {service.name: count})
@@ -92,15 +92,15 @@ def test_scaling_loses_nothing_of_what_a_later_gary_wrote(written: dict[str, Any
 
 
 @given(later_specs())
-def test_a_container_has_the_fingerprint_that_a_later_gary_gave_it(written: dict[str, Any]) -> None:
+def test_a_container_keeps_the_fingerprint_that_a_newer_gary_computed(written: dict[str, Any]) -> None:
     for service in decode(packed(written)).services:
         plain = written["services"][service.name]
-        made_of = {"name": service.name} | {key: plain[key] for key in plain.keys() - NOT_IN_CONTAINER}
-        assert fingerprint(service) == hashlib.sha256(packed(made_of)).hexdigest()[:16]
+        container_fields = {"name": service.name} | {key: plain[key] for key in plain.keys() - NOT_IN_CONTAINER}
+        assert fingerprint(service) == hashlib.sha256(packed(container_fields)).hexdigest()[:16]
 
 
 def later(**keys: Any) -> Service:
-    """A service with an image and these keys, as it is read here."""
+    """Return the service that this version decodes from an image and ``keys``."""
     (service,) = decode(packed({"name": "app", "services": {"web": {"image": "x", **keys}}})).services
     return service
 
@@ -124,12 +124,12 @@ def test_an_entry_that_cannot_be_read_is_kept_and_the_others_are_read(key: str, 
     assert getattr(service, key, None) == getattr(Service("web"), key, None)
 
 
-def test_services_that_differ_in_an_unread_entry_only_are_not_the_same_container() -> None:
+def test_an_unread_entry_changes_the_fingerprint() -> None:
     assert len({fingerprint(service) for service in (later(), later(gpus=1), later(gpus=2), later(tpus=1))}) == 4
 
 
 @pytest.mark.parametrize(
-    ("plain", "words"),
+    ("plain", "message"),
     [
         ([], "map"),
         ({"services": {}}, "name: this required key is missing"),
@@ -149,8 +149,8 @@ def test_services_that_differ_in_an_unread_entry_only_are_not_the_same_container
     ],
     ids=lambda value: str(value)[:50],
 )
-def test_what_no_gary_writes_is_no_spec(plain: object, words: str) -> None:
-    with pytest.raises(SpecError, match=words):
+def test_data_that_no_gary_version_writes_is_rejected(plain: object, message: str) -> None:
+    with pytest.raises(SpecError, match=message):
         decode(msgpack.packb(plain))
 
 
@@ -164,7 +164,7 @@ def test_any_stored_json_is_a_spec_or_an_error(value: object) -> None:
         assert decode(encode(spec)) == spec
 
 
-def test_an_unknown_key_of_a_user_is_refused_and_a_later_gary_may_know_it() -> None:
+def test_an_unknown_key_in_user_input_is_rejected_with_a_hint_to_upgrade() -> None:
     for spec, path in (
         ({"name": "app", "services": {"web": {"image": "x", "gpus": 2}}}, "services.web.gpus"),
         ({"name": "app", "services": {"web": {"image": "x"}}, "gpus": 2}, "gpus"),
@@ -175,23 +175,23 @@ def test_an_unknown_key_of_a_user_is_refused_and_a_later_gary_may_know_it() -> N
         assert refused.value.path == path
 
 
-def test_what_differs_in_unread_entries_is_told_by_key_and_never_by_value() -> None:
+def test_changes_in_unread_entries_are_described_by_key_and_never_by_value() -> None:
     plain = later()
     ported = replace(plain, ports=(Port(80),))
 
-    def told(old: Service, new: Service) -> tuple[Action, str]:
+    def described(old: Service, new: Service) -> tuple[Action, str]:
         (change,) = changes(Spec("app", (old,)), Spec("app", (new,)))
         return change.action, change.detail
 
-    assert told(plain, later(secret="a")) == (Action.REPLACE, "secret added")
-    assert told(later(secret="a"), later(secret="b")) == (Action.REPLACE, "secret changed")
-    assert told(later(secret="a"), plain) == (Action.REPLACE, "secret removed")
-    assert told(later(ports=[{"container": 80, "name": "a"}]), ported) == (Action.REPLACE, "ports changed")
-    assert told(later(mode="job"), plain) == (Action.REPLACE, "mode changed")
-    assert told(later(restart={"condition": "sometimes"}), plain) == (Action.UPDATE, "restart policy changed")
-    assert told(later(secret="a"), later(secret="a")) == (Action.KEEP, "")
+    assert described(plain, later(secret="a")) == (Action.REPLACE, "secret added")
+    assert described(later(secret="a"), later(secret="b")) == (Action.REPLACE, "secret changed")
+    assert described(later(secret="a"), plain) == (Action.REPLACE, "secret removed")
+    assert described(later(ports=[{"container": 80, "name": "a"}]), ported) == (Action.REPLACE, "ports changed")
+    assert described(later(mode="job"), plain) == (Action.REPLACE, "mode changed")
+    assert described(later(restart={"condition": "sometimes"}), plain) == (Action.UPDATE, "restart policy changed")
+    assert described(later(secret="a"), later(secret="a")) == (Action.KEEP, "")
 
 
-def test_what_differs_in_unread_entries_of_the_whole_application_is_told_too() -> None:
+def test_changes_in_unread_entries_of_the_application_are_described_too() -> None:
     old, new = (decode(packed({"name": "app", "services": {}, **more})) for more in ({"zone": "a"}, {"resilience": 5}))
     assert changes(old, new) == (Change("", Action.UPDATE, "resilience 3 -> 5; zone removed"),)

@@ -1,4 +1,4 @@
-"""Which services can run only where there is a network across hosts."""
+"""Tests of which services can run only on hosts that have private networks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from gary.spec import Alias, EndpointMode, Port, Service, needs_network
 
 
 @pytest.mark.parametrize(
-    "said",
+    "fields",
     [
         {"networks": ("back",)},
         {"aliases": (Alias("api", "default"),)},
@@ -19,10 +19,10 @@ from gary.spec import Alias, EndpointMode, Port, Service, needs_network
         {"ingress": (Port(80, host=8080),)},
     ],
 )
-def test_what_only_a_network_across_hosts_can_honour_needs_one(said: dict[str, Any]) -> None:
-    assert needs_network(Service("web", **said))
+def test_multi_host_network_settings_require_a_private_network(fields: dict[str, Any]) -> None:
+    assert needs_network(Service("web", **fields))
 
 
-def test_a_service_that_says_nothing_of_networks_needs_none() -> None:
+def test_a_service_without_such_settings_needs_no_private_network() -> None:
     own = Service("web", ports=(Port(80),), hostname="web-one", aliases=(Alias("web-one"),), dns=("9.9.9.9",))
     assert not needs_network(own)

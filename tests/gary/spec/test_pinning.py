@@ -1,4 +1,4 @@
-"""Which containers a pin replaces."""
+"""Tests of which containers are replaced when a service's pinned image changes."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ def replaced(old: Spec, new: Spec) -> set[str]:
     return {change.service for change in changes(old, new) if change.action is Action.REPLACE}
 
 
-def test_another_image_replaces_its_containers_and_those_that_follow_them() -> None:
+def test_a_new_image_replaces_its_containers_and_their_restart_dependents() -> None:
     old = deployed(ONE)
     assert replaced(old, deployed(TWO, old)) == with_restart_dependents(old, ["db"]) == {"db", "api", "web"}
 
 
-def test_the_same_image_replaces_none_when_it_was_pushed_or_got_another_platform() -> None:
+def test_the_same_image_replaces_nothing_after_a_push_or_an_added_platform() -> None:
     old = deployed(ONE)
     for pin in (make_image("db", Origin.PUBLIC), make_image("db", platforms=("amd64", "arm64"))):
         new = deployed(pin, old)
@@ -38,7 +38,7 @@ def test_the_same_image_replaces_none_when_it_was_pushed_or_got_another_platform
         assert deployed(pin, new) == with_pins_of([new], new) == new
 
 
-def test_a_first_pin_replaces_none_unless_the_tag_has_moved() -> None:
+def test_a_first_pin_replaces_nothing_unless_the_tag_has_moved() -> None:
     old = deployed(None)
     pinned = deployed(ONE, old)
     assert not replaced(old, pinned)
@@ -48,7 +48,7 @@ def test_a_first_pin_replaces_none_unless_the_tag_has_moved() -> None:
     assert deployed(ONE, updated, pinned, old) == pinned
 
 
-def test_a_spec_without_pins_keeps_those_of_the_same_names() -> None:
+def test_a_spec_without_pins_inherits_the_pins_of_unchanged_image_names() -> None:
     old = deployed(ONE)
     assert deployed(None, old) == old
     assert with_pins_of([old], Spec("shop", (replace(DB, image="db:2"),))).services[0].pin is None

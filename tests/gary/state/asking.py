@@ -1,6 +1,6 @@
-"""What Gary knows when it starts on a state directory: ``python asking.py DIRECTORY WALL_S`` prints it as JSON.
+"""Prints as JSON the state that Gary loads from a state directory: ``python asking.py DIRECTORY WALL_S``.
 
-``making`` runs this with a release in ``PYTHONPATH``, and ``test_released_directories`` with the present Gary.
+``making`` runs this file with a release in ``PYTHONPATH``. ``test_released_directories`` uses the current version.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from gary.storage.sqlite import SqliteStorage
 from gary.transfer.blob_store import Store
 from gossip import PROFILES
 
-QUESTIONS = ("trust", "invitations", "ps")
+OPERATIONS = ("trust", "invitations", "ps")
 FACTS = ("homes", "moves", "endings", "trials", "rollbacks", "ranges", "subnets", "virtuals", "addresses", "guests")
 ASKED_AT_S = 10.0
-"""In its first seconds an agent lets ``ps`` wait for its peers."""
+"""The agent's uptime when it is queried. In its first seconds an agent delays ``ps`` to wait for its peers."""
 
 
 def answers(directory: Path, wall_s: float) -> dict[str, Any]:
-    """All that an agent knows which starts there at ``wall_s`` (seconds since 1970) and has heard of nobody yet."""
+    """Start an agent without peers on ``directory`` at ``wall_s`` (Unix time), and return all of its state."""
     with closing(SqliteStorage(directory)) as storage:
         stored = storage.load()
     rng = random.Random(0)
@@ -76,7 +76,7 @@ def answers(directory: Path, wall_s: float) -> dict[str, Any]:
         },
         "tombstones": {id: tombstones.instances(id) for id in stored.records[Table.TOMBSTONE]},
         "containers": _containers(directory / "process"),
-        **{operation: ask(operation) for operation in QUESTIONS},
+        **{operation: ask(operation) for operation in OPERATIONS},
     }
 
 
@@ -97,13 +97,15 @@ def _describe(state: State) -> dict[str, Any]:
 
 
 def _stored_files(store: Store, deployment: str, state: State) -> list[str]:
-    """The digests of its uploaded files that the store finds."""
+    """Return the digests of the deployment's uploaded files that are in the store."""
     payloads = (mount.payload for service in state.services.values() for mount in service.mounts)
-    return sorted(one.digest for one in payloads if one is not None and store.has(deployment, one.digest))
+    return sorted(
+        payload.digest for payload in payloads if payload is not None and store.has(deployment, payload.digest)
+    )
 
 
 def _containers(directory: Path) -> dict[str, Any]:
-    """The records of plain processes."""
+    """Return the process runtime's records, by container ID."""
     return {
         id: {
             "name": record.name,

@@ -1,8 +1,8 @@
-"""Makes state directories of a release, with its own agents: ``python -m tests.gary.state.making 0.2.0``.
+"""Records state directories of a release by running its agents: ``python -m tests.gary.state.making VERSION``.
 
-The agents run on this machine, each with ports of its own on loopback, and keep plain processes. Two more run on Docker
-engines, which takes root. What they leave on their disks is packed into the folder with the release's name, beside what
-that release itself reads there.
+The agents run on this machine, on separate loopback ports, with the process runtime. Two more run on Docker engines,
+which requires root. Their state directories are archived in the folder named after the release, together with the state
+that the release itself loads from them.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from gary.cli.demo.engines import ProcessEngine
 from gary.storage.sqlite import FILE_NAME
 from simulations.releases.archive import read
 from tests.gary.real_agents import REPOSITORY, RealAgent
-from tests.gary.state.on_engines import lived_on_engines
+from tests.gary.state.on_engines import state_dir_from_docker
 
 HERE = Path(__file__).parent
 CHANGES_PER_EPOCH = 40
-"""So that a document comes to its second epoch soon."""
+"""A low limit, so that a document is soon compacted into its second epoch."""
 OPERATOR = "7" * 64
 
 APPLICATION = """
@@ -44,22 +44,22 @@ WORKS, FAILS = "exec sleep 1000000", "exit 3"
 
 
 class Agent(RealAgent):
-    """One of the release whose ``tree`` it is."""
+    """An agent that runs the release whose source is in ``tree``."""
 
     def __init__(self, directory: Path, tree: Path) -> None:
         super().__init__(directory)
         self._tree = tree
 
-    def _command(self, *words: str) -> list[str]:
-        # -P: the working directory has another version.
-        return [sys.executable, "-P", "-m", "gary", *words]
+    def _command(self, *arguments: str) -> list[str]:
+        # -P keeps Python from importing the version in the working directory.
+        return [sys.executable, "-P", "-m", "gary", *arguments]
 
     def environment(self) -> dict[str, str]:
         return super().environment() | {"PYTHONPATH": str(self._tree)}
 
-    def do(self, *words: str, given: str | None = None) -> str:
-        done = self.gary(*words, given=given)
-        assert done.returncode == 0, f"gary {' '.join(words)}: {done.stdout}{done.stderr}"
+    def do(self, *arguments: str, given: str | None = None) -> str:
+        done = self.gary(*arguments, given=given)
+        assert done.returncode == 0, f"gary {' '.join(arguments)}: {done.stdout}{done.stderr}"
         return done.stdout.strip()
 
     def deploy(self, name: str, greeting: str, work: str = WORKS) -> None:
@@ -71,28 +71,28 @@ class Agent(RealAgent):
         self.until(lambda: self.client.call("status", app=name)["state"] == state, f"{name} is not {state}")
 
     def die(self) -> None:
-        """Without a chance to tidy up; its containers run on."""
+        """Kill the agent without letting it clean up. Its containers keep running."""
         self._end(signal.SIGKILL)
 
 
 def unpack(commit: str, directory: Path) -> None:
-    """The tree of ``commit``, whose documents come to their second epoch soon."""
+    """Extract the source of ``commit`` into ``directory``, and lower its threshold for document compaction."""
     archive = subprocess.run(["git", "archive", commit], cwd=REPOSITORY, capture_output=True, check=True)
     subprocess.run(["tar", "--extract"], cwd=directory, input=archive.stdout, check=True)
     lower = f"from gary.core.deployments import epochs\nepochs.CHANGES_PER_EPOCH = {CHANGES_PER_EPOCH}\n"
     (directory / "sitecustomize.py").write_text(lower)
 
 
-def live_alone(agent: Agent) -> None:
-    """In a cluster of one, as it was founded."""
+def run_alone(agent: Agent) -> None:
+    """Run ``agent`` as a new single-node cluster with one degraded application."""
     with agent:
         agent.deploy("shop", "good morning", FAILS)
         agent.wait_for("shop", "degraded")
 
 
-def live_among(others: list[Agent], agent: Agent) -> None:
-    """As one of several, until all has happened that leaves something on the disk of ``agent``, and it dies."""
-    first, second, stranger = others
+def run_in_cluster(others: list[Agent], agent: Agent) -> None:
+    """Run ``agent`` in a cluster through every operation that stores something on its disk, and then kill it."""
+    first, second, to_expel = others
     with ExitStack() as running:
         for each in (agent, *others):
             running.enter_context(each)
@@ -100,14 +100,14 @@ def live_among(others: list[Agent], agent: Agent) -> None:
         for each in (agent, second):
             each.do("join", "--token-file", "-", given=token)
         agent.die()
-        (agent.state_dir / FILE_NAME).unlink()  # The host's disk is lost, and it becomes another node.
+        (agent.state_dir / FILE_NAME).unlink()  # Simulate a lost disk: the host returns as a new node.
         running.enter_context(agent)
         agent.do("join", "--token-file", "-", given=token)
-        stranger.do("join", "--token-file", "-", given=agent.do("invite", "--uses", "2", "--expires", "300d"))
+        to_expel.do("join", "--token-file", "-", given=agent.do("invite", "--uses", "2", "--expires", "300d"))
         agent.do("invite", "--expires", "300d")
         revoked = json.loads(agent.do("invite", "--json"))["id"]
         agent.do("invite", "--revoke", revoked)
-        agent.do("expel", stranger.directory.name)
+        agent.do("expel", to_expel.directory.name)
         agent.do("grant", "--cluster", OPERATOR)
         agent.do("rotate", "--overlap", "300d")
 
@@ -126,24 +126,24 @@ def live_among(others: list[Agent], agent: Agent) -> None:
 
 
 def pack(state_dir: Path, tree: Path, target: Path) -> None:
-    """A state directory as ``target.tar.xz``, and what the release in ``tree`` says of that as ``target.json``."""
+    """Archive ``state_dir`` as ``target.tar.xz``, and save what the release in ``tree`` loads as ``target.json``."""
 
-    def of_nobody(file: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    def without_owner(file: tarfile.TarInfo) -> tarfile.TarInfo | None:
         file.uid = file.gid = file.mtime = 0
         file.uname = file.gname = ""
         return file if file.isfile() or file.isdir() else None
 
     with tarfile.open(target.with_suffix(".tar.xz"), "w:xz") as archive:
-        archive.add(state_dir, ".", filter=of_nobody)
+        archive.add(state_dir, ".", filter=without_owner)
     wall_s = int(time.time())
-    asked = [sys.executable, "-P", str(HERE / "asking.py"), str(state_dir), str(wall_s)]
-    said = subprocess.run(asked, env={"PYTHONPATH": str(tree)}, capture_output=True, text=True, check=True)
-    answers = {"asked at": wall_s, **json.loads(said.stdout)}
+    command = [sys.executable, "-P", str(HERE / "asking.py"), str(state_dir), str(wall_s)]
+    result = subprocess.run(command, env={"PYTHONPATH": str(tree)}, capture_output=True, text=True, check=True)
+    answers = {"asked at": wall_s, **json.loads(result.stdout)}
     target.with_suffix(".json").write_text(json.dumps(answers, indent=1, sort_keys=True) + "\n")
 
 
 def main(release: str) -> None:
-    """Raises ``AssertionError`` where an agent does not do what it should."""
+    """Record the state directories of ``release``. Raises ``AssertionError`` if an agent misbehaves."""
     target = HERE / release
     target.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory() as directory:
@@ -152,14 +152,14 @@ def main(release: str) -> None:
         unpack(read(release)[0], tree)
         agents = [Agent(Path(directory) / name, tree) for name in ("alone", "node-1", "node-2", "node-3", "node-4")]
         try:
-            live_alone(agents[0])
+            run_alone(agents[0])
             pack(agents[0].state_dir, tree, target / "alone")
-            live_among(agents[2:], agents[1])
+            run_in_cluster(agents[2:], agents[1])
             pack(agents[1].state_dir, tree, target / "member")
         finally:
             for agent in agents:
                 ProcessEngine().destroy("", agent.state_dir)
-        with lived_on_engines(release) as state_dir:
+        with state_dir_from_docker(release) as state_dir:
             pack(state_dir, tree, target / "docker")
 
 

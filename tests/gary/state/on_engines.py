@@ -1,4 +1,4 @@
-"""Lets a release use on Docker what plain processes cannot: networks, secrets, pinned images, files and volumes."""
+"""Runs a release on Docker to record what processes cannot use: networks, secrets, pinned images, files and volumes."""
 
 from __future__ import annotations
 
@@ -14,13 +14,15 @@ from tests.engines.networked import anywhere, service
 from tests.engines.releases import released
 
 STORED_SIZE_BYTES = 100_000
-"""A file of this size is kept in the content store, not in the document."""
+"""A file of this size is saved in the content store, not in the document."""
 IMAGE_SIZE_BYTES_MIN = 500_000
 
 
 @contextmanager
-def lived_on_engines(version: str) -> Iterator[Path]:
-    """The state directory of a member whose agent has died. Image layers are removed: they are too large to commit."""
+def state_dir_from_docker(version: str) -> Iterator[Path]:
+    """Yield the state directory of a member whose agent was killed. Image layers are removed, being too large to
+    commit.
+    """
     with cluster(2) as hosts:
         first, second = hosts.start_agents(2, release=released(version))
         first.agent.gary("network", "create", "proxy")

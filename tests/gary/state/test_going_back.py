@@ -1,4 +1,4 @@
-"""An upgrade can be taken back: what each release itself does with a directory that this Gary has used."""
+"""Tests of downgrades: each release's own storage code opens a state directory that this version has used."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from simulations.releases.archive import releases
 from simulations.releases.release import Release, format_of, release_of
 
 STARTED = [PutRecord(Table.NODE, "epoch", b"2")]
-"""An agent's first write."""
+"""The first write of an agent after it starts."""
 
 
 @pytest.fixture(params=releases())
@@ -27,20 +27,20 @@ def release(request: pytest.FixtureRequest) -> Release:
 
 
 @pytest.fixture
-def former(release: Release) -> ModuleType:
+def old_module(release: Release) -> ModuleType:
     module: ModuleType = release.module("gary.storage")
     return module
 
 
 def content(stored: Any) -> object:
-    """What a storage of either version has loaded."""
+    """Return the loaded data in a form that can be compared between versions."""
     records = {table.value: dict(of_table) for table, of_table in stored.records.items()}
     documents = {id: (document.snapshot, document.changes) for id, document in stored.documents.items()}
     return records, documents, stored.set_aside
 
 
-def used(directory: Path, *writes: Any, by: Any = SqliteStorage) -> Any:
-    """What one life of an agent finds, which then writes ``writes``."""
+def load_and_write(directory: Path, *writes: Any, by: Any = SqliteStorage) -> Any:
+    """Open the storage as one agent run would, apply ``writes``, and return the data that was loaded before them."""
     with closing(by(directory)) as storage:
         stored = storage.load()
         storage.write(writes)
@@ -48,38 +48,46 @@ def used(directory: Path, *writes: Any, by: Any = SqliteStorage) -> Any:
 
 
 def rows(directory: Path) -> Sequence[object]:
-    """All that is in the file."""
+    """Return all rows of the database."""
     with closing(sqlite3.connect(directory / FILE_NAME)) as database:
         tables = ("record", "snapshot", "change", "damaged", "sqlite_schema")
         return [database.execute(f"SELECT * FROM {table}").fetchall() for table in tables]
 
 
-def test_both_versions_use_one_directory_in_turn(tmp_path: Path, release: Release, former: ModuleType) -> None:
-    then = former.SqliteStorage
-    used(tmp_path, former.PutRecord(former.Table.NODE, "epoch", b"1"), former.AppendChanges("d", (b"1",)), by=then)
-    assert used(tmp_path, *STARTED, AppendChanges("d", (b"2",)), Need(READS), Need(release.reads)).needed == FIRST
-    found = used(
+def test_both_versions_use_one_directory_in_turn(tmp_path: Path, release: Release, old_module: ModuleType) -> None:
+    old_storage = old_module.SqliteStorage
+    load_and_write(
         tmp_path,
-        former.PutRecord(former.Table.NODE, "epoch", b"3"),
-        former.PutRecord(former.Table.PEER, "a", b"new"),
-        former.PutSnapshot("d", b"12"),
-        by=then,
+        old_module.PutRecord(old_module.Table.NODE, "epoch", b"1"),
+        old_module.AppendChanges("d", (b"1",)),
+        by=old_storage,
+    )
+    assert (
+        load_and_write(tmp_path, *STARTED, AppendChanges("d", (b"2",)), Need(READS), Need(release.reads)).needed
+        == FIRST
+    )
+    found = load_and_write(
+        tmp_path,
+        old_module.PutRecord(old_module.Table.NODE, "epoch", b"3"),
+        old_module.PutRecord(old_module.Table.PEER, "a", b"new"),
+        old_module.PutSnapshot("d", b"12"),
+        by=old_storage,
     )
     assert content(found) == content(
         Stored({**Stored().records, Table.NODE: {"epoch": b"2"}}, {"d": StoredDocument(b"", (b"1", b"2"))})
     )
-    last = used(tmp_path, DeleteRecord(Table.PEER, "a"), PutSnapshot("d", b""))
+    last = load_and_write(tmp_path, DeleteRecord(Table.PEER, "a"), PutSnapshot("d", b""))
     records = {**Stored().records, Table.NODE: {"epoch": b"3"}, Table.PEER: {"a": b"new"}}
     assert last == Stored(records, {"d": StoredDocument(b"12", ())}, needed=release.reads)
 
 
-@pytest.mark.parametrize("release", [one for one in releases() if format_of(one) < READS], indirect=True)
+@pytest.mark.parametrize("release", [version for version in releases() if format_of(version) < READS], indirect=True)
 @pytest.mark.parametrize("damage", ["", "UPDATE record SET copy = NULL"])
-def test_a_release_is_refused_in_plain_words_where_more_is_needed(
-    tmp_path: Path, release: Release, former: ModuleType, damage: str
+def test_a_release_refuses_a_directory_that_needs_a_later_format(
+    tmp_path: Path, release: Release, old_module: ModuleType, damage: str
 ) -> None:
-    """Also if it would have to mend something first."""
-    used(tmp_path, *STARTED, PutRecord(Table.TRUST, "root", b"r"), AppendChanges("d", (b"1",)), Need(READS))
+    """The release must change nothing, even if it would first have to repair a damaged record."""
+    load_and_write(tmp_path, *STARTED, PutRecord(Table.TRUST, "root", b"r"), AppendChanges("d", (b"1",)), Need(READS))
     with closing(sqlite3.connect(tmp_path / FILE_NAME)) as database:
         database.execute(damage)
         database.commit()
@@ -87,10 +95,12 @@ def test_a_release_is_refused_in_plain_words_where_more_is_needed(
     with pytest.raises(
         release.module("gary.errors").StorageFailed, match="nothing was changed: install the later version again"
     ):
-        used(tmp_path, former.PutRecord(former.Table.NODE, "epoch", b"3"), by=former.SqliteStorage)
+        load_and_write(
+            tmp_path, old_module.PutRecord(old_module.Table.NODE, "epoch", b"3"), by=old_module.SqliteStorage
+        )
     assert rows(tmp_path) == before
     assert [file.name for file in tmp_path.iterdir()] == [FILE_NAME]
-    stored = used(tmp_path, Need(release.reads))
+    stored = load_and_write(tmp_path, Need(release.reads))
     assert (stored.needed, stored.set_aside, stored.records[Table.TRUST]) == (READS, (), {"root": b"r"})
-    used(tmp_path, former.PutRecord(former.Table.NODE, "epoch", b"3"), by=former.SqliteStorage)
-    assert used(tmp_path).records[Table.NODE] == {"epoch": b"3"}
+    load_and_write(tmp_path, old_module.PutRecord(old_module.Table.NODE, "epoch", b"3"), by=old_module.SqliteStorage)
+    assert load_and_write(tmp_path).records[Table.NODE] == {"epoch": b"3"}

@@ -1,4 +1,4 @@
-"""What users have stored with a release opens whole: it means what it meant to that release."""
+"""Checks that this version loads the same state from a release's state directory as that release did."""
 
 from __future__ import annotations
 
@@ -17,25 +17,25 @@ from tests.gary.state.asking import answers
 PACKED = sorted(Path(__file__).parent.glob("*/*.tar.xz"))
 
 
-def differences(said: Any, now: Any, where: str = "") -> Iterator[str]:
-    """Where ``now`` says anything else than ``said`` did. It may say more."""
-    if isinstance(said, dict) and isinstance(now, dict):
-        for key in said:
-            yield from differences(said[key], now.get(key, "nothing"), f"{where}/{key}")
-    elif isinstance(said, list) and isinstance(now, list) and len(said) == len(now):
-        for number, pair in enumerate(zip(said, now, strict=True)):
+def differences(recorded: Any, now: Any, where: str = "") -> Iterator[str]:
+    """Yield each place where ``now`` differs from ``recorded``. Additional keys in ``now`` are allowed."""
+    if isinstance(recorded, dict) and isinstance(now, dict):
+        for key in recorded:
+            yield from differences(recorded[key], now.get(key, "nothing"), f"{where}/{key}")
+    elif isinstance(recorded, list) and isinstance(now, list) and len(recorded) == len(now):
+        for number, pair in enumerate(zip(recorded, now, strict=True)):
             yield from differences(*pair, f"{where}/{number}")
-    elif said != now:
-        yield f"{where} was {said!r} and is {now!r}"
+    elif recorded != now:
+        yield f"{where} was {recorded!r} and is {now!r}"
 
 
 @pytest.mark.parametrize("packed", PACKED, ids=lambda path: f"{path.parent.name} {path.name.partition('.')[0]}")
-def test_a_directory_of_a_release_opens_whole(tmp_path: Path, packed: Path) -> None:
+def test_a_state_directory_of_a_release_loads_completely(tmp_path: Path, packed: Path) -> None:
     with tarfile.open(packed) as archive:
         extract_all(archive, tmp_path)
-    said = json.loads(packed.with_suffix("").with_suffix(".json").read_text())
-    now = json.loads(json.dumps(answers(tmp_path, said.pop("asked at"))))
-    assert list(differences(said, now)) == []
+    recorded = json.loads(packed.with_suffix("").with_suffix(".json").read_text())
+    now = json.loads(json.dumps(answers(tmp_path, recorded.pop("asked at"))))
+    assert list(differences(recorded, now)) == []
 
 
 def test_every_release_has_directories() -> None:
