@@ -42,9 +42,9 @@ def test_doctor_finds_a_narrow_path_a_shut_port_and_a_route_in_the_way(hosts: Cl
     second.machine.run(["nft", "add rule ip path in udp dport 51820 ip length > 1430 drop"])
     says("set network_mtu = 1360")
     second.machine.run(["nft", "add rule ip path in udp dport 51820 drop"])
-    says(f"nothing comes back from {second.name} (UDP port 51820)")
+    says(f"no reply through the WireGuard tunnel from {second.name} (UDP port 51820)")
     first.machine.run(["ip", "route", "add", "10.200.0.0/24", "dev", "eth0"])
-    says("this host has routes to 10.200.0.0/24")
+    says("this host's routes to 10.200.0.0/24")
 
 
 def test_a_removed_application_leaves_no_network_even_where_the_agent_was_away(hosts: Cluster) -> None:

@@ -88,7 +88,7 @@ def load(engine: Engine, name: str, layers: Sequence[bytes]) -> Image:
 
 
 def has_all(stream: archives.Readable, layers: Sequence[bytes], architecture: str = ARCHITECTURE) -> bool:
-    found = {b"".join(piece.chunks) for piece in archives.pieces(stream)}
+    found = {b"".join(file.chunks) for file in archives.read_files(stream)}
     return found >= {configuration_of(layers, architecture), *layers}
 
 
@@ -190,7 +190,7 @@ def test_a_name_means_neither_another_tag_nor_the_beginning_of_an_id(
         assert pin is not None
         assert [variant.id for variant in pin.variants] == [digest_of(configuration_of([latest]))]
         with docker.saved(pin.variants[0]) as stream:
-            assert {latest, tagged} & {b"".join(piece.chunks) for piece in archives.pieces(stream)} == {latest}
+            assert {latest, tagged} & {b"".join(file.chunks) for file in archives.read_files(stream)} == {latest}
     id = engine.ask("GET", "/images/tagged:latest/json")["Id"].removeprefix("sha256:")
     for look in (Docker().look, Client(engine.url).look):
         assert (look(id[:4]), look(id[:12])) == (None, pin)
