@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,15 +16,32 @@ from aiohttp import web
 from gary.runtime import docker_api as api
 from gary.runtime.base import Attachment, ContainerState, Labels, StartRequest
 from gary.runtime.docker import DockerRuntime
-from gary.runtime.errors import ImageMissing, RuntimeFailure, StartRefused
-from gary.runtime.testing import Bench, written
-from gary.spec import Mount, MountType, Resources
-from tests.engines.engines import Engine
+from gary.runtime.errors import ImageMissing, RegistryFailure, RegistryTrouble, RuntimeFailure, StartRefused
+from gary.runtime.testing import PATIENCE_S, Bench, written
+from gary.spec import Mount, MountType, Origin, Pin, Resources, Variant
+from gary.transfer.base import Image
+from tests.engines.engines import Engine, digest_of
 from tests.gary.runtime.test_docker import SLEEPER, FakeEngine, bench_on, networks
 
 REQUEST = StartRequest("web", "shop", Labels("d", "web/1", "1", "a", "n"), SLEEPER, "1")
 PLACE = Attachment("5c6d7e8f", "10.136.16.0/20", "10.136.16.32/28", "10.136.16.34", "gary.internal", 1400)
 DISCARDED = "Your kernel does not support memory limit capabilities or the cgroup is not mounted. Limitation discarded."
+
+
+@asynccontextmanager
+async def runtime_for(
+    handler: Callable[[web.BaseRequest], Awaitable[web.Response]], directory: Path, **timeouts: Any
+) -> AsyncIterator[DockerRuntime]:
+    """Serve ``handler`` as a fake engine on a socket in ``directory``, and yield a runtime that uses it."""
+    runner = web.ServerRunner(web.Server(handler))
+    await runner.setup()
+    await web.UnixSite(runner, str(directory / "engine.sock")).start()
+    runtime = DockerRuntime(f"unix://{directory}/engine.sock", **timeouts)
+    try:
+        yield runtime
+    finally:
+        await runtime.close()
+        await runner.cleanup()
 
 
 class BusyEngine:
@@ -43,17 +60,8 @@ class BusyEngine:
         self._second = 0
         self._log: list[tuple[str, str]] = []
 
-    @asynccontextmanager
-    async def runtime(self, directory: Path) -> AsyncIterator[DockerRuntime]:
-        runner = web.ServerRunner(web.Server(self._answer))
-        await runner.setup()
-        await web.UnixSite(runner, str(directory / "engine.sock")).start()
-        runtime = DockerRuntime(f"unix://{directory}/engine.sock")
-        try:
-            yield runtime
-        finally:
-            await runtime.close()
-            await runner.cleanup()
+    def runtime(self, directory: Path) -> AbstractAsyncContextManager[DockerRuntime]:
+        return runtime_for(self._answer, directory)
 
     async def _answer(self, request: web.BaseRequest) -> web.Response:
         body: Any = {"ApiVersion": "1.41"}
@@ -158,6 +166,52 @@ async def test_a_registry_that_limits_pulls_is_named_as_that(tmp_path: Path) -> 
             await runtime.start(REQUEST)
         await runtime.close()
     assert "the registry's rate limit was reached" in str(failure.value)
+
+
+class PodmanWithSilentRegistry:
+    """A fake Podman without images. Its manifest lookups and pulls hang until the test is over."""
+
+    def __init__(self) -> None:
+        self.pulls = 0
+        self._finished = asyncio.Event()
+
+    @asynccontextmanager
+    async def runtime(self, directory: Path, **timeouts: Any) -> AsyncIterator[DockerRuntime]:
+        async with runtime_for(self._answer, directory, **timeouts) as runtime, asyncio.timeout(PATIENCE_S):
+            try:
+                yield runtime
+            finally:
+                self._finished.set()
+
+    async def _answer(self, request: web.BaseRequest) -> web.Response:
+        match request.path.split("/")[-2:]:
+            case _, "version":
+                return web.json_response({"ApiVersion": "1.41", "Components": [{"Name": "Podman Engine"}]})
+            case "images", "json":
+                return web.json_response([])
+            case "images", "create":
+                self.pulls += 1
+                await self._finished.wait()
+            case _ if "/manifests/" in request.path:
+                await self._finished.wait()
+        return web.json_response({"message": "no such image"}, status=404)
+
+
+async def test_a_pull_that_stalls_is_reported_as_an_unreachable_registry(tmp_path: Path) -> None:
+    image = Image("web:1", Pin(Origin.PUBLIC, (Variant("linux/amd64"),), digest_of(b"list")), "linux/amd64")
+    async with PodmanWithSilentRegistry().runtime(tmp_path, pull_silence_s_max=0.1) as runtime:
+        with pytest.raises(RegistryFailure, match=r"^web:1: .*the registry sent nothing for 0\.1 s") as failure:
+            await runtime.pull(image, None)
+    assert failure.value.trouble is RegistryTrouble.OUT_OF_REACH
+
+
+async def test_podman_does_not_pull_after_a_manifest_lookup_times_out(tmp_path: Path) -> None:
+    engine = PodmanWithSilentRegistry()
+    async with engine.runtime(tmp_path, registry_s_max=0.1) as runtime:
+        with pytest.raises(RegistryFailure, match=r"no answer within 0\.1 s") as failure:
+            await runtime.ask_registry("web:1", None)
+    assert failure.value.trouble is RegistryTrouble.OUT_OF_REACH
+    assert engine.pulls == 0
 
 
 @pytest.mark.engine
